@@ -104,7 +104,7 @@ def show(context: typer.Context, which: Which, json: Json = False) -> None:
             ("SHA-256", program.digest),
             ("allowed", "yes" if known else "no"),
             ("reads", ", ".join([reads, *program.files])),
-            ("replaces", ", ".join(sorted({"loss", "load_data"} & functions)) or "the model alone"),
+            ("replaces", ", ".join(sorted({"load_data", "loss", "predict", "train"} & functions)) or "the model alone"),
             ("what may leave", leaves),
             ("walls", _walls(context, program)),
         ],

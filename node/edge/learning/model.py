@@ -5,11 +5,10 @@ come and go as the flat little-endian float32 vector that the preparation lays o
 """
 
 import hashlib
-import itertools
 import math
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import lru_cache
+from numbers import Real
 from typing import Any, assert_never
 
 import numpy as np
@@ -17,6 +16,7 @@ import torch
 from torch import nn
 
 from node.base.ports import LearnerError
+from node.edge.learning.batches import Batches
 from node.edge.learning.features import Matrix
 from node.edge.learning.hardware import prepare_for
 from node.edge.learning.modelfile import finite_parameters
@@ -26,19 +26,15 @@ from node.edge.learning.program import (
     ProgramError,
     begin_training,
     build,
+    config_of,
     explained,
-    functions_of,
+    own_function,
     put_tensors,
     require_layout,
     shared_tensors,
 )
 from node.edge.learning.recipe import Numeric, Program, Recipe, Training
-from node.edge.learning.statistics import CATEGORY_ROWS_MIN
 from node.edge.learning.table import Floats, as_written
-
-_SILENCE_S = 5.0
-"""Within a long epoch, how often it is said that training goes on."""
-
 
 Predictions = np.ndarray[Any, np.dtype[np.float64]]
 
@@ -114,43 +110,62 @@ def train(
     recipe's seed and the training round.
     Raises `LearnerError` when the loss or a parameter stops being a number.
     """
-    training = preparation.recipe.training
+    recipe = preparation.recipe
     network = load(preparation, base)
     begin_training(network)
-    device = next(network.parameters()).device
-    optimiser = _optimiser(training, network, training_round)
-    inputs = torch.from_numpy(features)
-    truth = torch.from_numpy(labels.astype(np.float32))
-    counts = None if weights is None else torch.from_numpy(weights.astype(np.float32))
-    loss_of = _loss(preparation.recipe)
-    seed = f"{preparation.recipe.seed} {stream} {training_round} {_digest(features, labels)}"
-    orders = batches_of(seed, len(labels), training.batch_rows)
+    seed = f"{recipe.seed} {stream} {training_round} {_digest(features, labels)}"
     # For what a program draws itself, as dropout does.
     torch.manual_seed(int.from_bytes(hashlib.sha256(seed.encode()).digest()[:8], "big", signed=True))
-    mean = math.nan
-    for epoch, batches in zip(range(1, training.epochs + 1), orders, strict=False):
-        total = 0.0
-        told_s = time.monotonic()
-        for batch in batches:
-            rows = slice(None) if batch is None else batch
-            counted = None if counts is None else counts[rows].to(device)
-            loss = loss_of(network, inputs[rows].to(device), truth[rows].to(device), counted)
-            loss.backward()  # type: ignore[no-untyped-call]
-            optimiser.step()
-            total += loss.item() * len(truth[rows])
-            if time.monotonic() - told_s > _SILENCE_S:
-                told_s = time.monotonic()
-                progress(f"epoch {epoch} of {training.epochs}")
-        mean = total / len(labels)
-        if not math.isfinite(mean):
-            raise LearnerError(
-                f"The loss is not a number in epoch {epoch} of training round {training_round}: "
-                "a lower learning rate is needed."
-            )
-        progress(f"epoch {epoch} of {training.epochs}")
+    batches = Batches(recipe, features, labels, weights, seed, next(network.parameters()).device, progress)
+    if (own := own_function(recipe, "train")) is not None:
+        loss = _own_loop(own, recipe, network, batches, training_round)
+    else:
+        loss = _loop(recipe, network, batches, training_round)
     parameters = dump(preparation, network)
     finite_parameters(preparation, parameters, f"After training round {training_round} the model")
-    return parameters, mean
+    return parameters, loss
+
+
+def _loop(recipe: Recipe, network: nn.Module, batches: Batches, training_round: int) -> float:
+    """Train as the recipe says. Returns the mean loss of the last epoch."""
+    optimiser, loss_of = _optimiser(recipe.training, network, training_round), _loss(recipe)
+    total = math.nan
+    for epoch in range(1, recipe.training.epochs + 1):
+        total = 0.0
+        for inputs, truth, counts in batches.epoch(epoch):
+            loss = loss_of(network, inputs, truth, counts)
+            loss.backward()  # type: ignore[no-untyped-call]
+            optimiser.step()
+            total += loss.item() * len(truth)
+        _require_finite(total, f"epoch {epoch} of training round {training_round}")
+    return total / batches.rows
+
+
+def _own_loop(
+    own: Callable[..., Any], recipe: Recipe, network: nn.Module, batches: Batches, training_round: int
+) -> float:
+    """Let the program's `train` do the training round. Returns the loss that it tells, else that of one batch."""
+    config = config_of(recipe) | {
+        "round": training_round,
+        "device": str(next(network.parameters()).device),
+        "learning_rate": _rate(recipe.training, training_round),
+    }
+    with explained("train"):
+        told = own(network, batches, config)
+    network.zero_grad()
+    if told is None:
+        told = _loss(recipe)(network.eval(), *next(batches.epoch(recipe.training.epochs)))
+    if isinstance(told, torch.Tensor) and told.numel() == 1:
+        told = told.item()
+    if not isinstance(told, Real):
+        raise ProgramError(f"train returned {type(told).__name__}: it must return the loss as one number, or nothing.")
+    _require_finite(float(told), f"training round {training_round}")
+    return float(told)
+
+
+def _require_finite(loss: float, where: str) -> None:
+    if not math.isfinite(loss):
+        raise LearnerError(f"The loss is not a number in {where}: a lower learning rate is needed.")
 
 
 def predictions(preparation: Preparation, parameters: bytes, features: Matrix) -> Predictions:
@@ -159,12 +174,23 @@ def predictions(preparation: Preparation, parameters: bytes, features: Matrix) -
     recipe = preparation.recipe
     with torch.inference_mode():
         inputs = torch.from_numpy(features).to(next(network.parameters()).device)
-        answers = answers_of(network, inputs, recipe).cpu().double()
+        answers = scores_of(network, inputs, recipe).cpu().double()
         if isinstance(recipe.label, Numeric):
             standard = preparation.numeric[recipe.label.name]
             return as_written(recipe.label, answers.numpy() * standard.scale + standard.mean)
         found: Predictions = (torch.softmax(answers, 1) if recipe.classes else torch.sigmoid(answers)).numpy()
     return found
+
+
+def scores_of(network: nn.Module, inputs: torch.Tensor, recipe: Recipe) -> torch.Tensor:
+    """Like `answers_of`, for rows that are judged or predicted: a program's `predict` may compute them."""
+    if (own := own_function(recipe, "predict")) is None:
+        return answers_of(network, inputs, recipe)
+    with explained("predict"):
+        # Without the targets, so that figures hold for rows that have none.
+        found = own(network, (inputs, None))
+        scores = found[0] if isinstance(found, tuple) else found
+    return _shaped("predict", scores, inputs.shape[0], recipe)
 
 
 def answers_of(network: nn.Module, inputs: torch.Tensor, recipe: Recipe) -> torch.Tensor:
@@ -174,10 +200,15 @@ def answers_of(network: nn.Module, inputs: torch.Tensor, recipe: Recipe) -> torc
         return found
     with explained("the model"):
         found = network(inputs)
-    shape = (len(inputs), len(recipe.classes)) if recipe.classes else (len(inputs),)
-    if not isinstance(found, torch.Tensor) or found.numel() != math.prod(shape) or found.shape[0] != len(inputs):
+    # Models of Hugging Face answer with an object that has the logits.
+    return _shaped("The model", getattr(found, "logits", found), inputs.shape[0], recipe)
+
+
+def _shaped(who: str, found: Any, rows: int, recipe: Recipe) -> torch.Tensor:
+    shape = (rows, len(recipe.classes)) if recipe.classes else (rows,)
+    if not isinstance(found, torch.Tensor) or found.numel() != math.prod(shape) or found.shape[:1] not in ((rows,), ()):
         given = tuple(found.shape) if isinstance(found, torch.Tensor) else type(found).__name__
-        raise ProgramError(f"The model gives {given} for {len(inputs)} rows, where a tensor of {shape} is needed.")
+        raise ProgramError(f"{who} gives {given} for {rows} rows, where a tensor of {shape} is needed.")
     return found.reshape(shape)
 
 
@@ -186,7 +217,7 @@ Loss = Callable[[nn.Module, torch.Tensor, torch.Tensor, torch.Tensor | None], to
 
 def _loss(recipe: Recipe) -> Loss:
     """The mean loss of a batch, from the network, its inputs, the labels, and how much each row counts."""
-    if isinstance(recipe.model, Program) and (own := functions_of(recipe.model).get("loss")) is not None:
+    if (own := own_function(recipe, "loss")) is not None:
         return lambda network, inputs, truth, _counts: _own_loss(own, network, inputs, truth)
 
     def mean(
@@ -212,13 +243,17 @@ def _compared(recipe: Recipe, answers: torch.Tensor, truth: torch.Tensor, reduct
     if isinstance(recipe.label, Numeric):
         return nn.functional.mse_loss(answers, truth, reduction=reduction)
     if recipe.classes:
-        return nn.functional.cross_entropy(answers, truth.long(), reduction=reduction)
+        return nn.functional.cross_entropy(answers, truth, reduction=reduction)
     positive = torch.tensor(recipe.training.positive_weight, device=answers.device)
     return nn.functional.binary_cross_entropy_with_logits(answers, truth, pos_weight=positive, reduction=reduction)
 
 
+def _rate(training: Training, training_round: int) -> float:
+    return training.learning_rate * training.learning_rate_decay**training_round
+
+
 def _optimiser(training: Training, network: nn.Module, training_round: int) -> Optimiser:
-    rate = training.learning_rate * training.learning_rate_decay**training_round
+    rate = _rate(training, training_round)
     parameters: list[tuple[torch.Tensor, float]] = [
         (value, training.weight_decay if name.endswith("weight") else 0.0)
         for name, value in network.named_parameters()
@@ -239,19 +274,3 @@ def _digest(features: Matrix, labels: Floats) -> str:
     found = hashlib.sha256(features.reshape(-1).data)
     found.update(labels.data)
     return found.hexdigest()
-
-
-def batches_of(seed: str, rows: int, batch_rows: int | None) -> Iterator[list[torch.Tensor | None]]:
-    """Per epoch the batches of row numbers; one None stands for all rows at once.
-
-    None has under five rows: with a weight decay that lets a model forget all but its last step, the update would be
-    that of a single row. The last rows go with those before them where they are too few.
-    """
-    if batch_rows is None or batch_rows >= rows:
-        yield from itertools.repeat([None])
-        return
-    source = np.random.default_rng(int.from_bytes(hashlib.sha256(seed.encode()).digest(), "big"))
-    starts = range(0, max(1, rows - CATEGORY_ROWS_MIN + 1), max(batch_rows, CATEGORY_ROWS_MIN))
-    while True:
-        order = torch.from_numpy(source.permutation(rows))
-        yield [order[start:stop] for start, stop in itertools.pairwise([*starts, rows])]

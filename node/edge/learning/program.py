@@ -15,13 +15,14 @@ from typing import Any, Final
 import numpy as np
 import torch
 from torch import nn
+from torch.utils.data import Dataset, IterableDataset
 
 from node.base.ports import LearnerError
 from node.edge.learning.preparation import Preparation, width_of
 from node.edge.learning.recipe import FILES_VARIABLE, Program, Recipe
 from node.programs.source import run_source, why_it_failed
 
-FUNCTIONS: Final = ("build_model", "load_data", "loss")
+FUNCTIONS: Final = ("build_model", "load_data", "loss", "predict", "train")
 """What Lepton calls; a program may define other names for itself."""
 SHARE: Final = 1024.0
 """Averages of normalisation are divided by this where they travel."""
@@ -38,6 +39,11 @@ class ProgramError(LearnerError):
 def functions_of(program: Program) -> Mapping[str, Callable[..., Any]]:
     """The program's own functions of those that Lepton calls. Raises `ProgramError`."""
     return _functions_in(program.source)
+
+
+def own_function(recipe: Recipe, name: str) -> Callable[..., Any] | None:
+    """The function of this name in the recipe's program; None if there is none. Raises `ProgramError`."""
+    return functions_of(recipe.model).get(name) if isinstance(recipe.model, Program) else None
 
 
 @lru_cache(maxsize=1)
@@ -147,13 +153,12 @@ def put_tensors(module: nn.Module, tensors: Mapping[str, torch.Tensor]) -> None:
 
 def read_examples(recipe: Recipe, data: Path) -> tuple[np.ndarray[Any, Any], Any]:
     """(inputs, targets) as `load_data` gives them: two arrays with an entry for each example."""
-    assert isinstance(recipe.model, Program)
-    function = functions_of(recipe.model).get("load_data")
+    function = own_function(recipe, "load_data")
     if function is None:
         raise ProgramError("The recipe has no columns, and the program no function load_data(path, config).")
     with explained("load_data"):
         found = function(str(data), config_of(recipe))
-        inputs, targets = (_to_array(part) for part in found)
+        inputs, targets = _stacked(found) if isinstance(found, Dataset) else (_to_array(part) for part in found)
     if len(inputs) != len(targets):
         raise ProgramError(f"load_data returned {len(inputs)} inputs and {len(targets)} targets.")
     if not len(inputs):
@@ -161,6 +166,13 @@ def read_examples(recipe: Recipe, data: Path) -> tuple[np.ndarray[Any, Any], Any
     if targets.ndim != 1 or not np.isfinite(targets.astype(np.float64)).all():
         raise ProgramError("load_data must return one finite number for each target: a class's place, or a value.")
     return inputs, targets.astype(np.float64)
+
+
+def _stacked(dataset: Any) -> tuple[np.ndarray[Any, Any], np.ndarray[Any, Any]]:
+    """The inputs and targets of a `Dataset` of such pairs."""
+    examples = dataset if isinstance(dataset, IterableDataset) else (dataset[at] for at in range(len(dataset)))
+    pairs = [(_to_array(one), float(target)) for one, target in examples]
+    return np.array([one for one, _ in pairs]), np.array([target for _, target in pairs])
 
 
 def _to_array(part: Any) -> np.ndarray[Any, Any]:

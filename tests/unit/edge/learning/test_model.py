@@ -22,7 +22,8 @@ from node.edge.learning.alone import train_alone
 from node.edge.learning.child import Child
 from node.edge.learning.features import features_of, statistics_of
 from node.edge.learning.initial import initial_parameters
-from node.edge.learning.model import batches_of, predictions, train
+from node.edge.learning.batches import batches_of
+from node.edge.learning.model import predictions, train
 from node.edge.learning.modelfile import open_model, write_model
 from node.edge.learning.optimisers import Adam, Sgd
 from node.edge.learning.predict import predict, score

@@ -223,3 +223,89 @@ def test_large_models_are_trained_on_all_cores_and_small_ones_on_one(monkeypatch
     assert (large_on, small_on) == (3, 1)
     assert small == torch.device("cpu")
     assert large.type == ("cuda" if torch.cuda.is_available() else "mps" if torch.mps.is_available() else "cpu")
+
+
+OWN_LOOP = """
+import torch
+from torch import nn
+
+class TwoHeads(nn.Module):
+    def __init__(self, inputs):
+        super().__init__()
+        self.body = nn.Sequential(nn.Linear(inputs, 16), nn.Tanh())
+        self.label, self.again = nn.Linear(16, 1), nn.Linear(16, inputs)
+
+    def forward(self, rows):
+        return {"label": self.label(self.body(rows)).squeeze(1), "again": self.again(self.body(rows))}
+
+def build_model(config):
+    return TwoHeads(config["inputs"])
+
+def train(model, batches, config):
+    assert config["round"] >= 1 and config["device"] == "cpu"
+    optimiser = torch.optim.RMSprop(model.parameters(), config["learning_rate"])
+    for step, (rows, targets) in enumerate(batches, 1):
+        found = model(rows)
+        error = nn.functional.binary_cross_entropy_with_logits(found["label"], targets)
+        optimiser.zero_grad()
+        (error + 0.01 * nn.functional.mse_loss(found["again"], rows)).backward()
+        optimiser.step()
+    assert step == len(batches)
+    return error
+
+def predict(model, batch):
+    rows, targets = batch
+    return model(rows)["label"], targets
+"""
+
+
+def test_a_program_may_bring_its_own_loop_and_say_what_its_model_predicts(data):
+    assert judge(train_alone(recipe(OWN_LOOP), [data], 4), [data]).auc > 0.95
+
+
+def test_a_loop_that_does_nothing_leaves_the_model_as_it_was(data):
+    idle = recipe(f"{ADAPTED}\ndef train(model, batches, config): pass")
+
+    assert train_alone(idle, [data], 1) == train_alone(idle, [data], 2)
+
+
+@pytest.mark.parametrize(
+    ("function", "words"),
+    [
+        ("def train(model, batches, config): return model", "train returned Adapted"),
+        ("def train(model, batches, config): return float('nan')", "The loss is not a number in training round 1"),
+        ("def train(model, batches, config): 1 / 0", "failed in train, line 19: ZeroDivisionError"),
+        ("def predict(model, batch): return [1]", "predict gives list for 32 rows"),
+    ],
+)
+def test_the_author_hears_what_is_wrong_with_an_own_loop_or_prediction(data, function, words):
+    with pytest.raises(LearnerError, match=words):
+        judge(train_alone(recipe(f"{ADAPTED}\n{function}"), [data], 1), [data])
+
+
+def test_a_program_may_give_its_examples_as_a_dataset(tmp_path):
+    source = """
+import torch
+from torch import nn
+
+class Words(torch.utils.data.Dataset):
+    def __init__(self, path):
+        with open(path) as file:
+            self.words = file.read().split()
+
+    def __len__(self):
+        return len(self.words)
+
+    def __getitem__(self, at):
+        return torch.tensor(list(self.words[at].encode())), "a" in self.words[at]
+
+def build_model(config):
+    return nn.Sequential(nn.EmbeddingBag(256, 4), nn.Linear(4, 1))
+
+def load_data(path, config):
+    return Words(path)
+"""
+    path = tmp_path / "words.txt"
+    path.write_text("cat dog rat hen ant fox " * 20)
+
+    assert judge(train_alone(recipe(source, columns=[]), [path], 5), [path]).accuracy == 1
