@@ -5,6 +5,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, cast
 
@@ -89,19 +90,30 @@ class Models:
 
         return await aside(predicted)
 
-    async def export(self, model: Path | str, out: Path | str) -> None:
-        """Write a model with its preparation as ONNX. Needs the package `onnx`."""
-        try:
-            from node.edge.learning.onnxfile import write_onnx
-        except ModuleNotFoundError as error:
-            if error.name != "onnx":
-                raise
+    async def export(self, model: Path | str, out: Path | str, *, data: Path | str | None = None) -> None:
+        """Write a model with its preparation as ONNX. Needs the extra `onnx`.
+
+        A program that reads its data itself needs some as `data`; only their shape gets into the file.
+        """
+        if not all(map(find_spec, ("onnx", "onnxscript"))):
             raise InvalidArgument(
-                "this needs the package onnx: install Lepton with its extra, as pip install '.[onnx]'"
-            ) from error
+                "this needs the packages onnx and onnxscript: install Lepton with its extra, as pip install '.[onnx]'"
+            )
+        # They load torch, which neither the daemon nor other calls may.
+        from node.edge.learning import apart
+        from node.edge.learning.onnxfile import write_onnx
+
         path, _ = await self._file_of(model)
+
+        def exported() -> bytes:
+            content = _read(path)
+            if program_in(open_model(content)[0]) is None:
+                return write_onnx(content)
+            return apart.export(own_learner(self._session.folder), content, None if data is None else Path(data))
+
+        graph = await aside(exported)
         with draft_of(Path(out), mode=0o666) as file:
-            file.write(write_onnx(_read(path)))
+            file.write(graph)
 
     async def restore(self, model: str) -> Path:
         """Bring back a model that is not in the member's folder any more, from the job's other participants."""

@@ -131,15 +131,19 @@ def export(
     out: Annotated[Path, typer.Option("--out", "-o", help="The .onnx file to write.")],
     model: Annotated[Path | None, typer.Option("--model", help="Or a safetensors file; it needs no daemon.")] = None,
     version: VersionArgument = "",
+    data: Annotated[
+        Path | None, typer.Option("--data", help="For a program with load_data: a file that shows its inputs' shape.")
+    ] = None,
 ) -> None:
     """Write a model with its preparation as ONNX, for programs that know nothing of Lepton.
 
     The file has one input for each column, of shape (rows, 1): numbers as double, categories as text, yes and no as 1
-    and 0 in double. A gap is NaN, or an empty text. It answers what `lepton model predict` does.
+    and 0 in double. A gap is NaN, or an empty text. It answers what `lepton model predict` does. A program with
+    load_data has one input instead, `examples`, which takes what that function gives.
 
     Example: lepton model export --model model.safetensors --out model.onnx
     """
-    ask(context.obj, lambda member: member.models.export(_named(model, version), out))
+    ask(context.obj, lambda member: member.models.export(_named(model, version), out, data=data))
     console.print(f"written to {out}", soft_wrap=True, markup=False)
 
 

@@ -15,7 +15,7 @@ from node.base.figures import Evaluation
 from node.edge.learning.preparation import PREPARATION_BYTES_MAX
 from node.edge.learning.recipe import PARAMETERS_MAX, Part
 from node.edge.learning.statistics import BLOB_BYTES_MAX
-from node.programs.framing import FrameError
+from node.programs.framing import BODY_BYTES_MAX, FrameError
 
 ROWS_MAX: Final = 2**53
 JSON_BYTES_MAX: Final = 1 << 28
@@ -121,7 +121,14 @@ class JsonAnswer(Part):
     notes: tuple[str, ...] = ()
 
 
-Done = TypeVar("Done", StatisticsAnswer, StartAnswer, PrepareAnswer, TrainAnswer, JudgeAnswer, JsonAnswer)
+class ExportAnswer(Part):
+    """The answer to `export`. Its part: an ONNX file."""
+
+    kind: Literal["done"]
+    parts: tuple[Annotated[int, Field(ge=0, le=BODY_BYTES_MAX)]]
+
+
+Done = TypeVar("Done", ExportAnswer, StatisticsAnswer, StartAnswer, PrepareAnswer, TrainAnswer, JudgeAnswer, JsonAnswer)
 
 
 def read_answer(header: bytes, body_length: int, done: type[Done]) -> ProgressAnswer | FailedAnswer | Done:

@@ -10,7 +10,7 @@ from pydantic import TypeAdapter, ValidationError
 from node.base.errors import faults_in_words
 from node.base.ports import LearnerError
 from node.base.types import Digest
-from node.edge.learning.answers import JsonAnswer
+from node.edge.learning.answers import ExportAnswer, JsonAnswer
 from node.edge.learning.learner import ProcessLearner
 from node.edge.learning.modelfile import open_model
 from node.edge.learning.trial import TRIAL, Trial
@@ -53,6 +53,13 @@ def predict(
     for line in done.notes:
         note(line)
     return _checked(_PREDICTIONS, found)
+
+
+def export(learner: ProcessLearner, file: bytes, data: Path | None) -> bytes:
+    """See `onnxfile.write_onnx`."""
+    preparation, _ = open_model(file)
+    _, (found,) = _run(learner, learner.ask(_JOB, {"do": "export"}, [preparation, file], ExportAnswer, data=data))
+    return found
 
 
 def _run(learner: ProcessLearner, asked: Awaitable[T]) -> T:

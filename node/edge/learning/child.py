@@ -70,6 +70,8 @@ class Child:
                     self._try(header, parts[0])
                 case "predict":
                     self._predict(header, parts[1])
+                case "export":
+                    self._export(header, parts[1])
                 case other:
                     raise FrameError(f"there is no request {other}")
         except LearnerError as error:
@@ -113,6 +115,12 @@ class Child:
             model, Path(header["data"]), notes.append, accepted=header["accepted"], read_as=header["read_as"]
         )
         self._answer({"kind": "done", "notes": notes}, [canonical_json(found)])
+
+    def _export(self, header: dict[str, Any], model: bytes) -> None:
+        # Imported here, because onnx is an optional dependency.
+        from node.edge.learning.onnxfile import write_onnx
+
+        self._answer({"kind": "done"}, [write_onnx(model, Path(header["data"]) if "data" in header else None)])
 
     def _rows(self, preparation: bytes, data: Path, split_key: bytes) -> _Warm:
         """The rows as features; read again only if the file or the preparation is another."""

@@ -1,36 +1,45 @@
 """Writes a model with its preparation as an ONNX graph, for programs that know nothing of Lepton.
 
 The graph takes one input for each column, of shape (rows, 1): numbers as double, categories as text, yes and no as 1
-and 0 in double. A gap is NaN, or an empty text. It needs the package `onnx`, which the extra of this name installs.
+and 0 in double. A gap is NaN, or an empty text. Where a program reads its data itself, the one input `examples` takes
+what its `load_data` gives. This needs the packages of the extra `onnx`.
 """
 
 import math
+from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
 import onnx
-from onnx import TensorProto, helper, numpy_helper
+from onnx import TensorProto, compose, helper, numpy_helper
 
-from node.base.ports import LearnerError
 from node.edge.learning.modelfile import finite_parameters, open_model
 from node.edge.learning.preparation import Preparation, read_preparation
-from node.edge.learning.recipe import Boolean, Categorical, Logistic, Numeric, Perceptron
+from node.edge.learning.recipe import Boolean, Categorical, Numeric, Program
+from node.edge.learning.tracing import trace
 
-OPSET: Final = 17
+OPSET: Final = 18
 ML_OPSET: Final = 3
-IR_VERSION: Final = 8
-"""Of 2022: runtimes that are older than these do not matter any more."""
+IR_VERSION: Final = 10
+"""Of 2024, and what PyTorch writes."""
+EXAMPLES: Final = "examples"
 
 
-def write_onnx(file: bytes) -> bytes:
-    """The model file as an ONNX graph. Its output is what `predict` answers. Raises `LearnerError`."""
+def write_onnx(file: bytes, data: Path | None = None) -> bytes:
+    """The model file as an ONNX graph. Its output is what `predict` answers. Raises `LearnerError`.
+
+    `data` shows the inputs' shape, where a program reads them itself.
+    """
     preparation, parameters = open_model(file)
     plan = read_preparation(preparation)
-    if not isinstance(plan.recipe.model, Logistic | Perceptron):
-        raise LearnerError(f"A model of the kind {plan.recipe.model.kind} has no form in ONNX.")
     graph = _Graph()
-    features = [part for column in plan.recipe.columns for part in graph.column(plan, column)]
-    answers = graph.network(plan, parameters, graph.add("Concat", features, axis=1))
+    columns = [part for column in plan.recipe.columns for part in graph.column(plan, column)]
+    features = graph.add("Concat", columns, axis=1) if columns else None
+    if isinstance(plan.recipe.model, Program):
+        answers = graph.program(trace(plan, parameters, data, OPSET), features)
+    else:
+        assert features is not None, "only a program does without columns"
+        answers = graph.network(plan, parameters, features)
     output = graph.answer(plan, answers)
     model = helper.make_model(
         helper.make_graph(graph.nodes, "lepton", graph.inputs, [output], graph.constants),
@@ -127,6 +136,19 @@ class _Graph:
             if layer < count - 1:
                 features = self.add("Relu", [features])
         return self.add("Cast", [features], to=TensorProto.DOUBLE)
+
+    def program(self, traced: Any, features: str | None) -> str:
+        """The answers of a program's model, of shape (rows, answers). Without features, its input is the graph's."""
+        inner = compose.add_prefix_graph(traced.graph, "program/")
+        (first,), (last,) = inner.input, inner.output
+        if features is None:
+            self.inputs.append(helper.make_value_info(EXAMPLES, first.type))
+        for node in inner.node:
+            # These are stack traces, with paths of this machine.
+            node.ClearField("metadata_props")
+        self.nodes += [helper.make_node("Identity", [features or EXAMPLES], [first.name]), *inner.node]
+        self.constants += inner.initializer
+        return self.add("Cast", [last.name], to=TensorProto.DOUBLE)
 
     def answer(self, plan: Preparation, answers: str) -> Any:
         """The graph's output: a probability, one for each class, or a number."""

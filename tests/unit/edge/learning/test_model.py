@@ -19,10 +19,10 @@ import torch
 from node.base.ports import LearnerError
 from node.base.types import OrgId
 from node.edge.learning.alone import train_alone
+from node.edge.learning.batches import batches_of
 from node.edge.learning.child import Child
 from node.edge.learning.features import features_of, statistics_of
 from node.edge.learning.initial import initial_parameters
-from node.edge.learning.batches import batches_of
 from node.edge.learning.model import predictions, train
 from node.edge.learning.modelfile import open_model, write_model
 from node.edge.learning.optimisers import Adam, Sgd

@@ -2,20 +2,33 @@
 
 import json
 import random
+from pathlib import Path
 
 import numpy as np
 import onnxruntime
 import pytest
 
+import node.local
+from node.api import Member
+from node.base.ports import LearnerError
 from node.edge.learning.alone import train_alone
 from node.edge.learning.onnxfile import write_onnx
 from node.edge.learning.predict import predict
+from node.edge.learning.program import read_examples
+from node.edge.learning.recipe import FILES_VARIABLE, parse_recipe
+from node.edge.learning.shipped import shipped
+from node.local.plan import read_scenario
 
 COLUMNS = [
     {"kind": "numeric", "name": "age", "missing": [0, "?"]},
     {"kind": "numeric", "name": "income", "transform": "signed_log", "indicate_missing": False},
     {"kind": "categorical", "name": "town", "categories": ["Bern", "Köln", "Lyon"], "missing": ["-"]},
     {"kind": "boolean", "name": "smokes"},
+]
+MODELS = [
+    {"kind": "logistic"},
+    {"kind": "mlp", "hidden": [8, 4]},
+    {"kind": "program", "source": shipped()["perceptron"]},
 ]
 LABELS = {
     "truth": "ill",
@@ -47,7 +60,12 @@ def inputs_of(rows):
     return found | {"town": np.array([row["town"] for row in rows], object).reshape(-1, 1)}
 
 
-@pytest.mark.parametrize("model", [{"kind": "logistic"}, {"kind": "mlp", "hidden": [8, 4]}], ids=["linear", "deep"])
+@pytest.fixture(autouse=True)
+def _process_for_programs(monkeypatch, tmp_path):
+    monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
+
+
+@pytest.mark.parametrize("model", MODELS, ids=lambda model: model["kind"])
 @pytest.mark.parametrize("label", LABELS)
 def test_the_graph_answers_what_predict_does(tmp_path, model, label):
     rows = list(rows_of(300, label))
@@ -62,3 +80,20 @@ def test_the_graph_answers_what_predict_does(tmp_path, model, label):
     (found,) = session.run(None, inputs_of(rows))
 
     np.testing.assert_allclose(found, expected, rtol=1e-5, atol=1e-5)
+
+
+async def test_the_graph_of_a_program_that_reads_images_takes_them(tmp_path):
+    data = Path(node.local.__file__).parent / "scenarios/digits/east.parquet"
+    recipe = json.dumps({**read_scenario("digits").recipe, "model": {"kind": "program", "source": shipped()["digits"]}})
+    file, model, out = train_alone(recipe.encode(), [data], 1), tmp_path / "model.safetensors", tmp_path / "model.onnx"
+    model.write_bytes(file)
+    images, _ = read_examples(parse_recipe(recipe.encode()), data)
+
+    await Member(tmp_path).models.export(model, out, data=data)
+
+    session = onnxruntime.InferenceSession(out.read_bytes(), providers=["CPUExecutionProvider"])
+    (found,) = session.run(None, {"examples": images})
+    np.testing.assert_allclose(found, [list(answer.values()) for answer in predict(file, data)], atol=1e-5)
+    assert b"site-packages" not in out.read_bytes()
+    with pytest.raises(LearnerError, match="add --data FILE"):
+        write_onnx(file)
