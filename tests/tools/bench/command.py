@@ -39,7 +39,7 @@ def _options(description: str) -> argparse.Namespace:
         "part",
         nargs="?",
         choices=part_names(),
-        help="the part to measure (default: all but scenarios, memory, gigabyte, wan)",
+        help="the part to measure (default: all but those that take very long)",
     )
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write the results to this JSON file")
     return parser.parse_args()

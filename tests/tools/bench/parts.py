@@ -8,6 +8,7 @@ from node.local.plan import read_scenario
 from tests.tools.bench.averaging import measure_averaging
 from tests.tools.bench.busy import measure_busy
 from tests.tools.bench.catchup import measure_catch_up
+from tests.tools.bench.compute import measure_compute, measure_plans
 from tests.tools.bench.consensus import measure_consensus
 from tests.tools.bench.daemon import measure_daemon
 from tests.tools.bench.figures import Figure
@@ -91,6 +92,14 @@ PARTS: Mapping[str, Part] = {
         ("add_over_crypto", "fetch_over_stream", "resident_mb"),
         lambda place: measure_sharing(place.root),
         seconds_max=300,
+    ),
+    "compute-daemons": Part(
+        ("wall_over_work", "empty_items_over_dask", "killed_over_share"),
+        lambda place: measure_compute(place.root),
+        seconds_max=600,
+    ),
+    "compute-plans": Part(
+        ("plan_over_bound", "jain_index"), lambda place: measure_plans(), seconds_max=3_600, on_request=True
     ),
     "web": Part(
         ("page_kb", "page_over_bare", "viewers_block_p99_over_alone"),
