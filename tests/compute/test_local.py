@@ -151,3 +151,11 @@ async def test_a_pool_takes_no_more_than_its_size(engine):
     for spans in at_once:
         assert all(first[1] <= second[0] for first, second in pairwise(spans))
     assert at_once[0][0][0] < at_once[1][-1][1]
+
+
+async def test_a_new_program_takes_the_place_of_idle_processes(engine):
+    for number in range(4):
+        found = await results(engine, program(f"time.sleep(0.1); return {number}"), range(4))
+
+        assert [one.value for one in found.values()] == [number] * 4
+        assert len(engine.processes()) <= 2

@@ -40,6 +40,8 @@ class LocalEngine:
         self._room = Room(total or whole_machine())
         self._confines = confines
         self._warm: list[_Warm] = []
+        self._starting: list[Resources] = []
+        """What the processes need that are being started."""
         self._watching: asyncio.Task[None] | None = None
 
     async def capacity(self) -> Resources:
@@ -73,28 +75,39 @@ class LocalEngine:
             finally:
                 warm.idle_since = time.monotonic()
                 if not warm.worker.lives:
-                    self._warm.remove(warm)
+                    await self._end(warm)
 
     async def _process_for(self, work: WorkRange, gpus: tuple[int, ...]) -> _Warm:
         """A process with the range's program: an idle one, or a new one."""
         key = _key(work, gpus)
-        idle = [warm for warm in self._warm if warm.idle_since is not None]
-        for warm in idle:
+        for warm in self._idle():
             if warm.key == key and warm.worker.lives:
                 warm.idle_since = None
                 return warm
-        while idle and not fits([work.needs, *(warm.needs for warm in self._warm)], self._room.total):
-            await self._end(idle.pop(0))
-        worker = await Worker.start(work, gpus, is_confined=self._confines(work.program))
+        self._starting.append(work.needs)
+        try:
+            # Looked up anew each time: while one process ends, other ranges take or end idle ones, too.
+            while (idle := self._idle()) and not self._all_fit():
+                await self._end(idle[0])
+            worker = await Worker.start(work, gpus, is_confined=self._confines(work.program))
+        finally:
+            self._starting.remove(work.needs)
         warm = _Warm(key, worker, work.needs, work.pool)
         self._warm.append(warm)
         if self._watching is None or self._watching.done():
             self._watching = asyncio.create_task(self._watch())
         return warm
 
+    def _idle(self) -> list[_Warm]:
+        return [warm for warm in self._warm if warm.idle_since is not None]
+
+    def _all_fit(self) -> bool:
+        return fits([*self._starting, *(warm.needs for warm in self._warm)], self._room.total)
+
     async def _end(self, warm: _Warm) -> None:
-        self._warm.remove(warm)
-        await warm.worker.close()
+        if warm in self._warm:
+            self._warm.remove(warm)
+            await warm.worker.close()
 
     async def _watch(self) -> None:
         """End processes that take too much, or have nothing to do."""

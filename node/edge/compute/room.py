@@ -82,7 +82,8 @@ class Room:
     def _serve(self) -> None:
         for place in tuple(self._waiting):
             in_pool = [other.needs for other in self._taken if other.pool == place.pool]
-            if not fits([place.needs, *in_pool], place.pool_size):
+            # A cancelled one leaves the queue only when its task runs again.
+            if place.gpus.cancelled() or not fits([place.needs, *in_pool], place.pool_size):
                 continue
             if not fits([place.needs, *(other.needs for other in self._taken)], self.total):
                 # Whoever comes later waits, too: small items would keep a large one out for ever.

@@ -176,6 +176,8 @@ class TaskEngine(Capability):
         if (running := self._tasks.pop(place, None)) is not None:
             running.cancel()
             await asyncio.wait((running,))
+            # One that was cancelled before it began has not removed itself.
+            self._running.pop(place, None)
         await asyncio.to_thread(self._shelf.forget_run, place)
         self._wake()
 
