@@ -1,6 +1,5 @@
 """Tasks: programs that run for many items, wherever there is room."""
 
-import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +20,7 @@ class Waiting:
 
     task: str
     results: list[dict[str, Any]]
+    """For each item its `value` or `failure`, and the paths of its `files`."""
 
 
 class Tasks:
@@ -70,7 +70,7 @@ class Tasks:
     def waiting(self, task: str = "") -> Sequence[Waiting]:
         """The results of others' tasks that wait here for a person, where `review` in node.toml holds them."""
         return [
-            Waiting(place.task.hex(), json.loads(self._shelf.held_result(place).read_bytes())["items"])
+            Waiting(place.task.hex(), self._shelf.to_review(place))
             for place in self._shelf.waiting()
             if place.task.hex().startswith(task)
         ]

@@ -98,6 +98,11 @@ class ItemResult:
     """The names of its files in `out`."""
 
 
+def without_details(failure: str) -> str:
+    """What failed and where, without the error's own text, which follows the first colon and may quote data."""
+    return failure.partition(": ")[0]
+
+
 class WorkEngine(Protocol):
     """Runs ranges on this organisation's machines."""
 

@@ -42,8 +42,8 @@ def run(
 ) -> None:
     """Run a task: find machines, run all items, collect and combine the results.
 
-    All members see for ever the task's name and size, which data sets it works on, and for which purpose. Program,
-    items and files go only to those who run them.
+    All members see for ever the task's name and size, which data sets it works on, and for which purpose. While it
+    runs, any member can fetch its program, items and files.
 
     Example: lepton --dir cleveland task run task.toml
     """
@@ -143,8 +143,8 @@ def review(
         print_json([asdict(one) for one in found])
         return
     for one in found:
-        rows = [("value", jsonlib.dumps(item["value"])) for item in one.results]
-        print_table(f"results for {one.task[:12]}", ["", ""], rows)
+        typer.echo(f"what would leave for the task {one.task[:12]}:")
+        typer.echo(legible(jsonlib.dumps(one.results, indent=1, ensure_ascii=False)))
     said = "released" if release else "withheld" if withhold else "waiting for you"
     console.print(f"{len(found)} results {said}")
 

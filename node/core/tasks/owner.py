@@ -8,6 +8,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from node.base.types import Digest, OrgId
+from node.base.work import without_details
 from node.core.tasks.pools import Pool
 from node.core.tasks.worker import Submission
 from node.ledger.contracts import tasks
@@ -114,7 +115,7 @@ class Owner:
         for id_ in tasks.active(book, self.org):
             why = self._why_broken(book, id_) or _why_over(book, id_, time_ms)
             if why is not None:
-                found.append(Submission("stop", Stop(id_, why[:REASON_CHARACTERS_MAX])))
+                found.append(Submission("stop", Stop(id_, as_reason(why))))
         return found
 
     def _why_broken(self, book: View, id_: Digest) -> str | None:
@@ -122,7 +123,8 @@ class Owner:
         task, failures = tasks.task(book, id_), self._failures.get(id_, [])
         assert task is not None, "it is active"
         is_broken = id_ not in self._works and len(failures) >= min(FAILURES, task.terms.items)
-        return failures[-1] if is_broken and not task.terms.sources else None
+        # The ledger keeps this for ever. The owner finds the whole reason among the results.
+        return without_details(failures[-1]) if is_broken and not task.terms.sources else None
 
 
 def _why_over(book: View, id_: Digest, time_ms: int) -> str | None:
@@ -135,6 +137,11 @@ def _why_over(book: View, id_: Digest, time_ms: int) -> str | None:
     if why is None:
         return None
     return "; ".join([why, *(f"{org}: {reason}" for org, reason in refusals(book, id_))])
+
+
+def as_reason(text: str) -> str:
+    """The text as one short line, as the contract wants reasons."""
+    return "".join(one if one.isprintable() else " " for one in text)[:REASON_CHARACTERS_MAX]
 
 
 def refusals(book: View, id_: Digest) -> list[tuple[OrgId, str]]:

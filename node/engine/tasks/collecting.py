@@ -10,6 +10,7 @@ from typing import Any
 from node.base.types import Digest, OrgId
 from node.base.work import FILES_BYTES_MAX, ItemResult, WorkError
 from node.core.tasks import Collect
+from node.core.tasks.owner import as_reason
 from node.engine.exchange import Fetcher, File, Liars, Search, Watch
 from node.engine.exchange.fetching import Piece
 from node.engine.tasks.documents import DOCUMENT_BYTES_MAX, DocumentError, Outcome, Results, read_results, same
@@ -18,7 +19,7 @@ from node.engine.tasks.requests import TaskResult, TaskResultFile
 from node.engine.tasks.running import Place, RangeRunner
 from node.engine.tasks.shelf import Shelf
 from node.ledger.contracts.tasks import Due, Judgement, RangeId, Task
-from node.ledger.contracts.tasks.types import AGAIN_MAX, REASON_CHARACTERS_MAX
+from node.ledger.contracts.tasks.types import AGAIN_MAX
 
 SHOWN_CHARACTERS_MAX = 200
 
@@ -116,8 +117,7 @@ class Collector:
     async def _refused(self, due: Due, fault: str) -> Judged:
         """A judgement by which the runner takes no further part, and others do anew what it did."""
         spans = await asyncio.to_thread(self._shelf.forget_results, due.task, due.runner)
-        words = "".join(one if one.isprintable() else " " for one in fault)[:REASON_CHARACTERS_MAX]
-        return Judged(Judgement(due.start, due.runner, 0, words, tuple(spans[:AGAIN_MAX])))
+        return Judged(Judgement(due.start, due.runner, 0, as_reason(fault), tuple(spans[:AGAIN_MAX])))
 
 
 def _shown(value: Any) -> str:

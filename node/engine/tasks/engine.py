@@ -70,7 +70,9 @@ class TaskEngine(Capability):
         self._state = parts.state
         self._shelf = Shelf(parts.folder)
         self._inputs = InputStore(parts.org, self._shelf, parts.fetcher, self._task)
-        self._runner = RangeRunner(parts.org, parts.work, self._inputs, self._shelf, parts.data, parts.leaving)
+        self._runner = RangeRunner(
+            parts.org, parts.work, self._inputs, self._shelf, parts.data, parts.leaving, parts.log
+        )
         self._collector = Collector(parts.org, parts.fetcher, self._inputs, self._shelf, self._runner)
         self._worker, self._owner, self._lender = Worker(parts.org), Owner(parts.org), Lender(parts.org)
         self._running: dict[RangeId, Pool] = {}

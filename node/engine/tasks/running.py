@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from node.base.crypto import digest
 from node.base.ports import LearnerError
 from node.base.types import Digest, OrgId
-from node.base.work import FILES_BYTES_MAX, ItemResult, Resources, WorkEngine, WorkError, WorkRange
+from node.base.work import FILES_BYTES_MAX, ItemResult, Resources, WorkEngine, WorkError, WorkRange, without_details
 from node.engine.exchange import Liars
 from node.engine.tasks.documents import (
     DOCUMENT_BYTES_MAX,
@@ -64,7 +64,14 @@ class RangeRunner:
     """Runs ranges for one member."""
 
     def __init__(
-        self, org: OrgId, engine: WorkEngine, inputs: InputStore, shelf: Shelf, data: DataSets, leaving: Leaving
+        self,
+        org: OrgId,
+        engine: WorkEngine,
+        inputs: InputStore,
+        shelf: Shelf,
+        data: DataSets,
+        leaving: Leaving,
+        log: Callable[[str], None],
     ) -> None:
         self._org = org
         self._engine = engine
@@ -72,6 +79,7 @@ class RangeRunner:
         self._shelf = shelf
         self._data = data
         self._leaving = leaving
+        self._log = log
 
     async def run(
         self, range_: RangeId, count: int, task: Task, where: Place, on_item: Callable[[int], None]
@@ -185,8 +193,10 @@ class RangeRunner:
         return outcome(result, files)
 
     def _keep(self, range_: RangeId, task: Task, outcomes: list[Outcome]) -> None:
-        content = Results(items=outcomes).model_dump_json().encode()
         is_about_data = bool(task.terms.sources) and task.owner != self._org
+        if is_about_data:
+            outcomes = [self._without_rows(range_, one) for one in outcomes]
+        content = Results(items=outcomes).model_dump_json().encode()
         size = len(content) + sum(
             self._shelf.run_file(range_, index, name).stat().st_size
             for index, one in enumerate(outcomes)
@@ -194,6 +204,7 @@ class RangeRunner:
         )
         most = self._leaving.bytes_max if is_about_data else DOCUMENT_BYTES_MAX + FILES_BYTES_MAX * len(outcomes)
         if size > most or len(content) > DOCUMENT_BYTES_MAX:
+            self._shelf.drop_files(range_)
             why = f"The results have {size} bytes, and {most} may leave {self._org}."
             content = (
                 Results(items=[Outcome(seconds=one.seconds, failure=why) for one in outcomes])
@@ -201,6 +212,14 @@ class RangeRunner:
                 .encode()
             )
         self._shelf.keep_run(range_, content, is_held=is_about_data and self._leaving.is_reviewed)
+
+    def _without_rows(self, range_: RangeId, one: Outcome) -> Outcome:
+        """The outcome as it may leave. Errors quote cells, and whoever writes the task can bring such errors about."""
+        if one.failure is None or without_details(one.failure) == one.failure:
+            return one
+        self._log(f"the task {range_.task.hex()[:12]} failed on this member's data: {one.failure}")
+        why = f"{without_details(one.failure)}. The reason may quote rows, so it is only in the log of {self._org}."
+        return Outcome(seconds=one.seconds, failure=why[:FAILURE_CHARACTERS_MAX])
 
 
 def _resources(amount: Amount) -> Resources:

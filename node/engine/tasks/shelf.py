@@ -16,6 +16,7 @@ import json
 import shutil
 import time
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -52,6 +53,11 @@ class Shelf:
         make_private_folder(folder / "out")
         return folder
 
+    def drop_files(self, place: RangeId) -> None:
+        """Delete the files that a range wrote: its owner could fetch them by their names."""
+        with suppress(FileNotFoundError):
+            shutil.rmtree(self._run(place) / "out")
+
     def keep_run(self, place: RangeId, content: bytes, *, is_held: bool) -> None:
         """Keep what a range gave; `is_held` until the operator lets it leave."""
         self._write(self.held_result(place) if is_held else self.run_result(place), content)
@@ -69,6 +75,18 @@ class Shelf:
         names = (path.parent.name.split("-") for path in sorted(self._folder.glob("runs/*/held")))
         return [RangeId(Digest(bytes.fromhex(task)), int(start)) for task, start in names]
 
+    def to_review(self, place: RangeId) -> list[dict[str, Any]]:
+        """All that would leave of a result that waits: each item's value or failure, and where its files lie."""
+        held = Results.model_validate_json(self.held_result(place).read_bytes())
+        return [
+            {
+                "value": one.value,
+                "failure": one.failure,
+                "files": [str(self.run_file(place, at, name)) for name in one.files],
+            }
+            for at, one in enumerate(held.items)
+        ]
+
     def release(self, place: RangeId) -> None:
         """Let a result leave that waited for the operator."""
         self.held_result(place).replace(self.run_result(place))
@@ -77,6 +95,7 @@ class Shelf:
         """Give nothing in place of a result that waited for the operator."""
         held = Results.model_validate_json(self.held_result(place).read_bytes())
         nothing = [Outcome(seconds=one.seconds, failure=WITHHELD) for one in held.items]
+        self.drop_files(place)
         self._write(self.run_result(place), Results(items=nothing).model_dump_json().encode())
         self.held_result(place).unlink()
 

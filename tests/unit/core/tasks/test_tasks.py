@@ -105,14 +105,15 @@ def test_an_owner_stops_a_task_of_which_the_first_items_fail_and_one_that_is_lat
     assert owner.look(made.state, own, time_ms=made.time_ms) == []
     (late,) = owner.look(made.state, own, time_ms=made.time_ms + HOUR_MS)
     for _ in range(3):
-        owner.tried(id_, "line 2: no")
+        owner.tried(id_, "It failed in\nline 2: 'Ann' is no number")
 
     (broken,) = owner.look(made.state, own, time_ms=made.time_ms)
 
     assert isinstance(late, Submission)
     assert "start_within" in late.payload.why
     assert isinstance(broken, Submission)
-    assert broken.payload.why == "line 2: no"
+    assert broken.payload.why == "It failed in line 2"
+    made.call("ada", broken.method, broken.payload)
 
 
 def test_a_provider_lends_what_fits_and_takes_it_back_when_it_is_idle():
