@@ -7,11 +7,12 @@ import asyncio
 import tempfile
 import tomllib
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 from typing import Annotated, Any
 
 import pyarrow as pa
-from pydantic import BaseModel, ConfigDict, Field, ValidationError
+from pydantic import BaseModel, ConfigDict, Field, JsonValue, ValidationError
 
 from node.app.amounts import duration_ms, size_mb
 from node.app.compute import engine_of
@@ -21,8 +22,9 @@ from node.app.settings import Folder, read_settings
 from node.base.errors import ExplainedError, faults_in_words
 from node.base.kinds import TABLE_KINDS
 from node.base.types import Digest, data_owner
-from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange
+from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange, plain_file_name
 from node.engine.tasks import Inputs, Shelf
+from node.engine.tasks.documents import INPUT_FILE_BYTES_MAX, INPUT_FILES_MAX
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, Source
 from node.ledger.contracts.tasks.types import ITEMS_MAX
@@ -59,7 +61,7 @@ class TaskFile(BaseModel):
     files: list[str] = []
     """Beside the task file; they go to whoever runs an item."""
     split: int | list[Any] | str | None = None
-    config: dict[str, Any] = {}
+    config: dict[str, JsonValue] = {}
     needs: Needs = Needs()
     start_within: str = "30 min"
     run_at_most: str = "2 h"
@@ -84,16 +86,15 @@ def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest
     Raises `TaskFileError`, `AmountError`, `OSError`.
     """
     shelf, program = Shelf(Folder(root).tasks), _program(root, path, described.program)
-    files = {name: _content(path.parent / name) for name in described.files}
-    if len({Path(name).name for name in files}) < len(files):
+    files = [path.parent / name for name in described.files]
+    if len({file.name for file in files}) < len(files):
         raise TaskFileError(f"{path}: two of the `files` have the same name")
     with tempfile.TemporaryDirectory(prefix="lepton-task-") as folder:
-        parts = list(_parts(path, described, Path(folder)))
-        kept = {Path(name).name: shelf.keep_input(content) for name, content in files.items()}
-        if parts:
-            whole = _cut(described)
-            kept = {name: digest for name, digest in kept.items() if name not in whole}
-            kept |= {part.name: shelf.keep_input(part.read_bytes()) for part in parts}
+        parts = list(islice(_parts(path, described, Path(folder)), INPUT_FILES_MAX + 1))
+        files = [file for file in files if not parts or file.name not in _cut(described)] + parts
+        if len(files) > INPUT_FILES_MAX:
+            raise TaskFileError(f"{path}: a task has up to {INPUT_FILES_MAX} files and pieces: make the pieces larger")
+        kept = {file.name: shelf.keep_input(_content(file)) for file in files}
     needs = Amount(described.needs.cpu, size_mb(described.needs.memory), described.needs.gpu)
     items = [part.name for part in parts] or _items(root, path, described, program)
     count = items if isinstance(items, int) else len(items)
@@ -126,7 +127,7 @@ def _program(root: Path, path: Path, named: str) -> WorkProgram:
         return known
     beside = path.parent / named
     if beside.suffix == ".py" and beside.is_file():
-        return WorkProgram(beside.stem, _content(beside).decode("utf-8", "replace"))
+        return WorkProgram(beside.stem, _content(beside).decode("utf-8-sig", "replace"))
     allowed = [found for found in Programs(Folder(root)).allowed() if named and found.stem.startswith(named)]
     if len(allowed) == 1:
         return WorkProgram(named, allowed[0].read_text("utf-8"))
@@ -207,6 +208,13 @@ def _parts(path: Path, described: TaskFile, folder: Path) -> Iterator[Path]:
 
 def _content(path: Path) -> bytes:
     try:
+        plain_file_name(path.name)
+        if path.stat().st_size > INPUT_FILE_BYTES_MAX:
+            raise TaskFileError(
+                f'{path} has more than {INPUT_FILE_BYTES_MAX >> 20} MiB: cut it, as by split = "rows:10000"'
+            )
         return path.read_bytes()
+    except ValueError as error:
+        raise TaskFileError(f"rename {path}: {error}") from error
     except OSError as error:
         raise TaskFileError(f"cannot read {path}: {error.strerror}") from error

@@ -18,6 +18,7 @@ FILES_BYTES_MAX: Final = 64 << 20
 """Of all files that one item writes to `out`."""
 FILES_MAX: Final = 100
 """Files that one item may write."""
+FILE_NAME_BYTES_MAX: Final = 200
 
 Function = Literal["run", "split", "combine"]
 
@@ -96,6 +97,16 @@ class ItemResult:
     """Why there is no value, in words; None if there is one."""
     files: tuple[str, ...] = ()
     """The names of its files in `out`."""
+
+
+def plain_file_name(name: str) -> str:
+    """The name, if another member may give it to a file here. Raises `ValueError`."""
+    is_plain = name.isprintable() and "/" not in name and "\\" not in name and not name.startswith((".", "-"))
+    if not is_plain or not 0 < len(name.encode()) <= FILE_NAME_BYTES_MAX:
+        raise ValueError(
+            f"a file's name has up to {FILE_NAME_BYTES_MAX} bytes, no slash, and begins with no dot or dash"
+        )
+    return name
 
 
 def without_details(failure: str) -> str:

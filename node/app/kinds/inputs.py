@@ -1,11 +1,10 @@
 """What the programs of this package are given, tables and training jobs, and how much they may tell of others' rows."""
 
-import json
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from node.app.jobfile import read_job_file, with_program
+from node.app.jobfile import read_job_file
 from node.base.errors import ExplainedError
 from node.base.figures import STEPS, Evaluation
 from node.base.kinds import TABLE_KINDS
@@ -14,7 +13,7 @@ COUNT_STEP: Final = 5
 """Of others' rows, counts are told in steps of five, so that nothing tells of fewer."""
 
 
-RESULTS: Final = "results.json"
+RESULTS: Final = "result.json"
 """The result of an earlier search."""
 
 
@@ -45,7 +44,10 @@ def job_in(config: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
     """The recipe of the job file among the task's files, and the number of training rounds."""
     file = file_in(config, ".toml", ".json")
     described = read_job_file(file)
-    recipe: dict[str, Any] = json.loads(json.dumps(with_program(file, described["recipe"])))
+    recipe: dict[str, Any] = described["recipe"]
+    # This runs unasked and without walls, so it must neither run a job's program nor open the files that it names.
+    if {"file", "source"} & recipe.get("model", {}).keys():
+        raise InputError("This task trains only Lepton's own models. For a program, write a task program of your own.")
     return recipe, int(config.get("rounds", described["rounds"]))
 
 

@@ -14,7 +14,7 @@
 With `data` in place of the table, every member tries all settings on its own rows.
 
 Trials run side by side, so all are proposed before the first one ends. To go on from what a search has shown, run it
-again with its result as the file `results.json`: Optuna then proposes settings near the best.
+again with its `result.json` among the files: Optuna then proposes settings near the best.
 """
 
 import json
@@ -58,7 +58,7 @@ def _proposed(text: str, count: int) -> list[dict[str, Any]]:
 
 def _earlier(config: dict[str, Any]) -> list[dict[str, Any]]:
     file = config["files"].get(RESULTS)
-    found: list[dict[str, Any]] = [] if file is None else json.loads(Path(file).read_bytes())["trials"]
+    found: list[dict[str, Any]] = [] if file is None else json.loads(Path(file).read_bytes())["value"]["trials"]
     return found
 
 

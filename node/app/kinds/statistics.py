@@ -36,6 +36,9 @@ def combine(results: list[dict[str, Any]], config: dict[str, Any]) -> dict[str, 
     """The same of all members together."""
     names = dict.fromkeys(name for result in results for name in result["columns"])
     columns = {name: _together([result["columns"].get(name, {}) for result in results]) for name in names}
+    for name, column in columns.items():
+        rows = sum(result["rows"] for result in results if name in result["columns"])
+        column["missing_rate"] = column["missing"] / rows if rows else None
     return {"members": len(results), "rows": sum(result["rows"] for result in results), "columns": columns}
 
 

@@ -12,12 +12,20 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Final
 
-from pydantic import BaseModel, ConfigDict, StringConstraints, ValidationError
+from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
 
 from node.base.documents import read_json
 from node.base.environment import child_environment
 from node.base.errors import faults_in_words
-from node.base.work import FILES_BYTES_MAX, FILES_MAX, VALUE_BYTES_MAX, ItemResult, WorkError, WorkRange
+from node.base.work import (
+    FILES_BYTES_MAX,
+    FILES_MAX,
+    VALUE_BYTES_MAX,
+    ItemResult,
+    WorkError,
+    WorkRange,
+    plain_file_name,
+)
 from node.programs.background import command
 from node.programs.confinement import FILES, Confined, ConfinementError, confine
 from node.programs.framing import FrameError, cut_body
@@ -30,7 +38,7 @@ COMBINED_BYTES_MAX: Final = 64 << 20
 SMALL_BYTES: Final = 1 << 14
 """JSON up to this size is read on the daemon's own thread."""
 
-FileName = Annotated[str, StringConstraints(pattern="^[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}$")]
+FileName = Annotated[str, AfterValidator(plain_file_name)]
 
 
 class _Answer(BaseModel):

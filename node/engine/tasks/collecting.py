@@ -106,12 +106,15 @@ class Collector:
     async def _fetch_files(self, due: Due, results: Results) -> bool:
         """Whether the runner gave all files of the items. Raises `Liars`, `OSError`."""
         for index, one in enumerate(results.items):
+            left_bytes = FILES_BYTES_MAX
             for name, digest in one.files.items():
                 asked = TaskResultFile(due.task, due.start, index, name)
-                piece = File(asked, Digest(bytes.fromhex(digest)), FILES_BYTES_MAX)
+                piece = File(asked, Digest(bytes.fromhex(digest)), left_bytes)
                 if not await self._fetch(piece, due.runner):
                     return False
-                await asyncio.to_thread(self._shelf.keep_file, due.task, due.start + index, name, piece.content)
+                content = piece.content
+                left_bytes -= len(content)
+                await asyncio.to_thread(self._shelf.keep_file, due.task, due.start + index, name, content)
         return True
 
     async def _refused(self, due: Due, fault: str) -> Judged:

@@ -4,25 +4,29 @@ Both come from peers, so they are checked before anything uses them.
 """
 
 import math
+from contextlib import suppress
 from typing import Annotated, Any, TypeVar
 
-from pydantic import BaseModel, ConfigDict, Field, StringConstraints, ValidationError
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstraints, ValidationError
 
 from node.base.documents import read_json
 from node.base.errors import ExplainedError, faults_in_words
-from node.base.work import FILES_MAX, ItemResult, WorkProgram
+from node.base.work import FILES_MAX, ItemResult, WorkProgram, plain_file_name
 
 DOCUMENT_BYTES_MAX = 128 << 20
 """Of inputs or results."""
 INPUT_FILE_BYTES_MAX = 256 << 20
+INPUT_FILES_BYTES_MAX = 2 << 30
+"""Of all files that one item reads."""
+INPUT_FILES_MAX = 10_000
 FAILURE_CHARACTERS_MAX = 1_000
 TOLERANCE = 1e-6
 """Numbers of two results that differ by a smaller part of their size are the same."""
 
-FileName = Annotated[str, StringConstraints(pattern="^[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}$")]
+FileName = Annotated[str, AfterValidator(plain_file_name)]
 Sha256 = Annotated[str, StringConstraints(pattern="^[0-9a-f]{64}$")]
 Files = Annotated[dict[FileName, Sha256], Field(max_length=FILES_MAX)]
-InputFiles = Annotated[dict[FileName, Sha256], Field(max_length=10_000)]
+InputFiles = Annotated[dict[FileName, Sha256], Field(max_length=INPUT_FILES_MAX)]
 
 
 T = TypeVar("T", bound=BaseModel)
@@ -122,5 +126,7 @@ def same(one: Any, other: Any, tolerance: float) -> bool:
     if isinstance(one, dict) and isinstance(other, dict):
         return one.keys() == other.keys() and all(same(value, other[key], tolerance) for key, value in one.items())
     if type(one) in (int, float) and type(other) in (int, float):
-        return math.isclose(one, other, rel_tol=tolerance, abs_tol=tolerance)
+        # Whole numbers may be larger than any float.
+        with suppress(OverflowError):
+            return math.isclose(one, other, rel_tol=tolerance, abs_tol=tolerance)
     return type(one) is type(other) and bool(one == other)

@@ -6,7 +6,14 @@ from pathlib import Path
 
 from node.base.types import Digest, OrgId
 from node.engine.exchange import Fetcher, File, Search
-from node.engine.tasks.documents import DOCUMENT_BYTES_MAX, INPUT_FILE_BYTES_MAX, DocumentError, Inputs, read_inputs
+from node.engine.tasks.documents import (
+    DOCUMENT_BYTES_MAX,
+    INPUT_FILE_BYTES_MAX,
+    INPUT_FILES_BYTES_MAX,
+    DocumentError,
+    Inputs,
+    read_inputs,
+)
 from node.engine.tasks.requests import TaskInput
 from node.engine.tasks.shelf import Shelf
 from node.ledger.contracts.tasks import Task
@@ -42,9 +49,12 @@ class InputStore:
 
     async def files(self, id_: Digest, task: Task, wanted: Mapping[str, str]) -> Mapping[str, Path]:
         """Files of a task, by name; `wanted` has their SHA-256. Raises `DocumentError`, `OSError`, `Liars`."""
-        found = {}
+        found, size = {}, 0
         for name, digest in wanted.items():
             found[name] = await self._content(id_, task, Digest(bytes.fromhex(digest)), INPUT_FILE_BYTES_MAX)
+            size += found[name].stat().st_size
+            if size > INPUT_FILES_BYTES_MAX:
+                raise DocumentError(f"an item's files have more than {INPUT_FILES_BYTES_MAX >> 30} GiB together")
         return found
 
     def digests(self, id_: Digest) -> frozenset[str]:

@@ -39,6 +39,8 @@ def test_statistics_of_four_hospitals_come_close_to_those_of_all_rows():
     assert found["age"]["mean"] == pytest.approx(ages.mean(), rel=0.02)
     assert found["age"]["quantiles"]["0.5"] == pytest.approx(np.median(ages), rel=0.05)
     assert sum(found["age"]["histogram"]["counts"]) == pytest.approx(len(ages), rel=0.1)
+    cholesterol = np.concatenate([_column(path, "cholesterol_mg_dl").astype(float) for path in HOSPITALS])
+    assert found["cholesterol_mg_dl"]["missing_rate"] == pytest.approx(np.isnan(cholesterol).mean(), abs=0.02)
     assert found["sex"]["categories"]["Male"] == pytest.approx(
         sum((_column(p, "sex") == "Male").sum() for p in HOSPITALS), abs=15
     )
@@ -75,8 +77,8 @@ def test_a_search_compares_settings_and_goes_on_near_the_best(tmp_path):
         for trial in trials
         for rate in np.logspace(-4, -2, 9).tolist()
     ]
-    (tmp_path / "results.json").write_text(json.dumps({"trials": known}))
-    later = search.split(config(HEART / "job.json", tmp_path / "results.json", trials=8, search=space))
+    (tmp_path / "result.json").write_text(json.dumps({"state": "done", "value": {"trials": known}}))
+    later = search.split(config(HEART / "job.json", tmp_path / "result.json", trials=8, search=space))
     assert 0.003 < np.median([trial["training.learning_rate"] for trial in later]) < 0.03
     # Of others' rows nothing is told but the figure, in steps; of so few rows not even that.
     of_others = search.run(None, str(HOSPITALS[1]), config(HEART / "job.json", trials=2, rounds=1))
@@ -120,3 +122,13 @@ def test_a_check_counts_and_a_conversion_makes_a_table(tmp_path):
     assert _column(tmp_path / "rows-converted.csv", "a").tolist() == list(range(17))
     assert others["rows"] == 15
     assert list((tmp_path / "out").iterdir()) == []
+
+
+def test_a_job_file_cannot_make_a_runner_open_files_of_its_machine(tmp_path):
+    (tmp_path / "private.txt").write_text("private")
+    job = json.loads((HEART / "job.json").read_text())
+    job["recipe"]["model"] = {"file": str(tmp_path / "private.txt")}
+    (tmp_path / "job.json").write_text(json.dumps(job))
+
+    with pytest.raises(InputError, match="only Lepton's own models"):
+        validate.run(0, None, config(tmp_path / "job.json", HOSPITALS[0]))

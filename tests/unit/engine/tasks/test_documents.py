@@ -46,3 +46,8 @@ def test_an_item_with_a_file_of_its_own_gets_no_other_ones():
     read = read_inputs(inputs.model_dump_json().encode())
 
     assert set(read.files_of(1, 1)) == {"model", "b"}
+
+
+def test_numbers_that_are_larger_than_any_float_are_compared():
+    assert same(10**400, 10**400, 1e-6)
+    assert not same(1.0, 10**400, 1e-6)
