@@ -127,7 +127,7 @@ def functions_in(file: Path, source: str) -> set[str]:
 
 def _read(file: Path) -> str:
     try:
-        return file.read_text("utf-8")
+        return file.read_text("utf-8-sig")
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"cannot read {file}: {error}") from error
 

@@ -18,23 +18,27 @@ from node.operator import Outcome
 LOOK_S = 0.5
 ANSWER_S = 5.0
 """How long a provider with room takes at most."""
+MEMORY_MB_PER_CORE = 1_000
+"""What an item of a task needs by default."""
 NOTHING = Offer(Amount(), Amount(), 0)
 
 
 class Part(BaseModel):
-    """An amount in an offer."""
+    """An amount in an offer or a lease."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     cpu: Annotated[int, Field(ge=0)] = 0
-    memory: str = "0 MB"
+    memory: str = ""
     gpu: Annotated[int, Field(ge=0)] = 0
     storage: str = "0 MB"
 
     @property
     def amount(self) -> Amount:
-        """In the ledger's units."""
-        return Amount(self.cpu, size_mb(self.memory), self.gpu, size_mb(self.storage))
+        """In the ledger's units. No item runs without a core and memory, so these come along where none are named."""
+        cpu = self.cpu or self.gpu
+        memory_mb = size_mb(self.memory) if self.memory else cpu * MEMORY_MB_PER_CORE
+        return Amount(cpu, memory_mb, self.gpu, size_mb(self.storage))
 
 
 class OfferFile(Part):
@@ -66,14 +70,18 @@ class Resources:
         return await self._session.submit("resources", "offer", NOTHING if file is None else _read_offer(Path(file)))
 
     async def lease(
-        self, length: str, *, cpu: int = 0, gpu: int = 0, memory: str = "0MB", storage: str = "0MB", wait: str = ""
+        self, length: str, *, cpu: int = 0, gpu: int = 0, memory: str = "", storage: str = "0MB", wait: str = ""
     ) -> dict[str, Any]:
         """Lease a part of another member's machines for a `length` as 2h. Own tasks use it by themselves.
 
         `memory` and `storage` are amounts as 16GB. Waits for so long as `wait` says until somebody has room.
         """
         wait_ms = duration_ms(wait) if wait else 0
-        asked = Apply(Amount(cpu, size_mb(memory), gpu, size_mb(storage)), duration_ms(length), wait_ms or 60_000)
+        if min(cpu, gpu) < 0:
+            raise InvalidArgument("the numbers of cores and GPUs cannot be negative")
+        asked = Apply(
+            Part(cpu=cpu, memory=memory, gpu=gpu, storage=storage).amount, duration_ms(length), wait_ms or 60_000
+        )
         applied = await self._session.submit("resources", "apply", asked)
         found = await self._answered(applied.id, wait_ms / 1000)
         if found.get("provider") is None:
@@ -112,7 +120,7 @@ class Resources:
 
 def _read_offer(path: Path) -> Offer:
     try:
-        found = OfferFile.model_validate(tomllib.loads(path.read_text("utf-8")))
+        found = OfferFile.model_validate(tomllib.loads(path.read_text("utf-8-sig")))
     except OSError as error:
         raise InvalidArgument(f"cannot read {path}: {error.strerror}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:

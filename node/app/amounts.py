@@ -6,7 +6,17 @@ from node.base.errors import ExplainedError
 
 _TIMES_MS = {"s": 1_000, "min": 60_000, "h": 3_600_000, "d": 24 * 3_600_000}
 _SIZES_MB = {"MB": 1, "GB": 1_000, "TB": 1_000_000}
-_AMOUNT = re.compile(r"([0-9]+(?:\.[0-9]+)?) ?([A-Za-z]+)")
+_SPELLINGS = {
+    "s": "s sec second seconds",
+    "min": "m min mins minute minutes",
+    "h": "h hr hour hours",
+    "d": "d day days",
+    "MB": "mb",
+    "GB": "g gb",
+    "TB": "t tb",
+}
+_UNITS = {word: unit for unit, words in _SPELLINGS.items() for word in words.split()}
+_AMOUNT = re.compile(r"([0-9]{1,9}(?:\.[0-9]+)?) ?([A-Za-z]+)")
 
 
 class AmountError(ExplainedError):
@@ -37,6 +47,7 @@ def in_words_mb(size: int) -> str:
 
 def _read(text: str, units: dict[str, int], what: str, example: str) -> int:
     found = _AMOUNT.fullmatch(text.strip())
-    if found is None or found[2] not in units:
+    unit = None if found is None else _UNITS.get(found[2].lower())
+    if found is None or unit not in units:
         raise AmountError(f"{text!r} is not {what}: write a number and one of {', '.join(units)}, as {example!r}")
-    return round(float(found[1]) * units[found[2]])
+    return round(float(found[1]) * units[unit])

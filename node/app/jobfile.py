@@ -118,7 +118,7 @@ def with_program(file: Path, recipe: Any) -> Any:
     path = file.parent / name
     try:
         known = shipped().get(name.removesuffix(".py"))
-        source = known if known is not None and not path.exists() else path.read_text("utf-8")
+        source = known if known is not None and not path.exists() else path.read_text("utf-8-sig")
         files = model.get("files", [])
         if isinstance(files, list):
             files = {str(other): _digest_of(file.parent / str(other)) for other in files}
@@ -143,7 +143,7 @@ def read_job_file(file: Path) -> dict[str, Any]:
         if file.stat().st_size > FILE_BYTES_MAX:
             raise JobFileError(f"{file} has more than {FILE_BYTES_MAX} bytes: that is no job")
         content = file.read_bytes()
-        described = read_toml(content.decode()) if form == "TOML" else json.loads(content)
+        described = read_toml(content.decode("utf-8-sig")) if form == "TOML" else json.loads(content)
     except (OSError, ValueError, RecursionError) as error:
         raise JobFileError(f"{file} cannot be read as {form}: {error}") from error
     if not isinstance(described, dict) or not {"name", "purpose", "rounds", "recipe"} <= described.keys():

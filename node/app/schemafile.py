@@ -73,7 +73,7 @@ def read_schema_file(path: Path) -> Register:
         raise SchemaFileError(f"{path} has more than {FILE_BYTES_MAX} bytes: it is no schema")
     try:
         # As a Decimal, 0.1 keeps its exact value.
-        found = SchemaFile.model_validate(tomllib.loads(content.decode(), parse_float=Decimal))
+        found = SchemaFile.model_validate(tomllib.loads(content.decode("utf-8-sig"), parse_float=Decimal))
         schema = Register(found.name, found.about, tuple(_column(column) for column in found.column))
     except ValidationError as error:
         raise SchemaFileError(f"{path} cannot be used: {faults_in_words(error)}") from error

@@ -71,7 +71,7 @@ class TaskFile(BaseModel):
 def read_task_file(path: Path) -> TaskFile:
     """Raises `TaskFileError`."""
     try:
-        return TaskFile.model_validate(tomllib.loads(path.read_text("utf-8")))
+        return TaskFile.model_validate(tomllib.loads(path.read_text("utf-8-sig")))
     except OSError as error:
         raise TaskFileError(f"cannot read {path}: {error.strerror}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:

@@ -73,9 +73,9 @@ def list_offers(context: typer.Context, json: Json = False) -> None:
 def lease(
     context: typer.Context,
     length: Time,
-    cpu: Annotated[int, typer.Option(min=0, max=100_000, help="Cores.")] = 0,
+    cpu: Annotated[int, typer.Option(min=0, max=100_000, help="Cores. Default: one for each GPU.")] = 0,
     gpu: Annotated[int, typer.Option(min=0, max=100_000, help="GPUs.")] = 0,
-    memory: Annotated[str, typer.Option(help="As 16GB.")] = "0MB",
+    memory: Annotated[str, typer.Option(help="As 16GB. Default: 1GB for each core.")] = "",
     storage: Annotated[str, typer.Option(help="For copies of your data sets, as 100GB.")] = "0MB",
     wait: Annotated[str, typer.Option(help="Wait for so long until somebody has room.")] = "",
     json: Json = False,

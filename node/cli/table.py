@@ -196,6 +196,6 @@ def _fit_json(fit: "Fit") -> dict[str, Any]:
 
 def _text(path: Path) -> str:
     try:
-        return path.read_text()
+        return path.read_text("utf-8-sig")
     except UnicodeDecodeError as error:
         raise CommandError(f"{path} is no text") from error

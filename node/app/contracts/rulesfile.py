@@ -171,7 +171,7 @@ def read_rules(path: Path) -> RulesFile:
     if path.stat().st_size > FILE_BYTES_MAX:
         raise RulesFileError(f"{path} has more than {FILE_BYTES_MAX >> 10} KiB, which is too large for a contract")
     try:
-        source = path.read_text("utf-8")
+        source = path.read_text("utf-8-sig")
         found = _File.model_validate(tomllib.loads(source))
     except UnicodeDecodeError as error:
         raise RulesFileError(f"{path} is not UTF-8 text") from error

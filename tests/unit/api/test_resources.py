@@ -1,0 +1,25 @@
+"""Amounts in offers and leases, as people write them."""
+
+import pytest
+
+from node.api.resources import Part
+from node.app.amounts import AmountError, duration_ms, size_mb
+from node.ledger.contracts.resources import Amount
+
+
+def test_cores_and_gpus_come_with_what_an_item_needs_beside_them():
+    assert Part(cpu=4).amount == Amount(4, 4_000)
+    assert Part(gpu=1).amount == Amount(1, 1_000, 1)
+    assert Part(cpu=1, memory="8 GB").amount == Amount(1, 8_000)
+    assert Part(storage="1 GB").amount == Amount(storage_mb=1_000)
+
+
+def test_units_may_be_spelled_out():
+    assert {duration_ms(text) for text in ("2h", "2 hours", "120m", "120 Minutes")} == {7_200_000}
+    assert {size_mb(text) for text in ("16GB", "16 gb", "16G")} == {16_000}
+
+
+@pytest.mark.parametrize("text", ["2", "2 GB", "two hours", "9" * 400 + "h"])
+def test_what_is_no_time_is_refused(text):
+    with pytest.raises(AmountError, match="is not a time"):
+        duration_ms(text)
