@@ -64,14 +64,15 @@ class Guard:
             return self._notice(request, 421, "Open the dashboard by the address that lepton web prints.")
         if request.method not in ("GET", "HEAD") and urlsplit(request.headers.get("origin", "")).netloc != host:
             return self._notice(request, 403, "A page of another address sent this, so nothing was done.")
-        is_open = request.url.path.startswith(OPEN)
+        # Not `request.url`, which older versions of starlette put together from the caller's `Host` header.
+        is_open = request.scope["path"].startswith(OPEN)
         if not is_open and not self._entrance.admits("visit", request.cookies.get(self._cookie, "")):
             return self._notice(request, 401, "This dashboard opens with a link, which lepton web prints.")
         return None
 
     def _entered(self, request: Request) -> Response | None:
         """Exchange a link's token for a cookie."""
-        if request.url.path != "/enter":
+        if request.scope["path"] != "/enter":
             return None
         if not self._entrance.admits("link", request.query_params.get("token", "")):
             return self._notice(request, 401, "This link has expired: lepton web prints a new one.")
