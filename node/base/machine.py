@@ -5,6 +5,7 @@ import fcntl
 import os
 import sys
 from contextlib import suppress
+from pathlib import Path
 
 _CLOSE_ON_EXEC_SEALABLE = ctypes.c_uint(1 | 2)
 """`MFD_CLOEXEC` and `MFD_ALLOW_SEALING` in Linux's memfd.h."""
@@ -19,6 +20,11 @@ def usable_cores() -> int:
     if sys.platform == "linux":
         return len(os.sched_getaffinity(0))
     return os.cpu_count() or 1
+
+
+def gpu_devices() -> list[Path]:
+    """The device files of this machine's NVIDIA GPUs, in the order of their numbers."""
+    return sorted(Path("/dev").glob("nvidia[0-9]*"), key=lambda path: (len(path.name), path.name))
 
 
 def sync_file(descriptor: int) -> None:

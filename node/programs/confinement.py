@@ -27,6 +27,7 @@ ADVICE: Final = (
     "[learning] of node.toml"
 )
 _SYSTEM: Final = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/etc/ld.so.cache", "/etc/alternatives")
+_GPU_DRIVER: Final = ("/dev/nvidiactl", "/dev/nvidia-uvm", "/sys/module/nvidia", "/sys/module/nvidia_uvm")
 _TRIAL_S: Final = 20
 
 
@@ -51,12 +52,17 @@ class Confined:
         self.descriptors.clear()
 
 
-def confine(command: Sequence[str], data: Path | None, files: Mapping[str, Path]) -> Confined:
-    """The command that runs `command` so. Raises `ConfinementError` where the machine can't, `OSError`."""
+def confine(
+    command: Sequence[str], data: Path | None, files: Mapping[str, Path], gpus: Sequence[Path] = ()
+) -> Confined:
+    """The command that runs `command` so; `gpus` are the device files that it may use.
+
+    Raises `ConfinementError` where the machine can't, `OSError`.
+    """
     if (why := why_not()) is not None:
         raise ConfinementError(f"This member can't run other people's programs: {why}. To change that, {ADVICE}.")
     found = Confined()
-    options = [*_walls(), "--dir", DATA, "--dir", FILES]
+    options = [*_walls(gpus), "--dir", DATA, "--dir", FILES]
     for name, path in files.items():
         options += ["--ro-bind", str(path.resolve()), f"{FILES}/{name}"]
     if data is not None:
@@ -87,11 +93,13 @@ def why_not() -> str | None:
     return f"bubblewrap does not work ({said[-1][:200] if said else done.returncode})"
 
 
-def _walls() -> list[str]:
+def _walls(gpus: Sequence[Path] = ()) -> list[str]:
     """The options that leave nothing of the machine but libraries to read."""
     size = str(SCRATCH_BYTES_MAX)
     options = ["--unshare-user", "--unshare-all", "--disable-userns", "--new-session", "--die-with-parent"]
     options += ["--cap-drop", "ALL", "--tmpfs", "/", "--proc", "/proc", "--dev", "/dev"]
+    for path in (*map(str, gpus), *_GPU_DRIVER) if gpus else ():
+        options += ["--dev-bind-try" if path.startswith("/dev/") else "--ro-bind-try", path, path]
     options += ["--size", size, "--tmpfs", "/dev/shm", "--remount-ro", "/dev"]
     # Before the libraries, which may lie below it.
     options += ["--size", size, "--tmpfs", "/tmp"]

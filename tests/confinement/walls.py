@@ -3,7 +3,9 @@
 import json
 import os
 import socket
+import subprocess
 import time
+from pathlib import Path
 
 import pytest
 
@@ -12,7 +14,7 @@ from node.base.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.edge.learning.apart import try_program
 from node.edge.learning.learner import ProcessLearner
-from node.programs.confinement import SCRATCH_BYTES_MAX, why_not
+from node.programs.confinement import SCRATCH_BYTES_MAX, confine, why_not
 
 JOB = Digest(bytes(32))
 MODEL = """
@@ -113,3 +115,15 @@ def test_it_sees_no_other_process_and_outlives_nobody(data):
     with pytest.raises(LearnerError):
         tried(data, "import os, time; os.fork() or time.sleep(600); os._exit(1)")
     assert time.monotonic() - began < 60
+
+
+@pytest.mark.parametrize("is_given", [True, False])
+def test_it_finds_a_gpu_only_if_it_was_given_one(is_given):
+    # Any device stands for one, except those that bubblewrap always has.
+    always = {"console", "full", "null", "ptmx", "random", "tty", "urandom", "zero"}
+    devices = (path for path in sorted(Path("/dev").iterdir()) if path.is_char_device() and not path.is_symlink())
+    device = next(path for path in devices if path.name not in always)
+
+    walls = confine(["test", "-c", str(device)], None, {}, [device] if is_given else [])
+
+    assert (subprocess.run(walls.command, check=False).returncode == 0) == is_given

@@ -2,11 +2,10 @@
 
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 
 import psutil
 
-from node.base.machine import usable_cores
+from node.base.machine import gpu_devices, usable_cores
 from node.base.work import Resources
 
 
@@ -25,8 +24,7 @@ class Taken:
 
 def whole_machine() -> Resources:
     """All that this machine has."""
-    gpus = [path for path in Path("/dev").glob("nvidia*") if path.name.removeprefix("nvidia").isdigit()]
-    return Resources(usable_cores(), psutil.virtual_memory().total, len(gpus))
+    return Resources(usable_cores(), psutil.virtual_memory().total, len(gpu_devices()))
 
 
 def _tree(pid: int) -> list[psutil.Process]:

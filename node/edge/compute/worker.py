@@ -17,6 +17,7 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
 from node.base.documents import read_json
 from node.base.environment import child_environment
 from node.base.errors import faults_in_words
+from node.base.machine import gpu_devices
 from node.base.work import (
     FILES_BYTES_MAX,
     FILES_MAX,
@@ -76,7 +77,10 @@ class Worker:
         data = None if work.data is None else str(work.data.absolute())
         try:
             if is_confined:
-                walls = await asyncio.to_thread(confine, walls.command, work.data, work.files)
+                devices = [path for number, path in enumerate(gpu_devices()) if number in gpus]
+                # It finds only its own GPUs, and counts them from zero.
+                del environment["CUDA_VISIBLE_DEVICES"]
+                walls = await asyncio.to_thread(confine, walls.command, work.data, work.files, devices)
                 data = walls.data or None
             else:
                 scratch = Path(tempfile.mkdtemp(prefix="lepton-work-"))

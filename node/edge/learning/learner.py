@@ -17,6 +17,7 @@ import psutil
 
 from node.base.environment import child_environment
 from node.base.figures import Evaluation
+from node.base.machine import gpu_devices
 from node.base.ports import LearnerError, PreparedModel, Statistics, Trained
 from node.base.types import Digest, OrgId
 from node.edge.learning import answers, modelfile
@@ -305,7 +306,8 @@ class _Process:
         walls = Confined(list(self._how.command))
         try:
             if confined:
-                walls = await asyncio.to_thread(confine, self._how.command, data, self._how.files)
+                gpus = [] if self._how.hardware[DEVICE_VARIABLE] == "cpu" else gpu_devices()
+                walls = await asyncio.to_thread(confine, self._how.command, data, self._how.files, gpus)
                 self._data, self._data_inside = data, walls.data
             if self._how.folder is not None:
                 environment[FILES_VARIABLE] = FILES if confined else str(self._how.folder)
