@@ -57,6 +57,8 @@ class Programs:
                 f"the program is not here: {found['owner']} gives it only while the task runs, and to members that "
                 "lend machines or have the data"
             ) from error
+        if inputs.program.digest != found["program"]:
+            raise InvalidArgument(f"{found['owner']} gave another program than the task names on the ledger")
         return Program(kind="program", source=inputs.source)
 
     async def try_out(

@@ -23,29 +23,28 @@ READ_MAX = 16
 
 
 class InputStore:
-    """The inputs of own tasks, which the operator's command put there, and of others', which are fetched."""
+    """Reads the inputs of tasks from disk, and fetches missing ones from the task's owner."""
 
     def __init__(self, org: OrgId, shelf: Shelf, fetcher: Fetcher, task_of: Callable[[Digest], Task | None]) -> None:
         self._org = org
         self._shelf = shelf
         self._fetcher = fetcher
         self._task_of = task_of
-        self._read: dict[Digest, Inputs] = {}
+        self._documents: dict[Digest, Inputs] = {}
 
     async def get(self, id_: Digest, task: Task) -> Inputs:
         """The document of a task. Raises `DocumentError`, `OSError`, `Liars`."""
         digest = task.terms.inputs
-        if digest not in self._read:
+        found = self._documents.get(digest)
+        if found is None:
             content = await self._content(id_, task, digest, DOCUMENT_BYTES_MAX)
-            found = await asyncio.to_thread(lambda: read_inputs(content.read_bytes()))
-            if found.program.digest != task.terms.program.hex():
-                raise DocumentError("its program is another one than on the ledger")
-            if found.items is not None and len(found.items) != task.terms.items:
-                raise DocumentError(f"it has {len(found.items)} items, and the ledger says {task.terms.items}")
-            while len(self._read) >= READ_MAX:
-                del self._read[next(iter(self._read))]
-            self._read[digest] = found
-        return self._read[digest]
+            found = self._remember(digest, await asyncio.to_thread(lambda: read_inputs(content.read_bytes())))
+        # Checked at each call: permission is given by the ledger's terms, and two tasks may name one document.
+        if found.program.digest != task.terms.program.hex():
+            raise DocumentError("its program is another one than on the ledger")
+        if found.items is not None and len(found.items) != task.terms.items:
+            raise DocumentError(f"it has {len(found.items)} items, and the ledger says {task.terms.items}")
+        return found
 
     async def files(self, id_: Digest, task: Task, wanted: Mapping[str, str]) -> Mapping[str, Path]:
         """Files of a task, by name; `wanted` has their SHA-256. Raises `DocumentError`, `OSError`, `Liars`."""
@@ -63,13 +62,19 @@ class InputStore:
         if task is None:
             return frozenset()
         try:
-            found = self._read.get(task.terms.inputs) or read_inputs(
+            found = self._documents.get(task.terms.inputs) or read_inputs(
                 self._shelf.input(task.terms.inputs.hex()).read_bytes()
             )
         except (DocumentError, OSError):
             return frozenset()
-        self._read[task.terms.inputs] = found
+        self._remember(task.terms.inputs, found)
         return frozenset((task.terms.inputs.hex(), *found.files.values()))
+
+    def _remember(self, digest: Digest, found: Inputs) -> Inputs:
+        self._documents[digest] = found
+        if len(self._documents) > READ_MAX:
+            del self._documents[next(iter(self._documents))]
+        return found
 
     async def _content(self, id_: Digest, task: Task, digest: Digest, bytes_max: int) -> Path:
         path = self._shelf.input(digest.hex())
