@@ -27,13 +27,13 @@ class Vote:
 
     outcome: Outcome
     motion: Motion | None
-    """The motion with its votes; None if it has passed. Then it comes into force within two blocks."""
+    """The motion with its votes; None if it has passed. It comes into force in a later block."""
 
 
 class Network:
     """The members of the network. More than two thirds of them must agree to a change.
 
-    Each method that changes who belongs to it votes for a motion, and opens it if it is new.
+    Methods that return a `Vote` vote for a motion, and open it if it is new.
     """
 
     def __init__(self, session: Session) -> None:

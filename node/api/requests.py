@@ -19,7 +19,7 @@ class Requests:
         self._session = session
 
     async def list(self, data: str = "", *, everybody: bool = False) -> list[Request]:
-        """Requests by this member or for its data sets, newest first; of `everybody`, or only those for `data`."""
+        """The newest requests by or to this member, or those of `everybody`. `data` keeps those for one data set."""
         org = "" if everybody else self._session.settings.org
         return cast("list[Request]", await self._session.client.read("access", org=org, data=data))
 

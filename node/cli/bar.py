@@ -18,7 +18,7 @@ class _Speed(TransferSpeedColumn):
 
 @contextmanager
 def byte_bar(words: str, *, quiet: bool = False) -> Iterator[Callable[[int, int], None]]:
-    """Show a bar, or nothing if `quiet`. It is told how many bytes are done, and how many there are in all."""
+    """Show a bar, or nothing if `quiet`. Yields a function to call with the bytes done and the total."""
     columns = (TextColumn(words), BarColumn(), DownloadColumn(), _Speed())
     progress = Progress(*columns, console=console, disable=quiet)
     task = progress.add_task("", total=None)

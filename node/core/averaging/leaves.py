@@ -1,6 +1,6 @@
 """Commits to updates and sums by Merkle trees over their leaves, and cuts them into chunks that prove themselves.
 
-A leaf has `leaf` values as little-endian int32. Each leaf of an update is hashed with its own salt, so that nobody can
+`leaf` is a leaf's size in little-endian int32. Each leaf of an update is hashed with its own salt, so that nobody can
 guess the values of an unsent leaf from the commitment. The salts are derived from a secret seed of the training round.
 Leaves of a sum have no salt, because two members must compute the same root. In small models their unused places hold
 secret numbers instead. A chunk has consecutive leaves and a proof of their position (RFC 6962, section 2.1).
