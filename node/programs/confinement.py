@@ -60,7 +60,9 @@ def confine(
     Raises `ConfinementError` where the machine can't, `OSError`.
     """
     if (why := why_not()) is not None:
-        raise ConfinementError(f"This member can't run other people's programs: {why}. To change that, {ADVICE}.")
+        raise ConfinementError(
+            f"This member runs only the programs that come with Lepton: {why}. To change that, {ADVICE}."
+        )
     found = Confined()
     options = [*_walls(gpus), "--dir", DATA, "--dir", FILES]
     for name, path in files.items():

@@ -19,6 +19,7 @@ from typer.testing import CliRunner
 
 from node.cli.main import lepton
 from node.local.plan import deal_rows, member_names, read_scenario, write_job
+from node.programs.confinement import why_not
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -115,6 +116,10 @@ def test_the_practice_network_does_what_the_other_pages_type_on_it(tmp_path, too
     reader = Reader(site)
     try:
         site.found(scenario.name)
+        if why_not() is not None:
+            # As the manual tells those who have no bubblewrap.
+            with (site.folder("cleveland") / "node.toml").open("a") as settings:
+                settings.write("\n[learning]\nunconfined = true\n")
         asyncio.run(site.start())
         typed = {page: reader.type_page(ROOT / "docs" / f"{page}.md") for page in PRACTISED}
     finally:
