@@ -3,6 +3,7 @@
 Each archive in `released/` is a stopped network of four hospitals, named after the commit that wrote it.
 """
 
+import asyncio
 import json
 import subprocess
 import sys
@@ -10,6 +11,11 @@ import tarfile
 from pathlib import Path
 
 import pytest
+
+from node.api import Member
+from node.app.member import keep_cards
+from node.app.settings import read_settings
+from node.edge.transport import free_port
 
 pytestmark = pytest.mark.slow
 
@@ -58,3 +64,31 @@ def test_models_answer_as_they_did(network: Path, tmp_path: Path) -> None:
     lepton("model", "predict", "--model", model, "--data", held_out, "--json", tmp_path / "out.json")
 
     assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(PROBABILITIES, abs=1e-12)
+
+
+async def move_to_free_ports(network: Path) -> None:
+    """The ports on the released cards may be taken on this machine."""
+    for org in MEMBERS:
+        address, settings = f"127.0.0.1:{free_port()}", network / org / "node.toml"
+        settings.write_text(settings.read_text().replace(read_settings(network / org).listen, address))
+        async with Member(network / org, say=print) as member:
+            moved = await member.keys.change_addresses([address], card_out=network / f"{org}.json")
+        for other in set(MEMBERS) - {org}:
+            keep_cards(network / other, [moved.card])
+
+
+async def test_the_members_go_on_together_with_contracts_that_they_did_not_have(network: Path, tools) -> None:
+    await move_to_free_ports(network)
+    site, task = tools.Site(network, MEMBERS), network / "task.toml"
+    task.write_text('program = "statistics"\ndata = ["cleveland/patients"]\n')
+    try:
+        await site.start()
+        found = await asyncio.to_thread(lepton, "--dir", network / "cleveland", "task", "run", task, "--json")
+        statuses = await site.same_head()
+    finally:
+        site.stop()
+
+    assert json.loads(found)["value"]["rows"] == 160
+    assert statuses["budapest"]["head_digest"] in lepton("--dir", network / "budapest", "chain", "verify")
+    assert statuses["budapest"]["head_digest"] != HEAD
+    tools.assert_clean(site.logs())
