@@ -162,7 +162,10 @@ class Process:
                 self._client = await client
                 await client.wait_for_workers(1, timeout=CONNECT_S)
                 found = await client.scheduler.identity(n_workers=0)
-                whole = Resources(found["total_threads"], found["total_memory"] or ANY.memory_bytes, ANY.gpu)
+                # Dask does not count GPUs, so the cluster has as many as the settings say.
+                whole = Resources(
+                    found["total_threads"], found["total_memory"] or ANY.memory_bytes, self._terms.gpu or 0
+                )
                 self._room.total = self._terms.within(whole)
             except (OSError, TimeoutError) as error:
                 await self._disconnect()
@@ -213,7 +216,8 @@ async def _sent(range_: _Range, client: Client) -> Any:
     async with range_.sending:
         if range_.inputs is None or range_.inputs[0] is not client:
             inputs = await asyncio.to_thread(_read, range_.work)
-            range_.inputs = client, await client.scatter(inputs, broadcast=True)
+            # Under a key of its own: with a shared one, a range that ends may delete what the next has just sent.
+            range_.inputs = client, await client.scatter(inputs, broadcast=True, hash=False)
         return range_.inputs[1]
 
 
