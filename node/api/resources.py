@@ -63,6 +63,10 @@ class Resources:
     async def get(self) -> dict[str, Any]:
         """The offers with what of them is free, the leases, the applications that wait, and the members' accounts."""
         found = await self._session.client.read("resources", org=self._session.settings.org)
+        linked = {peer["org"] for peer in (await self._session.client.status())["peers"] if peer["connected"]}
+        for offer in found["offers"]:
+            # The ledger keeps the offer of a member that is down.
+            offer["stale"] = offer["org"] not in {*linked, self._session.settings.org}
         return cast("dict[str, Any]", found)
 
     async def offer(self, file: Path | str | None) -> Outcome:

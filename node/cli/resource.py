@@ -6,6 +6,7 @@ from typing import Annotated, Any
 import typer
 
 from node.app.amounts import in_words_mb, in_words_ms
+from node.app.settings import read_settings
 from node.cli.common import CommandError, Json, ask, console, print_json, print_table, publish
 from node.cli.top import top
 
@@ -50,17 +51,18 @@ def list_offers(context: typer.Context, json: Json = False) -> None:
     if json:
         print_json(found)
         return
+    own = read_settings(context.obj.dir).org
     rows = [
         (
             one["org"],
             _words(one["free"]),
             _words(one["most"]),
             ", ".join(one["orgs"]) or "all",
-            "yes" if one["open_now"] else "no",
+            "your own" if one["org"] == own else _availability(one),
         )
         for one in found["offers"]
     ]
-    print_table("offers", ["member", "free now", "the most for one lease", "for", "open now"], rows)
+    print_table("offers", ["member", "free now", "the most for one lease", "for", "can you lease it now"], rows)
     if found["leases"]:
         rows = [(one["id"][:12], one["holder"], one["provider"], _words(one), one["until"]) for one in found["leases"]]
         print_table("leases", ["lease", "holder", "provider", "what", "until"], rows)
@@ -137,6 +139,12 @@ def usage(context: typer.Context, json: Json = False) -> None:
         for name in ("gave", "used")
     ]
     print_table("time of one core; who is served first stands first", ["member", "", "", ""], rows)
+
+
+def _availability(offer: dict[str, Any]) -> str:
+    if offer["why_not"]:
+        return f"no: it {offer['why_not']}"
+    return "stale: there is no link to it" if offer["stale"] else "yes"
 
 
 def _words(amount: dict[str, Any]) -> str:

@@ -43,6 +43,7 @@ def test_members_search_together_while_one_is_killed_and_one_stopped_and_count_p
         # One after the other, since the ledger needs three of four members.
         site.kill(killed)
         tools.wait_for(lambda: done(site.folder(owner), task) >= TRIALS // 3, "a third of the trials")
+        tools.wait_for(lambda: "stale" in typed(site.folder(owner), "resource", "list"), "the killed member's offer")
         site.launch(killed)
         asyncio.run(site.linked(killed))
         site.pause(stopped)
@@ -56,6 +57,8 @@ def test_members_search_together_while_one_is_killed_and_one_stopped_and_count_p
             if share.org != owner:
                 typed(site.folder(share.org), "data", "authorize", "patients", "--to", owner, "--yes")
         counted = json.loads(typed(site.folder(owner), "task", "run", statistics, "--json"))
+        lease = json.loads(typed(site.folder(owner), "resource", "lease", "--cpu", 1, "--for", "2h", "--json"))
+        offers = json.loads(typed(site.folder(owner), "resource", "list", "--json"))["offers"]
         arrived = asyncio.run(arrivals(site, owner))
     finally:
         site.stop()
@@ -68,6 +71,7 @@ def test_members_search_together_while_one_is_killed_and_one_stopped_and_count_p
     rows = sum(len(share.train.read_text().splitlines()) - 1 for share in shares)
     assert abs(counted["value"]["rows"] - rows) < 5 * len(shares)
     assert arrived == []
+    assert [one["org"] for one in offers if "the next lease ends in" in (one["why_not"] or "")] == [lease["provider"]]
     tools.assert_clean(site.logs())
 
 

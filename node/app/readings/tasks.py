@@ -9,7 +9,7 @@ from node.base.types import Digest, OrgId
 from node.core.tasks import refusals
 from node.ledger.contracts import access, resources, sharing, tasks
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.resources import Lease
+from node.ledger.contracts.resources import Amount, Lease, Offer
 from node.ledger.contracts.tasks import Propose, Source, Task
 from node.operator import LISTED_MAX, OperatorRefusal
 
@@ -33,7 +33,7 @@ def read_basis(state: StateReader, org: str, data: str, purpose: str) -> str | N
         return None
     given = sharing.authorized_by(view(state, sharing.NAME), data, asker)
     requests = access.store.open_requests(view(state, access.NAME), f"{data}/{org}")
-    terms = Propose("", nothing, nothing, 1, (), purpose, resources.Amount(), 0, 0)
+    terms = Propose("", nothing, nothing, 1, (), purpose, Amount(), 0, 0)
     why = ""
     for basis in (*([] if given is None else [given]), *requests):
         refusal = tasks.why_not_used(state, Task(asker, terms, 0), Source(data, basis), time_ms=now_ms(state))
@@ -49,7 +49,7 @@ def read_basis(state: StateReader, org: str, data: str, purpose: str) -> str | N
 def read_resources(state: StateReader, org: str = "") -> dict[str, Any]:
     """Offers with what is free of them, leases, applications, and what each organisation gave and used.
 
-    `org` is the organisation that asks: then each application of its own says why no provider lends now.
+    `org` is the organisation that asks: each offer, and each application of its own, says why it gets nothing now.
     """
     book, time_ms = view(state, resources.NAME), now_ms(state)
     offers = dict(resources.offers(book))
@@ -59,6 +59,7 @@ def read_resources(state: StateReader, org: str = "") -> dict[str, Any]:
     return {
         "offers": [
             {"org": one, "free": asdict(resources.free(book, one)), "open_now": found.is_open(time_ms), **asdict(found)}
+            | {"why_not": resources.why_not_lent(book, one, _smallest(OrgId(org), found), time_ms)}
             for one, found in offers.items()
         ],
         "leases": [_lease(id_, found) for one in providers for id_, found in resources.lent(book, one)],
@@ -71,6 +72,11 @@ def read_resources(state: StateReader, org: str = "") -> dict[str, Any]:
             one: {"gave": found.gave, "used": found.used, "balance": found.balance} for one, found in accounts.items()
         },
     }
+
+
+def _smallest(org: OrgId, offer: Offer) -> Lease:
+    """An application for as little as one can have of this offer."""
+    return Lease(org, Amount(1, 1) if offer.most.cpu else Amount(storage_mb=1), 1, 0, 0)
 
 
 def _lease(id_: Digest, found: Lease) -> dict[str, Any]:

@@ -28,6 +28,19 @@ def test_items_are_a_number_or_a_list(tmp_path):
     assert (terms.items, inputs.item(1)) == (2, "b")
 
 
+def test_files_may_have_any_plain_name_and_the_task_file_a_byte_order_mark(tmp_path):
+    for name in ("Köln 2024 (1).csv", ".hidden"):
+        (tmp_path / name).write_text("a\n1\n")
+
+    _, inputs = prepared(tmp_path, 'split = 1\nfiles = ["Köln 2024 (1).csv"]\n')
+    (tmp_path / "windows.toml").write_text('program = "search"\r\n', "utf-8-sig")
+
+    assert list(inputs.files) == ["Köln 2024 (1).csv"]
+    assert read_task_file(tmp_path / "windows.toml").program == "search"
+    with pytest.raises(TaskFileError, match=r"rename .*hidden"):
+        prepared(tmp_path, 'split = 1\nfiles = [".hidden"]\n')
+
+
 def test_a_table_is_cut_and_every_item_gets_its_piece(tmp_path):
     terms, inputs = prepared(tmp_path, 'files = ["rows.csv", "model.bin"]\nsplit = "rows:10"\n')
 
