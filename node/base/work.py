@@ -81,6 +81,8 @@ class WorkRange:
     """Which part of the machines it runs in, as a lease; monitoring tells what each takes."""
     pool_size: Resources | None = None
     """What all ranges of the pool may take together. None: all that the engine has."""
+    is_urgent: bool = False
+    """Whether it gets the next free place, before the ranges that wait."""
 
 
 @dataclass(frozen=True, slots=True)

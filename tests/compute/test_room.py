@@ -1,6 +1,7 @@
-"""How a machine's places are shared out when ranges end early."""
+"""How a machine's places are shared out."""
 
 import asyncio
+from dataclasses import replace
 
 from node.base.work import Resources, WorkProgram, WorkRange
 from node.edge.compute.room import Room
@@ -26,3 +27,15 @@ async def test_ranges_that_are_cancelled_together_leave_their_places_free():
     assert (holder.cancelled(), waiter.cancelled()) == (True, True)
     async with room.place(WORK) as gpus:
         assert gpus == (0,)
+
+
+async def test_an_urgent_range_gets_the_next_free_place():
+    room, served = Room(Resources(1, 1, 1)), []
+
+    async def use(name, work):
+        async with room.place(work):
+            await asyncio.to_thread(served.append, name)
+
+    await asyncio.gather(use("first", WORK), use("second", WORK), use("urgent", replace(WORK, is_urgent=True)))
+
+    assert served == ["first", "urgent", "second"]

@@ -13,11 +13,11 @@ from node.ledger.contracts import resources, tasks
 from node.ledger.contracts.contract import Readable, View, view
 from node.ledger.contracts.resources import Waiting
 from node.ledger.contracts.tasks import Decline, RangeId, Report, Take, Task
+from node.ledger.contracts.tasks.ranges import AHEAD_MS
 from node.ledger.contracts.tasks.types import ITEMS_MAX, REPORTS_MAX, WILLING_MAX
 
-AHEAD_MS = 3_000
-"""How long it may take until items are here that the member asks for."""
 MINUTE_MS = 60_000
+REPEATS_PART = 3
 TAKES_MAX = 8
 """In one block: the first ranges have an item each, and a large machine runs many."""
 
@@ -193,7 +193,11 @@ class Worker:
         terms = waiting[willing[0]].terms
         slots, pace = part.slots(terms.needs), self._paces.get(willing[0], _Pace())
         left = sum(work.left for work in self._works.values() if self._is_in(part, work))
-        if left >= slots + _ahead(slots, pace.item_ms):
+        ahead = _ahead(slots, pace.item_ms)
+        if all(tasks.progress(view(ledger, tasks.NAME), id_).given == waiting[id_].terms.items for id_ in willing):
+            # Only ranges that others work on are left, and most of these will have ended before there is room here.
+            ahead //= REPEATS_PART
+        if left >= slots + ahead:
             return []
         items_max = min(ITEMS_MAX, max(1, slots * MINUTE_MS // max(1, pace.item_ms)))
         accepted = tasks.runner(view(ledger, tasks.NAME), willing[0], self.org).accepted

@@ -1,4 +1,4 @@
-"""Shares out the cores, memory and GPUs of this machine. Who asks first is served first."""
+"""Shares out the cores, memory and GPUs of this machine. Urgent ranges go first, then who asked first."""
 
 import asyncio
 from collections import deque
@@ -49,7 +49,7 @@ class Room:
     async def place(self, work: WorkRange) -> AsyncIterator[tuple[int, ...]]:
         """Wait for a place for one item, and hold it; gives the numbers of its GPUs."""
         place = _Place(work.needs, work.pool, work.pool_size or self.total)
-        self._waiting.append(place)
+        self._waiting.insert(0 if work.is_urgent else len(self._waiting), place)
         self._serve()
         try:
             yield await place.gpus

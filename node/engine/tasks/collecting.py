@@ -72,7 +72,7 @@ class Collector:
                 inputs = await self._inputs.get(due.task, task)
                 if (why := self._difference(due.runner, here, there, inputs.tolerance)) is not None:
                     return await self._refused(due, f"item {due.start + index} {why}")
-                price_ms = round(here.seconds * 1000)
+                price_ms = max(1, round(here.seconds * 1000))
                 is_tried, broken = True, None if there.failure is None else here.failure
         await asyncio.to_thread(self._shelf.keep_results, place, due.runner, results)
         return Judged(Judgement(due.start, due.runner, price_ms, ""), is_tried, broken)

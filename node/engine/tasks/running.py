@@ -105,7 +105,8 @@ class RangeRunner:
             raise WorkError(str(error)) from error
         with tempfile.TemporaryDirectory(prefix="lepton-again-") as folder:
             value = inputs.item(item)
-            work = WorkRange(inputs.program, [value], inputs.config, files=files, out=Path(folder))
+            # Urgent, because a whole range waits for the judgement, and would soon be given to somebody else.
+            work = WorkRange(inputs.program, [value], inputs.config, files=files, out=Path(folder), is_urgent=True)
             (found,) = await self._work(work, task, where)
         return found
 

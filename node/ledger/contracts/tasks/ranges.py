@@ -1,8 +1,9 @@
 """Which items a member is given, and what becomes of them.
 
 A range has at most twice as many items as were accepted of the member before, and a quarter of an even share of what is
-left. So a lost, slow or lazy member holds little. Ranges have no deadline: when no items are left, the oldest range
-goes to somebody else, too, and the first accepted result counts.
+left. So a lost, slow or lazy member holds little. Quick items are the exception: each range costs two transactions, so
+it may always have about a second of work. Ranges have no deadline: when no items are left, the oldest range goes to
+somebody else, too, and the first accepted result counts.
 """
 
 from dataclasses import dataclass, replace
@@ -16,7 +17,9 @@ from node.ledger.contracts.tasks.store import RangeId
 from node.ledger.contracts.tasks.types import ItemRange, Judgement, Run, Task, TaskState
 
 SHARE_PARTS = 4
-AGAIN_MS_MIN = 1_000
+RANGE_MS_MIN = 1_000
+AHEAD_MS = 3_000
+"""Members take a range so long before they have room for it, because taking it and fetching its inputs needs time."""
 MINUTE_MS = 60_000
 LOOKED_AT_MAX = 16
 """Old ranges that are looked at for one that the member doesn't work on already."""
@@ -45,7 +48,9 @@ def next_range(tasks: View, org: OrgId, id_: Digest, task: Task, items_max: int,
     if left:
         members = progress.runners + (not runner.taken)
         share = -(-left // (SHARE_PARTS * members))
-        return Next(progress.given, min(items_max, max(1, 2 * runner.accepted), share))
+        # The measured item may be far quicker than the others, so nobody gets a large part of the task this way.
+        quick = min(RANGE_MS_MIN // (progress.item_ms or MINUTE_MS), task.terms.items // (SHARE_PARTS * members))
+        return Next(progress.given, min(items_max, left, max(1, quick, min(2 * runner.accepted, share))))
     return _taken_before(tasks, org, id_, time_ms)
 
 
@@ -64,7 +69,7 @@ def give(context: Context, id_: Digest, task: Task, chosen: Next, *, leased: boo
         context.delete(store.again_key(place, found.again_ms))
     # The more often it was given away, the longer it waits for the next.
     usual_ms = min(chosen.count * progress.item_ms, max(MINUTE_MS, progress.item_ms))
-    again_ms = now + max(AGAIN_MS_MIN, usual_ms, now - found.taken_ms)
+    again_ms = now + max(AHEAD_MS + usual_ms, now - found.taken_ms)
     _keep(context, place, replace(found, runs=(*found.runs, Run(context.org, leased)), again_ms=again_ms))
     context.put(store.held_key(context.org, place), b"")
     runner = store.runner(context, id_, context.org)

@@ -74,7 +74,7 @@ def test_a_range_has_twice_as_many_items_as_were_accepted_before():
     while start is not None and len(sizes) < 5:
         sizes.append(start[1])
         made.call("bob", "take", Take((Report(id_, start[0], RESULT),), (), 0))
-        judge(made, id_, start[0], "bob")
+        judge(made, id_, start[0], "bob", item_ms=1_000)
         start = take(made, "bob", id_)
 
     assert sizes == [1, 2, 6, 18, 54]
@@ -87,17 +87,27 @@ def test_a_range_has_a_quarter_of_an_even_share_and_what_the_member_can_do_in_a_
         found = take(made, "bob", id_)
         assert found is not None
         made.call("bob", "take", Take((Report(id_, found[0], RESULT),), (), 0))
-        judge(made, id_, found[0], "bob")
+        judge(made, id_, found[0], "bob", item_ms=1_000)
     assert runner(made.view, id_, BOB).accepted == 3
 
     assert take(made, "bob", id_, items_max=3) == (4, 3)
     assert take(made, "bob", id_) == (7, 5)
 
 
+@pytest.mark.parametrize(("items", "count"), [(10_000, 100), (40, 10)])
+def test_a_range_of_quick_items_has_a_second_of_work_but_no_large_part_of_the_task(items, count):
+    made, id_ = proposed(items)
+    take(made, "bob", id_)
+    take(made, "bob", id_, 0, items_max=0)
+    judge(made, id_, 0, "bob", item_ms=10)
+
+    assert take(made, "bob", id_) == (1, count)
+
+
 def test_the_oldest_range_goes_to_somebody_else_when_none_is_left_and_the_first_result_counts():
     made, id_ = proposed(1)
     assert take(made, "bob", id_) == (0, 1)
-    made.time_ms -= 500
+    made.time_ms += 1_500
     assert made.refused("cid", "take", Take((), (id_,), 1)) == "nothing-to-take"
 
     made.time_ms += 500
