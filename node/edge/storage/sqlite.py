@@ -1,7 +1,7 @@
 """Stores the ledger in one SQLite file. Each block is written and synced in one transaction, or not at all.
 
 Only one connection writes, because SQLite's write-ahead log once had a bug that damaged files with two writers.
-`Writer` uses it on a thread of its own, or for short writes on the event loop's thread. `SqliteReader` reads through
+`Writer` uses it on a thread of its own, except for small blocks that need no sync. `SqliteReader` reads through
 the same connection, which keeps its cache, and through another one while the thread writes.
 
 =================================  ============================================
@@ -52,9 +52,6 @@ PRUNED_AT_ONCE = 200
 FEW_ROWS = 64
 """A block that writes more rows than this is written on the writer's thread, so that the event loop can do other
 work."""
-SHORT_S = 0.002
-"""If short writes usually take less than this, they are done on the event loop's thread, because calling the writer's
-thread would take longer. A slower disk must not block the event loop."""
 _BY_HEIGHT = ("blocks", "receipts", "transactions")
 _REPLACED = ("blocks", "headers", "receipts", "transactions", "state", "pages")
 
@@ -68,8 +65,6 @@ class SqliteStore:
         self._reader = reader
         self._writing = asyncio.Lock()
         self._crown = reader.crown
-        self._usual_s = 0.0
-        """The average time of recent short writes, without the time to call the thread."""
 
     @classmethod
     async def open(cls, path: Path, chain: Digest, founding: Writes) -> Self:
@@ -125,14 +120,14 @@ class SqliteStore:
         """
         statements = [*_block_statements(certified, receipts), *_writes_statements(writes)]
         done = partial(self._crown.apply, writes.crown)
-        if len(receipts) + len(writes.state) + len(writes.pages) > FEW_ROWS:
+        if durable or self._writing.locked() or len(receipts) + len(writes.state) + len(writes.pages) > FEW_ROWS:
             await self._write(statements, durable=durable, done=done)
             return
-        if self._usual_s < SHORT_S and not self._writing.locked():
-            self._write_here(statements, durable, done)
-        else:
-            await self._write(statements, durable=durable, done=done)
-        self._usual_s += (self._writer.took_s - self._usual_s) / 16
+        try:
+            self._writer.add_to_row(statements)
+            done()
+        finally:
+            self._writer.hold()
 
     async def replace(self, base: NewBase) -> None:
         """Replace the whole database by this block and its state, in one transaction that is synced before this
@@ -206,14 +201,6 @@ class SqliteStore:
             finally:
                 self._writer.hold()
                 self._reader.begin(self._writer.here, base if same_base else None)
-
-    def _write_here(self, statements: Iterable[Statement], durable: bool, done: Callable[[], None]) -> None:
-        """Write on this thread. Nobody else may be writing."""
-        try:
-            self._writer.write_here(statements, durable=durable)
-            done()
-        finally:
-            self._writer.hold()
 
     async def close(self) -> None:
         """Finish what is being written and close the file."""

@@ -16,7 +16,6 @@ import asyncio
 import fcntl
 import os
 import struct
-import time
 import zlib
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -39,9 +38,6 @@ COMPACT_BYTES = 4 << 20
 ROOM_BYTES = 256 << 10
 """The file grows by this many zeros at a time. Syncing a write is faster if the file's length does not change, because
 the file system need not update its own records."""
-SHORT_S = 0.002
-"""If syncs usually take less than this, they are done on the event loop's thread, because calling another thread would
-take longer. A slower disk must not block the event loop."""
 _NO_FILE = -1
 
 
@@ -90,8 +86,6 @@ class FileVoteLog:
         # Not the event loop's thread pool, where votes would wait for long-running work.
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="vote-log")
         self._broken = False
-        self._usual_s = 0.0
-        """The moving average of the time that an append takes."""
 
     @classmethod
     def create(cls, path: Path, chain: Digest, files: Files = OS_FILES) -> None:
@@ -137,10 +131,7 @@ class FileVoteLog:
         """Write and sync the entries. Raises `StoreError`; then none of them may be sent."""
         assert self._content.silence is not None, "a member whose vote log is missing signs nothing"
         batch = _Batch(height, tuple(entries))
-        if self._usual_s < SHORT_S:
-            self._append(batch)
-        else:
-            await self._in_thread(lambda: self._append(batch))
+        await self._in_thread(lambda: self._append(batch))
 
     async def forget(self, height: Height) -> None:
         """The height is final, so entries up to it may be deleted. Raises `StoreError`."""
@@ -171,7 +162,6 @@ class FileVoteLog:
         frame, size = _frame(encode(batch)), self._content.size
         end = size + len(frame)
         room = self._room if end <= self._room else end + ROOM_BYTES
-        since = time.monotonic()
         try:
             self._files.write(self._descriptor, frame if room == self._room else frame.ljust(room - size, b"\0"), size)
             self._files.sync(self._descriptor)
@@ -179,7 +169,6 @@ class FileVoteLog:
             # After a failed sync it is unknown what is on the disk, until the file is read again.
             self._broken = True
             raise cannot_write(self._path, error) from error
-        self._usual_s += (time.monotonic() - since - self._usual_s) / 16
         # Entries of this run are never read again, so do not keep them.
         self._content.take(batch.height, (), end)
         self._room = room

@@ -6,7 +6,6 @@ connection can read them.
 """
 
 import sqlite3
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -50,8 +49,6 @@ class Writer(aiosqlite.Connection):
         """How many blocks the open transaction contains."""
         self._logged = 0
         self._is_lost = False
-        self.took_s = 0.0
-        """How long the last write took, including the end of the row before it."""
 
     @property
     def here(self) -> sqlite3.Connection:
@@ -93,14 +90,14 @@ class Writer(aiosqlite.Connection):
         assert self._row == 0, "nobody else would see the row meanwhile"
         await self._execute(self._run, statements, durable, 1)  # type: ignore[no-untyped-call]
 
-    def write_here(self, statements: Iterable[Statement], *, durable: bool) -> None:
-        """Like `write`, on the caller's thread. What need not be durable is added to a row."""
-        self._run(statements, durable, 1 if durable else ROW_MAX)
+    def add_to_row(self, statements: Iterable[Statement]) -> None:
+        """Run the statements in the row's transaction, on the caller's thread. Raises `StoreError`."""
+        self._run(statements, False, ROW_MAX)
 
     def _run(self, statements: Iterable[Statement], durable: bool, row_max: int) -> None:
         if self._is_lost:
             raise StoreError(f"{self._path} lacks blocks that the disk refused later: start the member again")
-        connection, since = self.here, time.monotonic()
+        connection = self.here
         with self._undone_where_refused():
             if durable or self._row == 0:
                 # The open transaction only reads, or it is a row, which would not be synced.
@@ -116,7 +113,6 @@ class Writer(aiosqlite.Connection):
             else:
                 self._end()
                 self._tidy_log()
-        self.took_s = time.monotonic() - since
 
     def _begin(self, durable: bool) -> None:
         if durable != self._synced:

@@ -10,7 +10,7 @@ from node.base.ports import Silence
 from node.base.types import Digest, Height
 from node.edge.storage.errors import StoreBusy, StoreDamaged, StoreError, StoreForeign
 from node.edge.storage.files import Files
-from node.edge.storage.votelog import COMPACT_BYTES, SHORT_S, FileVoteLog
+from node.edge.storage.votelog import COMPACT_BYTES, FileVoteLog
 
 CHAIN = Digest(digest("chain"))
 HEIGHT = Height(7)
@@ -255,17 +255,14 @@ class TimedFiles(Files):
         super().sync(descriptor)
 
 
-async def test_a_slow_disk_is_waited_for_on_a_thread_of_its_own(tmp_path: Path) -> None:
+async def test_the_disk_is_waited_for_on_a_thread_of_its_own(tmp_path: Path) -> None:
     path, files, loop = tmp_path / "votes", TimedFiles(), threading.get_ident()
     FileVoteLog.create(path, CHAIN)
     log = FileVoteLog.open(path, CHAIN, files)
 
-    await log.append(HEIGHT, [b"quick"])
-    files.sync_s = 20 * SHORT_S
-    await log.append(HEIGHT, [b"slow, and nobody knew"])
-    await log.append(HEIGHT, [b"slow"])
+    await log.append(HEIGHT, [b"vote"])
     await log.close()
 
-    assert files.waited[:2] == [loop, loop]
-    assert files.waited[2] != loop
-    assert await read(path) == [b"quick", b"slow, and nobody knew", b"slow"]
+    (waited,) = files.waited
+    assert waited != loop
+    assert await read(path) == [b"vote"]

@@ -3,7 +3,6 @@
 import asyncio
 import shutil
 import sqlite3
-import time
 from collections.abc import AsyncIterator
 from contextlib import closing
 from dataclasses import replace
@@ -13,10 +12,9 @@ from threading import Event, get_ident
 
 import pytest
 
-from node.edge.storage import sqlite as sqlite_module
 from node.edge.storage.errors import StoreError
 from node.edge.storage.reader import SqliteReader
-from node.edge.storage.sqlite import FEW_ROWS, SHORT_S, SqliteStore
+from node.edge.storage.sqlite import FEW_ROWS, SqliteStore
 from node.edge.storage.writer import LOG_BLOCKS, LOG_BYTES_KEPT, ROW_MAX
 from node.ledger.genesis import genesis_writes
 from node.ledger.proofs import verify_chain
@@ -61,64 +59,18 @@ async def test_the_log_gives_back_what_a_large_write_took(written: tuple[SqliteS
     assert log.stat().st_size <= LOG_BYTES_KEPT
 
 
-async def test_few_rows_are_written_where_it_is_asked_for_until_the_disk_is_slow(
-    written: tuple[SqliteStore, MemoryChain],
+@pytest.mark.parametrize(("durable", "many"), [(True, False), (False, True)])
+async def test_what_is_synced_or_large_is_written_on_a_thread_of_its_own(
+    written: tuple[SqliteStore, MemoryChain], durable: bool, many: bool
 ) -> None:
-    store, chain = written
-    connection, threads = store._writer.here, set()
-    connection.set_trace_callback(partial(note_writer, threads))
-    await extend(store, chain)
-    assert threads == {get_ident()}
-
-    slow_down(connection, 20 * SHORT_S)
-    await extend(store, chain)
-    threads.clear()
-    await extend(store, chain)
-    assert get_ident() not in threads
-    assert store.chain.height() == BLOCKS + 3
-
-
-async def test_who_wrote_on_the_thread_comes_back_when_the_disk_is_quick_again(
-    written: tuple[SqliteStore, MemoryChain], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    short_s = 0.05
-    monkeypatch.setattr(sqlite_module, "SHORT_S", short_s)
-    store, chain = written
-    connection, threads = store._writer.here, set()
-    slow_down(connection, 20 * short_s)
-    await extend(store, chain)
-    connection.execute("DROP TRIGGER slow")
-    connection.set_trace_callback(partial(note_writer, threads))
-    loop, busy = asyncio.get_running_loop(), True
-
-    def hold_up() -> None:
-        """As the other work of a busy member: whoever awaits something has its turn after it."""
-        time.sleep(2 * short_s)
-        if busy:
-            loop.call_soon(hold_up)
-
-    hold_up()
-    for _ in range(16):
-        await extend(store, chain)
-    busy = False
-    assert get_ident() in threads
-
-
-async def test_many_rows_are_written_on_a_thread_of_their_own(written: tuple[SqliteStore, MemoryChain]) -> None:
     store, chain = written
     threads: set[int] = set()
     store._writer.here.set_trace_callback(partial(note_writer, threads))
-    await extend(store, chain, many=True)
+    await extend(store, chain, durable=durable, many=many)
 
     assert threads
     assert get_ident() not in threads
-    assert store.state.get(b"many/0000") == b"value"
-
-
-def slow_down(connection: sqlite3.Connection, seconds: float) -> None:
-    """Each block takes so long, until the trigger `slow` is dropped."""
-    connection.create_function("wait_for_the_disk", 0, lambda: time.sleep(seconds))
-    connection.execute("CREATE TEMP TRIGGER slow AFTER INSERT ON blocks BEGIN SELECT wait_for_the_disk(); END")
+    assert store.chain.height() == BLOCKS + 1
 
 
 def note_writer(threads: set[int], words: str) -> None:
