@@ -20,7 +20,7 @@ from node.base.types import Digest
 
 CHUNK_BYTES = (2 << 20) - 4096 - 17
 """How many bytes of data a chunk contains; the last one may have fewer. Encrypted, a chunk fits in one frame of the
-transport, and an uncompressed one fills whole disk blocks, so that its file need not be truncated."""
+transport, and an uncompressed one fills whole disk blocks."""
 SEALED_BYTES_MAX = 2 << 20
 MANIFEST_BYTES_MAX = 64 << 20
 COMPRESSION_LEVEL = 1

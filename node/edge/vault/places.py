@@ -6,7 +6,7 @@ sees encrypted chunks, their number and their sizes.
 
 import os
 import secrets
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -18,7 +18,6 @@ import fsspec
 from node.base.machine import sync_file
 from node.base.types import Digest
 from node.edge.vault.chunks import is_chunk
-from node.edge.vault.direct import ReadMemory, Staged, write_file
 from node.edge.vault.errors import VaultError
 
 SYNCING_MAX = 8
@@ -59,20 +58,14 @@ class ChunkPlace:
             with self._in_words():
                 self._fs.pipe_file(path, bytes(sealed))
             return
-        _replace(path, partial(write_file, content=sealed))
+        _replace(path, sealed)
 
     def put_if_true(self, digest: Digest, sealed: bytes | memoryview) -> bool:
         """Store a chunk from another member if it has this digest. Returns whether it has."""
-        if not self._is_local:
-            is_true = is_chunk(digest, sealed)
-            if is_true:
-                self.put(digest, sealed)
-            return is_true
-        staged = Staged(sealed)
-        if staged.digest != digest and not is_chunk(digest, sealed):
-            return False
-        _replace(self._path(digest), staged.write)
-        return True
+        is_true = is_chunk(digest, sealed)
+        if is_true:
+            self.put(digest, sealed)
+        return is_true
 
     def settle(self, digests: Iterable[Digest]) -> None:
         """Sync these chunks to the disk."""
@@ -91,15 +84,6 @@ class ChunkPlace:
             content: bytes = self._fs.cat_file(self._path(digest), start=0, end=bytes_max + 1)
         return content
 
-    def get_once(self, memory: ReadMemory, digest: Digest, bytes_max: int) -> memoryview:
-        """Like `get`, but bypass the system's file cache.
-
-        The result is valid until the next call with this `memory`. Raises `FileNotFoundError`.
-        """
-        if self._is_local:
-            return memory.read(self._path(digest), bytes_max)
-        return memoryview(self.get(digest, bytes_max))
-
     def size(self, digests: Iterable[Digest]) -> int:
         """The total size of these chunks. Raises `FileNotFoundError`."""
         with self._in_words():
@@ -107,10 +91,10 @@ class ChunkPlace:
 
     def missing(self, digests: Sequence[Digest], bytes_max: int) -> list[int]:
         """Read all these chunks, and return the indices of those that are missing or damaged."""
-        found, memory = [], ReadMemory()
+        found = []
         for index, digest in enumerate(digests):
             try:
-                is_true = is_chunk(digest, self.get_once(memory, digest, bytes_max))
+                is_true = is_chunk(digest, self.get(digest, bytes_max))
             except FileNotFoundError:
                 is_true = False
             if not is_true:
@@ -169,15 +153,13 @@ def _may_pass(error: Exception) -> bool:
     return status in _PASSING_STATUSES or answer.get("Error", {}).get("Code") == "RequestTimeout"
 
 
-def _replace(path: str, write: Callable[[str], None]) -> None:
-    """Replace a file atomically. `write` writes the new contents to a path."""
+def _replace(path: str, content: bytes | memoryview) -> None:
+    """Replace a file atomically, without syncing it."""
     draft = f"{path}.{secrets.token_hex(6)}"
+    os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
     try:
-        try:
-            write(draft)
-        except FileNotFoundError:
-            os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
-            write(draft)
+        with open(draft, "xb", opener=partial(os.open, mode=0o600)) as file:
+            file.write(content)
         os.replace(draft, path)
     except BaseException:
         if os.path.exists(draft):

@@ -13,7 +13,7 @@ from node.base.crypto import seal
 from node.base.ports import BulkRefused, Clock, StateReader
 from node.base.types import Digest, OrgId, PublicKey, data_owner
 from node.core.transfer import RUN_CHUNKS_MAX
-from node.edge.vault import Copies, ReadMemory, sealed_bytes_max
+from node.edge.vault import Copies, sealed_bytes_max
 from node.edge.vault.records import to_bytes
 from node.engine.exchange import Chunks, Served
 from node.engine.transfer.library import Library, StoredVersion
@@ -186,10 +186,9 @@ class Server:
             raise BulkRefused(
                 f"the version has {len(kept.digests)} chunks, of which {RUN_CHUNKS_MAX} at most are given at a time"
             )
-        memory = ReadMemory()
         for index in range(asked.start, asked.stop):
             try:
-                yield await asyncio.to_thread(kept.place.get_once, memory, kept.digests[index], sealed_bytes_max(index))
+                yield await asyncio.to_thread(kept.place.get, kept.digests[index], sealed_bytes_max(index))
             except FileNotFoundError:
                 raise BulkRefused(f"chunk {index} is missing here") from None
 

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from node.edge.vault.chunks import SEALED_BYTES_MAX
-from node.edge.vault.direct import ReadMemory, write_file
 
 SYNCS = 200
 VOTE_BYTES = 512
@@ -35,12 +34,14 @@ def copy_seconds(folder: Path, size_bytes: int) -> float:
 
     def write(paths: Sequence[str]) -> None:
         for path in paths:
-            write_file(path, chunk)
+            Path(path).write_bytes(chunk)
+        for path in paths:
+            with open(path, "rb") as file:
+                os.fsync(file)
 
     def read(paths: Sequence[str]) -> None:
-        memory = ReadMemory()
         for path in paths:
-            memory.read(path, len(chunk))
+            Path(path).read_bytes()
 
     write(there)
     seconds = _together(lambda: read(there), lambda: write(copies))

@@ -19,7 +19,6 @@ from node.edge.vault.chunks import (
     open_chunk,
     seal_chunk,
 )
-from node.edge.vault.direct import ALIGNED_BYTES
 
 KEY = AESGCM(bytes(range(32)))
 PLACE = ChunkPosition("ada/rows", bytes(16), 3, False)
@@ -85,7 +84,7 @@ def test_what_the_owner_of_the_key_could_send_is_bounded_too(body: bytes, words:
 def test_a_full_chunk_that_is_not_compressed_fills_whole_blocks_of_a_disk():
     sealed = seal_chunk(KEY, PLACE, os.urandom(CHUNK_BYTES))
 
-    assert len(sealed) % ALIGNED_BYTES == 0
+    assert len(sealed) % 4096 == 0
     assert len(sealed) <= SEALED_BYTES_MAX
 
 

@@ -25,7 +25,7 @@ from s3fs import S3FileSystem
 from node.base.types import Digest, OrgId, PublicKey
 from node.edge.storage import PRIVATE_MODE, FileSealer, write_atomically
 from node.edge.transport import free_port
-from node.edge.vault import Busy, ReadMemory, Vault, VaultError, open_source
+from node.edge.vault import Busy, Vault, VaultError, open_source
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
 from node.edge.vault.places import ChunkPlace
 
@@ -196,7 +196,6 @@ def test_a_chunk_from_elsewhere_is_stored_where_its_digest_says_so_and_nothing_e
     digest, other = Digest(named(sealed).digest()), Digest(named(b"another").digest())
     assert place.put_if_true(digest, memoryview(sealed))
     assert not place.put_if_true(other, memoryview(sealed))
-    assert place.get_once(ReadMemory(), digest, size) == sealed
     assert place.missing([digest, other], size) == [1]
     if is_local:
         assert [path.name for path in (tmp_path / "chunks").rglob("*") if path.is_file()] == [digest.hex()]
