@@ -46,7 +46,6 @@ from node.edge.storage import (
 from node.edge.telemetry import SystemEntropy
 from node.edge.transport import proves
 from node.edge.vault import Vault
-from node.edge.verifying import SignaturesAhead
 from node.engine.capability import Capability
 from node.engine.duties import Duties
 from node.engine.exchange import Fetcher, Server
@@ -216,17 +215,12 @@ class MemberNode:
             data_private_keys=lambda: self._keys.data,
             on_fault=lambda peer, reason: self.engine.blame(peer, reason),
         )
-        ahead = SignaturesAhead(
-            self.chain, replica.found_good, log=lambda text: self._log.warning("catching up", note=text)
-        )
-        self._stack.push_async_callback(ahead.close)
         self.engine = Engine(
             replica,
             self.store,
             vote_log,
             self.transport,
             clock,
-            on_fetched=ahead.look,
             on_commit=self._committed,
             on_heard=lambda peer, heard: self.training.on_heard(peer, heard),
             on_fault=FaultLog(self._log_fault, time.monotonic).note,

@@ -16,7 +16,6 @@ from node.base.types import (
     HoldBlocks,
     Instant,
     LinkChanged,
-    MemberSet,
     OrgId,
     PeerFault,
     Statement,
@@ -57,15 +56,9 @@ T = TypeVar("T")
 INPUTS_PER_TURN = 32
 """Inputs to process before other asyncio tasks may run."""
 
-AHEAD_BYTES_MIN = 16 << 10
-"""Smaller answers with blocks are not sent to the verifying process, because that would take longer than verifying them
-here."""
-
 LOST = frozenset({"old-nonce", "replay"})
 """Error codes after which a pending transaction can never be included."""
 
-OnFetched = Callable[[bytes, MemberSet], None]
-"""(an answer with blocks, the current member set): called when the answer arrives, before it is processed."""
 OnCommit = Callable[[Height, Writes | None], None]
 """(height, the block's changes of the state; None if anything may have changed)."""
 OnHeard = Callable[[OrgId, TrainingProgress], None]
@@ -93,7 +86,6 @@ class Engine:
         transport: Transport,
         clock: Clock,
         *,
-        on_fetched: OnFetched,
         on_commit: OnCommit,
         on_heard: OnHeard,
         on_fault: OnFault,
@@ -105,7 +97,6 @@ class Engine:
         self._vote_log = vote_log
         self._transport = transport
         self._clock = clock
-        self._on_fetched = on_fetched
         self._on_commit = on_commit
         self._on_heard = on_heard
         self._on_fault = on_fault
@@ -132,13 +123,6 @@ class Engine:
                 return
         if self._inbox.put(peer, message):
             self._ready.set()
-            if len(message) >= AHEAD_BYTES_MIN and guard.kind_of(message) == guard.BLOCKS:
-                self._look_ahead(peer, message)
-
-    def _look_ahead(self, peer: OrgId, message: bytes) -> None:
-        """Let another process verify the signatures of fetched blocks while earlier blocks are applied."""
-        if self.replica.awaits_blocks(peer):
-            self._on_fetched(message, self.replica.members)
 
     def peer_broke(self, peer: OrgId, reason: str) -> None:
         """The transport closed the peer's stream because of a violation of the framing protocol."""

@@ -7,7 +7,7 @@ committing blocks), `ReplicaEffects` (performing the cores' effects), `ReplicaMe
 
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -172,17 +172,6 @@ class ReplicaBase(ABC):
         members = self._head.members
         heights = sorted(tip.height for org, tip in self.tips.items() if org in members.keys)
         return bool(heights) and heights[-min(len(heights), members.faults_max + 1)] > self.height + blocks
-
-    def awaits_blocks(self, peer: OrgId) -> bool:
-        """Whether this peer is asked for blocks and has not answered yet."""
-        return self._gossip.asked == peer
-
-    def found_good(self, marks: Iterable[bytes]) -> None:
-        """Add signatures, identified by their marks, that this member's helper process has verified.
-
-        This only saves time and does not change the result of any step.
-        """
-        self._verify.found_good(marks)
 
     @property
     def pending(self) -> int:

@@ -1,7 +1,5 @@
 """Remembers valid signatures, so that each is verified only once."""
 
-from collections.abc import Iterable
-
 from node.base.crypto import signature_mark
 from node.base.ports import Keyring, Signer, Verifier
 from node.base.types import PublicKey
@@ -33,11 +31,6 @@ class VerifiedSignatures:
     def signed_here(self, public_key: bytes, message: bytes, signature: bytes) -> None:
         """This member has made the signature with the private half of the key."""
         self._remember(signature_mark(public_key, message, signature))
-
-    def found_good(self, marks: Iterable[bytes]) -> None:
-        """The marks of signatures that this member's own helper has verified."""
-        for mark in marks:
-            self._remember(mark)
 
     def _remember(self, mark: bytes) -> None:
         if len(self._good) >= REMEMBERED_MAX and mark not in self._good:

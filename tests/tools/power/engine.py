@@ -169,7 +169,6 @@ class EngineMember:
             log,
             noted,
             clock,
-            on_fetched=lambda message, members: None,
             on_commit=lambda height, writes: self._sync.on_block(height, writes),
             on_heard=lambda peer, heard: None,
             on_fault=_broken,

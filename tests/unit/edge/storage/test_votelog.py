@@ -241,22 +241,19 @@ async def test_only_its_owner_reads_it(tmp_path: Path) -> None:
     assert (tmp_path / "votes").stat().st_mode & 0o777 == 0o600
 
 
-class TimedFiles(Files):
-    """The operating system's, on a disk that is as slow as a test says; which threads waited for it."""
+class WatchedFiles(Files):
+    """The operating system's; notes which threads waited for the disk."""
 
     def __init__(self) -> None:
-        self.sync_s = 0.0
         self.waited: list[int] = []
 
     def sync(self, descriptor: int) -> None:
         self.waited.append(threading.get_ident())
-        if self.sync_s:
-            threading.Event().wait(self.sync_s)
         super().sync(descriptor)
 
 
 async def test_the_disk_is_waited_for_on_a_thread_of_its_own(tmp_path: Path) -> None:
-    path, files, loop = tmp_path / "votes", TimedFiles(), threading.get_ident()
+    path, files, loop = tmp_path / "votes", WatchedFiles(), threading.get_ident()
     FileVoteLog.create(path, CHAIN)
     log = FileVoteLog.open(path, CHAIN, files)
 

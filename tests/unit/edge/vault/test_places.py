@@ -197,6 +197,7 @@ def test_a_chunk_from_elsewhere_is_stored_where_its_digest_says_so_and_nothing_e
     assert place.put_if_true(digest, memoryview(sealed))
     assert not place.put_if_true(other, memoryview(sealed))
     assert place.missing([digest, other], size) == [1]
+    assert place.get(digest, size) == sealed
     if is_local:
         assert [path.name for path in (tmp_path / "chunks").rglob("*") if path.is_file()] == [digest.hex()]
 
