@@ -102,7 +102,8 @@ def proposal(file: Path, terms: JobTerms, patience: int | None = None) -> tuple[
 
 def proposing(terms: JobTerms, patience: int | None) -> tuple[str, bytes]:
     """Method and payload that propose a job, which ends early only with `patience`."""
-    return "propose-with-leaves", encode(LeafTerms(terms, LEAF_VALUES_MAX, patience))
+    holds_out = bool(parse_recipe(terms.recipe).held_out)
+    return "propose-with-leaves", encode(LeafTerms(terms, LEAF_VALUES_MAX, patience, holds_out))
 
 
 def with_program(file: Path, recipe: Any) -> Any:

@@ -5,9 +5,9 @@ import random
 
 import pytest
 
-from node.base.codec import encode
+from node.app.jobfile import proposing
 from node.base.types import OrgId
-from node.ledger.contracts.training import JobTerms, PatientTerms
+from node.ledger.contracts.training import JobTerms
 from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
 
@@ -33,14 +33,14 @@ def write_rows(member, count):
     member.folder.root.joinpath("rows.csv").write_text("\n".join(["number,age,ill", *lines]))
 
 
-async def trained(cluster):
+async def trained(cluster, rows=ROWS):
     """The id of a job that all members have trained."""
     terms = JobTerms("Illness", "tests", (), ROUNDS, 2, json.dumps(RECIPE).encode())
-    proposed = await cluster["m1"].submit("training", "propose-patient", encode(PatientTerms(terms, 3)))
+    proposed = await cluster["m1"].submit("training", *proposing(terms, 3))
     await cluster.until_height(proposed.height)
     job = proposed.receipt.transaction
     for member in cluster.running:
-        write_rows(member, ROWS[member.org])
+        write_rows(member, rows[member.org])
         outcome = await member.up.backend.approve(job, "rows.csv", "", b"", ())
         assert outcome.accepted, outcome.reason
     await cluster.until(lambda: all(shown(member, job)["state"] == "done" for member in cluster.running))
@@ -78,3 +78,13 @@ async def test_a_job_ends_with_its_best_model_and_figures_of_rows_that_nobody_tr
         assert shown(cluster["m1"], job)["model_path"] == version["path"]
         with pytest.raises(OperatorRefusal, match="no model of training round 99"):
             await backend.remove_model(job, 99)
+
+
+async def test_members_with_too_few_rows_to_tell_figures_judge_the_result_for_themselves():
+    async with Cluster(members=2, network="memory") as cluster:
+        found = shown(cluster["m1"], await trained(cluster, {"m1": 100, "m2": 100}))
+
+    last = found["figures"][-1]
+    assert last["training_round"] == found["model_round"] == ROUNDS
+    assert last["members"] == {}
+    assert last["here"]["rows"] + found["rows"]["m1"] == 100

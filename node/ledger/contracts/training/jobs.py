@@ -6,7 +6,7 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import Context, Rejected, is_text
 from node.ledger.contracts.training.rounds import open_round
-from node.ledger.contracts.training.store import emit, job_key, leaves_key, patience_key, proposed_key
+from node.ledger.contracts.training.store import emit, holds_out_key, job_key, leaves_key, patience_key, proposed_key
 from node.ledger.contracts.training.types import (
     DEADLINE_MS_MAX,
     DEADLINE_MS_MIN,
@@ -73,6 +73,8 @@ def propose_with_leaves(context: Context, asked: LeafTerms) -> None:
     else:
         propose_patient(context, PatientTerms(asked.terms, asked.patience))
     context.store(leaves_key(context.transaction), LeafSize(asked.leaf_values_max))
+    if asked.holds_out:
+        context.put(holds_out_key(context.transaction), b"")
 
 
 def _conditions(context: Context, terms: JobTerms) -> list[tuple[str, bool, str]]:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from node.base.figures import STEPS
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
-from node.ledger.contracts.training.store import best_key, emit, figures_key, patience_key
+from node.ledger.contracts.training.store import best_key, emit, figures_key, holds_out_key, patience_key
 from node.ledger.contracts.training.types import FigureBy, Figures, Patience, Version
 
 TRIMMED_MIN = 4
@@ -29,6 +29,11 @@ def check_figure(steps: int) -> None:
     """Raises `Rejected` for what is no figure."""
     if not 0 <= steps <= STEPS:
         raise Rejected("bad-figure", f"a figure is between 0 and {STEPS} steps")
+
+
+def is_judged(context: Context, id_: Digest) -> bool:
+    """Whether the members judge the job's models, so that the last one needs a training round of its own for that."""
+    return context.get(best_key(id_)) is not None or context.get(holds_out_key(id_)) is not None
 
 
 def judge(context: Context, id_: Digest, version: Version) -> bool:

@@ -9,10 +9,9 @@ from dataclasses import dataclass, replace
 
 from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
-from node.ledger.contracts.training.judging import check_figure, judge, record_figure
+from node.ledger.contracts.training.judging import check_figure, is_judged, judge, record_figure
 from node.ledger.contracts.training.store import (
     JobView,
-    best_key,
     early_key,
     emit,
     job_key,
@@ -600,7 +599,7 @@ def _close(open_: _Open, model: Digest, next_exponent: int) -> None:
     open_.move(Phase.CLOSED)
     open_.job = replace(open_.job, model=model)
     emit(open_.context, "closed", open_.id, number, model.hex())
-    if number == open_.terms.rounds and open_.context.get(best_key(open_.id)) is None:
+    if number == open_.terms.rounds and not is_judged(open_.context, open_.id):
         open_.job = _done(open_.context, open_.id, open_.job, number)
         open_.save()
         return

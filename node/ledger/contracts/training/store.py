@@ -223,6 +223,11 @@ def leaves_key(id_: Digest) -> str:
     return f"leaves/{id_.hex()}"
 
 
+def holds_out_key(id_: Digest) -> str:
+    """The key that is there if a job's participants hold out rows."""
+    return f"holds-out/{id_.hex()}"
+
+
 def patience_key(id_: Digest) -> str:
     """The key of a job's patience."""
     return f"patience/{id_.hex()}"

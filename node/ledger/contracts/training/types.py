@@ -91,6 +91,8 @@ class LeafTerms:
     leaf_values_max: int
     """The most values in one leaf, a power of two. Smaller models have smaller leaves: see `leaf_values`."""
     patience: int | None
+    holds_out: bool = False
+    """Whether members hold out rows. They then judge the last model, even if all have too few to report figures."""
 
 
 @dataclass(frozen=True, slots=True)
