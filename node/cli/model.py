@@ -13,7 +13,9 @@ from node.cli.table import ReadingChoices
 
 commands = typer.Typer(no_args_is_help=True, help="Use a model that a job made.")
 
-ModelFile = Annotated[Path, typer.Option("--model", help="The safetensors file; it carries its preparation.")]
+ModelFile = Annotated[
+    Path | None, typer.Option("--model", help="A safetensors file in place of a job; needs no daemon.")
+]
 
 VersionArgument = Annotated[
     str, typer.Argument(help="A job's id, or its first digits, for its result; 3f9a/7 is the model of round 7.")
@@ -30,8 +32,9 @@ SHOWN_ROWS = 10
 @commands.command()
 def predict(
     context: typer.Context,
-    model: ModelFile,
     data: Annotated[Path, typer.Option(help="Raw rows (CSV, Excel, Parquet, JSON lines) with the job's columns.")],
+    version: VersionArgument = "",
+    model: ModelFile = None,
     json: Annotated[Path | None, typer.Option("--json", help="Write the list of predictions to this file.")] = None,
     out: Annotated[
         Path | None,
@@ -42,11 +45,13 @@ def predict(
 ) -> None:
     """One prediction per row, in the rows' order: a probability, the likeliest class, or a number.
 
+    Example: lepton --dir cleveland model predict 3f9a --data patients.csv
+
     Example: lepton model predict --model model.safetensors --data patients.csv --out predicted.xlsx
     """
-    choice = read_as or []
+    choice, named = read_as or [], _named(model, version)
     found = ask(
-        context.obj, lambda member: member.models.predict(model, data, accept_range=accept_range or (), read_as=choice)
+        context.obj, lambda member: member.models.predict(named, data, accept_range=accept_range or (), read_as=choice)
     )
     if json is not None:
         write_out(json, jsonlib.dumps(found.answers) + "\n", private=True)
@@ -94,7 +99,7 @@ def list_models(
 @commands.command()
 def show(
     context: typer.Context,
-    model: Annotated[Path | None, typer.Option("--model", help="Or a safetensors file; it needs no daemon.")] = None,
+    model: ModelFile = None,
     json: Json = False,
     version: VersionArgument = "",
 ) -> None:
@@ -129,7 +134,7 @@ def show(
 def export(
     context: typer.Context,
     out: Annotated[Path, typer.Option("--out", "-o", help="The .onnx file to write.")],
-    model: Annotated[Path | None, typer.Option("--model", help="Or a safetensors file; it needs no daemon.")] = None,
+    model: ModelFile = None,
     version: VersionArgument = "",
     data: Annotated[
         Path | None, typer.Option("--data", help="For a program with load_data: a file that shows its inputs' shape.")
