@@ -79,11 +79,6 @@ class CatchUp:
         ahead = [org for org, tip in self.tips.items() if tip.base <= self.height + 1 <= tip.height]
         return min((max(self._due_ms(org), self._shunned_until_ms.get(org, 0)) for org in ahead), default=None)
 
-    @property
-    def asked(self) -> OrgId | None:
-        """The peer whose answer is awaited."""
-        return None if self._asked is None else self._asked.peer
-
     def awaited_from(self, peer: OrgId) -> Height | None:
         """The first height of the open request to this peer; None if there is none."""
         return self._asked.request.start if self._asked is not None and self._asked.peer == peer else None

@@ -164,11 +164,6 @@ class Gossip:
         return frozenset(self._links)
 
     @property
-    def asked(self) -> OrgId | None:
-        """The peer with an open request for blocks."""
-        return self._catch_up.asked
-
-    @property
     def wake_at(self) -> int | None:
         """When the next `Tick` is due, in `mono_ms`; None if none is needed."""
         repeat, tell = (self._repeat_at_ms, self._tell_at_ms) if self._links else (None, None)
