@@ -169,6 +169,8 @@ def _follow(context: typer.Context, task: str, *, json: bool) -> None:
         _print_end(context, id_, end)
     if end["state"] != "done":
         raise CommandError(f"the task was stopped: {end['why']}")
+    if not end["items"]["done"]:
+        raise CommandError("all items failed")
 
 
 async def _until_ended(member: Member, id_: str, *, quiet: bool) -> dict[str, Any]:
