@@ -135,6 +135,10 @@ class WorkEngine(Protocol):
         """The pool and the number of each process that works on this machine, for monitoring."""
         ...
 
+    async def vacate(self, pool: str) -> None:
+        """End the processes on this machine that wait for more items of a pool that is gone."""
+        ...
+
     async def close(self) -> None:
         """End all that the engine started."""
         ...

@@ -159,3 +159,13 @@ async def test_a_new_program_takes_the_place_of_idle_processes(engine):
 
         assert [one.value for one in found.values()] == [number] * 4
         assert len(engine.processes()) <= 2
+
+
+async def test_a_lease_that_ends_leaves_no_warm_process(engine):
+    for pool in ("lease", "own"):
+        await results(engine, program("pass"), [1], pool=pool)
+
+    await engine.vacate("lease")
+
+    assert [pool for pool, _ in engine.processes()] == ["own"]
+    assert len(psutil.Process().children()) == 1

@@ -56,6 +56,11 @@ class LocalEngine:
         """See `WorkEngine`."""
         return [(warm.pool, warm.worker.pid) for warm in self._warm]
 
+    async def vacate(self, pool: str) -> None:
+        """See `WorkEngine`."""
+        for warm in [warm for warm in self._idle() if warm.pool == pool]:
+            await self._end(warm)
+
     async def close(self) -> None:
         """See `WorkEngine`."""
         if self._watching is not None:

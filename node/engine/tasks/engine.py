@@ -125,6 +125,8 @@ class TaskEngine(Capability):
                         group.create_task(self._end(place))
                     case Submission():
                         calls.append(effect)
+            for gone in {pool for pool, _ in self._parts.work.processes()} - {_where(part).pool for part in parts}:
+                await self._parts.work.vacate(gone)
             await self._submit(calls)
             await _happens(coming)
 

@@ -89,6 +89,9 @@ class DaskEngine:
         """See `WorkEngine`. The work is done elsewhere."""
         return []
 
+    async def vacate(self, pool: str) -> None:
+        """See `WorkEngine`. There are none here; the cluster's machines end theirs when they are idle."""
+
     async def close(self) -> None:
         """See `WorkEngine`. A cluster that was started here ends, too."""
         if self._idle is not None:
