@@ -35,7 +35,10 @@ def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
 def combine(results: list[dict[str, Any]], config: dict[str, Any]) -> dict[str, Any]:
     """The same of all members together."""
     names = dict.fromkeys(name for result in results for name in result["columns"])
-    columns = {name: _together([result["columns"].get(name, {}) for result in results]) for name in names}
+    columns = {
+        name: _together([_scaled(result["columns"].get(name, {}), result["rows"]) for result in results])
+        for name in names
+    }
     for name, column in columns.items():
         rows = sum(result["rows"] for result in results if name in result["columns"])
         column["missing_rate"] = column["missing"] / rows if rows else None
@@ -81,6 +84,14 @@ def _halved(values: Any, low: float, high: float, finest: float) -> list[list[fl
     return _halved(left, low, middle, finest) + _halved(right, middle, high, finest)
 
 
+def _scaled(column: dict[str, Any], rows: int) -> dict[str, Any]:
+    """One member's column with bins that add up to its values: the rounding of many small bins does not even out."""
+    if not (bins := column.get("bins")):
+        return column
+    factor = max(COUNT_STEP, rows - column["missing"]) / sum(count for _, _, count in bins)
+    return {**column, "bins": [[low, high, count * factor] for low, high, count in bins]}
+
+
 def _together(parts: list[dict[str, Any]]) -> dict[str, Any]:
     """One column of all members."""
     found: dict[str, Any] = {"missing": sum(part.get("missing", 0) for part in parts)}
@@ -101,7 +112,7 @@ def _together(parts: list[dict[str, Any]]) -> dict[str, Any]:
     counts = np.diff(np.interp(marks, edges, below))
     return {
         **found,
-        "values": count,
+        "values": round(count),
         "mean": sum((low + high) / 2 * rows for low, high, rows in bins) / count,
         "quantiles": {str(part): float(np.interp(part * count, below, edges)) for part in QUANTILES},
         "histogram": {"edges": marks.round(6).tolist(), "counts": counts.round(1).tolist()},

@@ -38,7 +38,7 @@ def test_statistics_of_four_hospitals_come_close_to_those_of_all_rows():
     ages = np.concatenate([_column(path, "age") for path in HOSPITALS])
     assert found["age"]["mean"] == pytest.approx(ages.mean(), rel=0.02)
     assert found["age"]["quantiles"]["0.5"] == pytest.approx(np.median(ages), rel=0.05)
-    assert sum(found["age"]["histogram"]["counts"]) == pytest.approx(len(ages), rel=0.1)
+    assert sum(found["age"]["histogram"]["counts"]) == pytest.approx(len(ages), abs=2 * len(HOSPITALS))
     cholesterol = np.concatenate([_column(path, "cholesterol_mg_dl").astype(float) for path in HOSPITALS])
     assert found["cholesterol_mg_dl"]["missing_rate"] == pytest.approx(np.isnan(cholesterol).mean(), abs=0.02)
     assert found["sex"]["categories"]["Male"] == pytest.approx(
