@@ -4,7 +4,7 @@
 
 x-member: &member
   image: lepton
-  build: {context: .., dockerfile: deploy/Containerfile}
+  build: {context: .., dockerfile: deploy/Containerfile, args: [TORCH_INDEX]}
   volumes: [members:/member]
   restart: on-failure
   depends_on:
@@ -19,7 +19,7 @@ services:
   # Makes the four folders and founds their network, once.
   found:
     image: lepton
-    build: {context: .., dockerfile: deploy/Containerfile}
+    build: {context: .., dockerfile: deploy/Containerfile, args: [TORCH_INDEX]}
     volumes: [members:/member]
     entrypoint: [sh, -euc]
     command:
