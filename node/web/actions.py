@@ -25,7 +25,7 @@ from node.web.uploads import Uploads
 ACTIONS = frozenset(
     (
         *("jobs.propose", "jobs.continue_from", "jobs.approve", "jobs.refuse", "jobs.withdraw", "jobs.stop"),
-        *("jobs.leave", "models.restore"),
+        *("jobs.leave", "models.restore", "programs.allow"),
         *("data.add", "sharing.authorize", "sharing.unauthorize", "sharing.fetch"),
         *("requests.ask", "requests.grant", "requests.refuse", "requests.revoke", "requests.cancel"),
         *("agreements.draft", "agreements.sign", "agreements.withdraw"),

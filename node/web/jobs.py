@@ -6,6 +6,7 @@ from typing import Any
 from starlette.requests import Request
 
 from node.api import Member
+from node.base.errors import ExplainedError
 from node.web.pages import Shown
 
 GRID_ROUNDS_MAX = 60
@@ -31,6 +32,7 @@ async def one(member: Member, request: Request) -> Shown:
             "job": job,
             "org": status["org"],
             "usable": [one["data"] for one in data if one["owner"] == status["org"] or one["here"]],
+            "program": await _to_allow(member, job, status["org"]),
             "measure": _measure(job),
             "versions": versions[::-1],
             "result": next((one for one in versions if one["is_result"] and one["training_round"] > 0), None),
@@ -43,6 +45,21 @@ async def one(member: Member, request: Request) -> Shown:
             "notes": [*job["notes"], *(status["notes"] if is_worked_on else ())],
         },
     )
+
+
+async def _to_allow(member: Member, job: dict[str, Any], org: str) -> str | None:
+    """The source of the job's program, if this member has to allow it before it can take part."""
+    if job["state"] != "proposed" or org not in job["participants"]:
+        return None
+    try:
+        program = await member.programs.get(job["id"])
+    except ExplainedError:
+        # The job has no program, or a recipe that nobody can approve.
+        return None
+    if member.programs.is_allowed(program):
+        return None
+    # Characters that turn the direction of text would show other code than runs.
+    return "".join(one if one.isprintable() or one in "\n\t" else "\N{REPLACEMENT CHARACTER}" for one in program.source)
 
 
 def _measure(job: dict[str, Any]) -> str:

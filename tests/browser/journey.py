@@ -156,6 +156,6 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
     }
     for name, kind in kinds.items():
         other = await visit("north", **kind)
-        for page in ("", "data", "members", "history", f"jobs/{job['id']}"):
+        for page in ("", "data", "resources", "members", "history", f"jobs/{job['id']}"):
             await other.page.goto(f"{other.address}/{page}")
             await other.look(f"{name}-{page.partition('/')[0] or 'now'}")

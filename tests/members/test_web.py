@@ -2,6 +2,7 @@
 
 import asyncio
 import html
+import json
 import re
 import socket
 from contextlib import asynccontextmanager, suppress
@@ -15,6 +16,10 @@ from node.app.settings import Settings, SettingsError, Web, write_settings
 from node.base.codec import encode
 from node.base.types import OrgId
 from node.ledger.contracts.agreements import Operation, Terms
+from node.ledger.contracts.resources import Amount
+from node.ledger.contracts.tasks import Propose
+from node.ledger.contracts.training import JobTerms
+from node.local.plan import read_scenario
 from node.operator import OperatorServer
 from node.testing.cluster import Cluster
 from node.web import Dashboard
@@ -181,3 +186,21 @@ async def test_a_form_leads_to_no_other_site():
         answers = [await browser.open("/do/jobs.stop", {"job": "00" * 32, "_back": page}) for page in pages]
 
         assert not [text for _, _, text in answers if "attacker" in text]
+
+
+async def test_a_task_is_stopped_and_a_program_allowed_by_their_buttons():
+    recipe = {**read_scenario("heart").recipe, "model": {"kind": "program", "source": f"# {EVIL}\u202e"}}
+    job = JobTerms("Illness", "tests", (), 1, 2, json.dumps(recipe).encode())
+    waits = Propose("too large", bytes(32), bytes(32), 1, (), "", Amount(10_000, 1), HOUR_MS, HOUR_MS)
+    async with served() as (member, _, browser):
+        task_id = (await member.submit("tasks", "propose", encode(waits))).receipt.transaction.hex()
+        job_id = (await member.submit("training", "propose", encode(job))).receipt.transaction.hex()
+        assert f"# {html.escape(EVIL)}\N{REPLACEMENT CHARACTER}" in (await browser.open(f"/jobs/{job_id}"))[2]
+
+        for page, action, fields in (
+            ("/resources", "/do/tasks.stop", {"task": task_id}),
+            (f"/jobs/{job_id}", "/do/programs.allow", {"which": job_id}),
+        ):
+            assert action in (await browser.open(page))[2]
+            assert (await browser.open(action, fields))[0] == 303
+            assert action not in (await browser.open(page))[2]
