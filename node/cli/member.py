@@ -70,7 +70,8 @@ def init(
         tls_days=tls_days,
     )
     console.print(f"{made.body.org}: keys and card are in {root}; others connect to {', '.join(made.body.addresses)}")
-    console.print(f"Give {Folder(root).card} to the other founders, or to a member of the network you want to join.")
+    console.print("Next: lepton network join INVITE, or lepton network found --name NAME for a new network.")
+    console.print(f"To found one together, give {Folder(root).card} to the other founders.")
 
 
 def card(context: typer.Context, json: Json = False) -> None:
