@@ -33,6 +33,8 @@ class Next:
     count: int
     found: ItemRange | None = None
     """The range, if others work on it already."""
+    is_too_large: bool = False
+    """Whether it was cut for a larger machine than this member's, so that a further member should get it soon."""
 
 
 def next_range(tasks: View, org: OrgId, id_: Digest, task: Task, items_max: int, *, time_ms: int) -> Next | None:
@@ -51,7 +53,7 @@ def next_range(tasks: View, org: OrgId, id_: Digest, task: Task, items_max: int,
         # The measured item may be far quicker than the others, so nobody gets a large part of the task this way.
         quick = min(RANGE_MS_MIN // (progress.item_ms or MINUTE_MS), task.terms.items // (SHARE_PARTS * members))
         return Next(progress.given, min(items_max, left, max(1, quick, min(2 * runner.accepted, share))))
-    return _taken_before(tasks, org, id_, time_ms)
+    return _taken_before(tasks, org, id_, items_max, time_ms)
 
 
 def give(context: Context, id_: Digest, task: Task, chosen: Next, *, leased: bool) -> None:
@@ -63,13 +65,13 @@ def give(context: Context, id_: Digest, task: Task, chosen: Next, *, leased: boo
         price_ms = 0 if leased or task.owner == context.org else progress.item_ms or MINUTE_MS
         reserved = chosen.count * price_ms * _cores(task)
         pay(context, task.owner, None, reserved)
-        found = ItemRange(chosen.count, (), now, now, reserved)
+        found = ItemRange(chosen.count, (), now, reserved)
         progress = replace(progress, given=progress.given + chosen.count)
     else:
         context.delete(store.again_key(place, found.again_ms))
     # The more often it was given away, the longer it waits for the next.
     usual_ms = min(chosen.count * progress.item_ms, max(MINUTE_MS, progress.item_ms))
-    again_ms = now + max(AHEAD_MS + usual_ms, now - found.taken_ms)
+    again_ms = now + (AHEAD_MS + (0 if chosen.is_too_large else usual_ms)) * (1 + len(found.runs))
     _keep(context, place, replace(found, runs=(*found.runs, Run(context.org, leased)), again_ms=again_ms))
     context.put(store.held_key(context.org, place), b"")
     runner = store.runner(context, id_, context.org)
@@ -128,7 +130,7 @@ def refuse(context: Context, id_: Digest, task: Task, judged: Judgement) -> None
         place = RangeId(id_, start)
         if 0 < count <= accepted and start + count <= progress.given and store.item_range(context, place) is None:
             accepted -= count
-            _keep(context, place, ItemRange(count, (), now, now, 0))
+            _keep(context, place, ItemRange(count, (), now, 0))
     context.store(store.runner_key(id_, org), replace(runner, refused=judged.fault))
     context.store(store.progress_key(id_), replace(progress, runners=progress.runners - 1, accepted=accepted))
     store.emit(context, "refused", id_, task.owner, org, judged.start, words=judged.fault)
@@ -157,7 +159,7 @@ def forget(context: Context, place: RangeId, task: Task, found: ItemRange) -> No
         context.delete(store.due_key(task.owner, place, run.org))
 
 
-def _taken_before(tasks: View, org: OrgId, id_: Digest, time_ms: int) -> Next | None:
+def _taken_before(tasks: View, org: OrgId, id_: Digest, items_max: int, time_ms: int) -> Next | None:
     """The range that has waited longest for a second member."""
     for key in [key for key, _ in islice(tasks.scan(f"again/{id_.hex()}/"), LOOKED_AT_MAX)]:
         _, _, again_ms, start = key.split("/")
@@ -166,7 +168,7 @@ def _taken_before(tasks: View, org: OrgId, id_: Digest, time_ms: int) -> Next | 
         found = store.item_range(tasks, RangeId(id_, int(start)))
         assert found is not None, "what is given again exists"
         if all(run.org != org for run in found.runs):
-            return Next(int(start), found.count, found)
+            return Next(int(start), found.count, found, found.count > items_max)
     return None
 
 

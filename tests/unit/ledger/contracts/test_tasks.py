@@ -123,6 +123,17 @@ def test_the_oldest_range_goes_to_somebody_else_when_none_is_left_and_the_first_
     assert list(due(made.view, ADA)) == []
 
 
+def test_a_range_that_was_lost_long_ago_does_not_wait_as_long_for_a_third_member():
+    made, id_ = proposed(1)
+    take(made, "bob", id_)
+    made.time_ms += HOUR_MS // 4
+    assert take(made, "cid", id_) == (0, 1)
+
+    made.time_ms += 10_000
+
+    assert take(made, "ada", id_) == (0, 1)
+
+
 def test_an_owner_needs_no_judgement_of_its_own_results():
     made, id_ = proposed(1)
     take(made, "ada", id_)
