@@ -169,7 +169,6 @@ class ItemRange:
 
     count: int
     runs: tuple[Run, ...]
-    """When it was taken first."""
     again_ms: int
     """From when it is given to somebody else, too, if no other items are left."""
     reserved: int
