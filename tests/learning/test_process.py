@@ -169,7 +169,7 @@ async def test_a_killed_process_is_told_and_replaced(learner, data):
 
 async def test_memory_running_out_is_told_and_the_next_request_gets_a_new_process(data):
     learner = ProcessLearner(A, memory_mb=700)
-    plan = await prepared(learner, data, recipe([4096, 6000]))
+    plan = await prepared(learner, data, recipe([4096, 6000], optimiser="adam", momentum=0))
 
     with pytest.raises(
         LearnerError, match=r"learning process (ended by itself|was ended).*(memory|allocate|Memory|MEM|SIG)"
