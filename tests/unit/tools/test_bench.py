@@ -111,6 +111,8 @@ def test_the_parts_give_the_figures_that_were_promised():
         "wan-model": ("big_model_over_minimum",),
         "wan-outbound": ("outbound_round_over_direct",),
         "wan-cut": ("cut_round_over_deadline",),
+        "compute-daemons": ("wall_over_work", "empty_items_over_dask", "killed_over_share"),
+        "compute-plans": ("plan_over_bound", "jain_index"),
         "web": ("page_kb", "page_over_bare", "viewers_block_p99_over_alone"),
     }
 
@@ -122,7 +124,7 @@ def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
     assert chosen_parts("consensus-state") == ["consensus-state"]
     assert chosen_parts("memory") == ["memory"]
     assert chosen_parts(None) == [
-        name for name in PARTS if name not in ("memory", "scenarios", "gigabyte", *chosen_parts("wan"))
+        name for name in PARTS if name not in ("memory", "scenarios", "gigabyte", "compute-plans", *chosen_parts("wan"))
     ]
 
 
