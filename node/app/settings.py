@@ -217,7 +217,7 @@ def read_settings(root: Path) -> Settings:
     path = Folder(root).settings
     try:
         _check_owner(root)
-        return Settings.model_validate(tomllib.loads(path.read_text("utf-8-sig")))
+        return Settings.model_validate(tomllib.loads(path.read_text("utf-8").removeprefix("\N{BYTE ORDER MARK}")))
     except FileNotFoundError as error:
         if Folder(root).card.exists():
             raise SettingsError(
