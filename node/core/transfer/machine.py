@@ -21,6 +21,8 @@ ASKS_PER_SOURCE_MAX = 4
 REST_FIRST_MS = 200
 REST_MAX_MS = 10_000
 """Pause after an answer broke off. It doubles each time that the source delivered nothing."""
+REST_IN_TURN_MAX_MS = 500
+"""The longest pause where sources are asked one by one. Such a piece is often being made, and others wait for it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +137,11 @@ class Transfer:
         return tuple(sorted(asked, key=lambda source: (source.org, source.via or "")))
 
     @property
+    def have_all_failed(self) -> bool:
+        """Whether the last answer of every source was a refusal or broke off."""
+        return all(source in self._rests or source.org in self._liars for source in self._sources)
+
+    @property
     def liars(self) -> frozenset[OrgId]:
         """Members that sent false data."""
         return frozenset(self._liars)
@@ -193,8 +200,8 @@ class Transfer:
                 self._take_back(self._asked.pop(other))
             return [DropSource(source, fault), *(StopRequest(other) for other in others)]
         if fault or is_lie or asked.next < asked.stop:
-            known = self._rests.get(source)
-            ms = REST_FIRST_MS if asked.brought or known is None else min(2 * known.ms, REST_MAX_MS)
+            known, most_ms = self._rests.get(source), REST_IN_TURN_MAX_MS if self._one_by_one else REST_MAX_MS
+            ms = REST_FIRST_MS if asked.brought or known is None else min(2 * known.ms, most_ms)
             self._rests[source] = _Rest(now.mono_ms + ms, ms)
         else:
             self._rests.pop(source, None)
@@ -211,8 +218,10 @@ class Transfer:
             return [AllReceived()]
         effects: list[Effect] = []
         if self._one_by_one:
-            free = next((source for source in self._sources if self._is_free(source, 0, now)), None)
-            return [self._ask(free)] if free is not None and self._missing and not self._asked else []
+            free = [source for source in self._sources if self._is_free(source, 0, now)]
+            # Who has waited longest is next. Otherwise the first few, refusing slowly, would take all turns.
+            free.sort(key=lambda source: self._rests[source].until_ms if source in self._rests else 0)
+            return [self._ask(free[0])] if free and self._missing and not self._asked else []
         # Every source gets one request before any gets a second.
         for count in range(ASKS_PER_SOURCE_MAX):
             for source in self._sources:

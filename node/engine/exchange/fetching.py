@@ -197,7 +197,7 @@ class Fetcher:
                     if self._perform(run.machine.step(input, now=self._clock.now()), run):
                         return
                 search.sources = run.machine.sources
-                self._check_hope(run)
+                self._check_hope(run, any(isinstance(input, RequestEnded) for input in inputs))
                 inputs = await self._next_inputs(run)
         finally:
             telling.cancel()
@@ -223,15 +223,17 @@ class Fetcher:
             return [input]
         return [input, SourcesChanged(self.sources(run.search.holders()))]
 
-    def _check_hope(self, run: "_Run") -> None:
+    def _check_hope(self, run: "_Run", has_answer_ended: bool) -> None:
         """Say once that the piece cannot be had, if nothing has arrived for too long. Raises `Liars`."""
         search = run.search
         holders = [holder for holder in search.holders() if holder != self._org]
         if holders and run.machine.liars.issuperset(holders):
             raise Liars(f"all that have it lied: {search.fault}")
-        # The direct way alone may take a whole deadline, so the other sources get as long again.
+        # Refusals take time too, so with several sources there may never be a moment without an open request.
+        is_refused = not run.machine.sources or (has_answer_ended and run.machine.have_all_failed)
         refused_ms = search.deadline_ms if search.refused_ms is None else search.refused_ms
-        wait_ms = 2 * search.deadline_ms if run.machine.sources else refused_ms
+        # The direct way alone may take a whole deadline, so the other sources get as long again.
+        wait_ms = refused_ms if is_refused else 2 * search.deadline_ms
         if not run.told and self._clock.now().mono_ms >= run.quiet_since_ms + wait_ms:
             run.told = True
             search.watch.unobtainable(f"no source had it within {wait_ms} ms: {search.fault or 'nobody answers'}")

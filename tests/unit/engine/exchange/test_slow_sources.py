@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from node.base.ports import PeerRefused
 from node.base.types import OrgId
 from node.engine.exchange import Fetcher, Search, Watch
 from tests.tools.links import Text
@@ -82,3 +83,35 @@ def test_what_nobody_sends_is_unobtainable_after_two_deadlines():
         fetched(sources, lost, limit_s=60)
 
     assert lost == [pytest.approx(10, abs=1)]
+
+
+class Refusing(Sources):
+    """Members that take a moment to refuse. The last one has the text from `ready_s` on."""
+
+    def __init__(self, count: int, ready_s: float) -> None:
+        super().__init__({f"m{number:02}": 0.0 for number in range(count)})
+        self.ready_s = ready_s
+
+    async def fetch(self, peer: OrgId, request: bytes) -> AsyncIterator[bytes]:
+        if peer != max(self.chunk_s) or asyncio.get_running_loop().time() < self.ready_s:
+            await asyncio.sleep(0.2)
+            raise PeerRefused("this member does not hold the result")
+        yield CHUNK
+
+
+@pytest.mark.parametrize("count", [1, 4, 12])
+def test_a_sum_that_all_refuse_is_soon_called_lost_and_fetched_soon_after_it_is_made_again(count):
+    sources, lost = Refusing(count, ready_s=20), []
+
+    async def main(loop):
+        fetcher = Fetcher(OrgId("me"), sources, loop, tuple, lambda peer, reason: None)
+        watch = Watch(unobtainable=lambda reason: lost.append(loop.time()))
+        await fetcher.fetch(Search(Text(CHUNK), lambda: sorted(sources.connected()), True, 60_000, 1_000, watch))
+        return loop.time()
+
+    took_s = run_virtually(main)
+
+    one_turn_s = 0.2 * count
+    assert len(lost) == 1
+    assert 1 <= lost[0] <= max(1, one_turn_s) + 0.7
+    assert 20 <= took_s <= 20 + one_turn_s + 0.7
