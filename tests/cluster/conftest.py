@@ -69,7 +69,13 @@ class Site(ProcessCluster):
         """Wait until `org` holds the block and the state that `witness` has now."""
         goal = await self.ask(witness)
         assert goal is not None
-        await self.until(lambda ss: ss[org]["height"] >= goal["height"], f"{org} to catch up", WAIT_S_MAX, orgs=[org])
+
+        def is_on_disk(_: object) -> bool:
+            # The status may be ahead: a member that catches up writes several blocks at once.
+            with self.reading(org) as reader:
+                return reader.height() >= goal["height"]
+
+        await self.until(is_on_disk, f"{org} to catch up", WAIT_S_MAX, orgs=[org])
         with self.reading(org) as reader:
             block = reader.block(goal["height"])
         assert block is not None
