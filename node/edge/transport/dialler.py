@@ -25,7 +25,7 @@ from node.edge.transport.limits import (
     RENEWING_MAX,
 )
 from node.edge.transport.report import RefusalReport
-from node.edge.transport.session import Link, Session, settle
+from node.edge.transport.session import Link, Session, error_of, settle
 from node.edge.transport.stream import SERVICE, FrameStream, check_hello, hello_frame
 
 S = TypeVar("S", bound=Session)
@@ -95,7 +95,7 @@ class Dialler(Generic[S]):
         def ended(dial: asyncio.Task[None]) -> None:
             dials.discard(dial)
             self._checked.set()
-            if not dial.cancelled() and (error := dial.exception()) is not None:
+            if (error := error_of(dial)) is not None:
                 self._report.failed("a dialler failed", error)
 
         tried = 0

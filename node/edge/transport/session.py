@@ -111,14 +111,24 @@ async def settle(tasks: Sequence[asyncio.Task[Any]]) -> None:
     """Cancel the tasks and wait for them, even if the caller is cancelled meanwhile, which is raised at the end."""
     for task in tasks:
         task.cancel()
-    interrupted: asyncio.CancelledError | None = None
+    is_interrupted = False
     while waiting := [task for task in tasks if not task.done()]:
         try:
             await asyncio.wait(waiting)
-        except asyncio.CancelledError as error:
-            interrupted = error
+        except asyncio.CancelledError:
+            is_interrupted = True
     for task in tasks:
-        if not task.cancelled():
-            task.exception()  # Retrieve it, or asyncio logs it as never retrieved.
-    if interrupted is not None:
-        raise interrupted
+        error_of(task)
+    if is_interrupted:
+        raise asyncio.CancelledError
+
+
+def error_of(task: asyncio.Task[Any]) -> BaseException | None:
+    """What a finished task raised; None if it returned or was cancelled.
+
+    Ask every task, also a cancelled one: until then it keeps its traceback, and with that its call and channel.
+    """
+    try:
+        return task.exception()
+    except asyncio.CancelledError:
+        return None

@@ -26,7 +26,7 @@ from node.edge.transport.limits import (
 )
 from node.edge.transport.report import OnRefused, Purpose, RefusalKind, RefusalReport, Traffic
 from node.edge.transport.server import LinkServer
-from node.edge.transport.session import Link
+from node.edge.transport.session import Link, error_of
 from node.edge.transport.stream import FrameStream
 from node.edge.transport.versions import Versions
 
@@ -231,8 +231,7 @@ class GrpcTransport:
 
     def _dialler_ended(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
-        error = None if task.cancelled() else task.exception()
-        if error is not None:
+        if (error := error_of(task)) is not None:
             self._report.failed("a dialler failed", error)
 
     def _make_control(self, link: Link, stream: FrameStream) -> ControlSession:
