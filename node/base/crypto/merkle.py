@@ -10,7 +10,7 @@ from collections.abc import Sequence
 _sha256 = hashlib.sha256
 
 
-def leaf_hash(leaf: bytes) -> bytes:
+def leaf_hash(leaf: bytes | memoryview) -> bytes:
     """RFC 6962 2.1: SHA-256(0x00 || leaf)."""
     return _sha256(b"\x00" + leaf).digest()
 

@@ -156,7 +156,11 @@ def apply_sum(
 
 def pack24(values: Int32s) -> bytes:
     """Three little-endian bytes per value."""
-    return np.ascontiguousarray(values, dtype="<i4").view(np.uint8).reshape(-1, 4)[:, :3].tobytes()
+    # Copying two whole columns is several times faster than copying three bytes of each value.
+    source = np.ascontiguousarray(values, dtype="<i4")
+    packed = np.empty(source.size, dtype=[("low", "<u2"), ("high", "u1")])
+    packed["low"], packed["high"] = source.view("<u2")[::2], source.view("u1")[2::4]
+    return packed.tobytes()
 
 
 def unpack24(packed: bytes) -> Int32s:

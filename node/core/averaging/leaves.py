@@ -187,7 +187,7 @@ def open_result_chunk(
         raise BadChunk(f"not a chunk of a result: {error}") from error
     if len(chunk.values) % 4:
         raise BadChunk(f"{len(chunk.values)} bytes are no int32 values")
-    values = np.frombuffer(chunk.values, dtype="<i4").astype(np.int32)
+    values = np.frombuffer(chunk.values, dtype="<i4").astype(np.int32, copy=False)
     count = _counted(chunk.start, values.size, start, leaves, leaf)
     if not verify_range(root, leaves, start, _plain_hashes(values, leaf), chunk.proof):
         raise BadChunk(f"the leaves from {start} on are not those of the reported result")
@@ -195,7 +195,7 @@ def open_result_chunk(
 
 
 def _salted_hashes(values: Int32s, salts: bytes, leaf: int) -> list[bytes]:
-    raw = memoryview(np.ascontiguousarray(values, dtype="<i4").tobytes())
+    raw = _raw(values)
     return [
         leaf_hash(salts[at * SALT_BYTES : (at + 1) * SALT_BYTES] + raw[at * 4 * leaf : (at + 1) * 4 * leaf])
         for at in range(values.size // leaf)
@@ -203,8 +203,13 @@ def _salted_hashes(values: Int32s, salts: bytes, leaf: int) -> list[bytes]:
 
 
 def _plain_hashes(values: Int32s, leaf: int) -> list[bytes]:
-    raw = np.ascontiguousarray(values, dtype="<i4").tobytes()
+    raw = _raw(values)
     return [leaf_hash(raw[at : at + 4 * leaf]) for at in range(0, len(raw), 4 * leaf)]
+
+
+def _raw(values: Int32s) -> memoryview:
+    """The little-endian bytes of the values, without a copy."""
+    return np.ascontiguousarray(values, dtype="<i4").view(np.uint8).data
 
 
 def _counted(named: int, values: int, start: int, stop: int, leaf: int) -> int:
