@@ -264,7 +264,7 @@ class Backend:
         return found
 
     def _job_json(self, found: JobView) -> dict[str, Any]:
-        current, result = found.current, found.result
+        current, result, path = found.current, found.result, self._training.result_path(found)
         return {
             "id": found.id.hex(),
             "name": found.name,
@@ -297,9 +297,5 @@ class Backend:
             },
             "model": None if result is None else result.model.hex(),
             "model_round": None if result is None else result.training_round,
-            "model_path": None if result is None else self._model_path(found.id, result.model),
+            "model_path": None if path is None else str(path),
         }
-
-    def _model_path(self, job_id: Digest, model: Digest) -> str | None:
-        path = self._training.model_path(job_id, model)
-        return None if path is None else str(path)

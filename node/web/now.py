@@ -1,6 +1,5 @@
 """The first page: whether the network works, what needs a person, who trains, and the members with their links."""
 
-import asyncio
 from typing import Any
 
 from starlette.requests import Request
@@ -15,13 +14,9 @@ ACTIVE = ("proposed", "preparing", "training")
 
 async def now(member: Member, request: Request) -> Shown:
     """The page `/`."""
-    status, jobs, network, requests, agreements = await asyncio.gather(
-        member.status(),
-        member.jobs.list(),
-        member.network.members(),
-        member.requests.list(),
-        member.agreements.list(),
-    )
+    # One after the other: these read in the daemon's own process, and tasks would only queue behind its other work.
+    status, jobs, network = await member.status(), await member.jobs.list(), await member.network.members()
+    requests, agreements = await member.requests.list(), await member.agreements.list()
     return Shown(
         "now.html",
         status["org"],

@@ -379,15 +379,14 @@ class TrainingWorld:
         return killed
 
     async def models(self) -> dict[OrgId, bytes]:
-        """Wait until all running members have the job's model; return their files."""
+        """Wait until all running members have the job's result; return their files."""
         found: dict[OrgId, bytes] = {}
-        wanted = self.job.model
-        assert wanted is not None
+        assert self.job.result is not None
         async with asyncio.timeout(WAIT_S):
             for org, member in self.members.items():
                 if not member.alive:
                     continue
-                while (path := member.engine.model_path(self.id, wanted)) is None:  # noqa: ASYNC110 files give no event
+                while (path := member.engine.result_path(self.job)) is None:  # noqa: ASYNC110 files give no event
                     await asyncio.sleep(0.01)
                 found[org] = path.read_bytes()
         return found

@@ -195,9 +195,10 @@ class TrainingEngine(Capability):
             }
         return shown
 
-    def model_path(self, job_id: Digest, model: Digest) -> Path | None:
-        """The file of a job's model with this SHA-256, if this member holds it."""
-        return self._shelf.find_model(job_id, model)
+    def result_path(self, found: JobView) -> Path | None:
+        """The file of a job's result so far, if this member holds it."""
+        result = found.result
+        return None if result is None else self._shelf.find_model(found.id, result.training_round, result.model)
 
     def figures(self, job_id: Digest) -> Mapping[int, Evaluation]:
         """How good a job's models are on this member's held-out rows, by training round."""

@@ -141,12 +141,10 @@ class TrainingFiles:
             self._log(f"the figures of earlier training rounds cannot be read: {error}")
             return {}
 
-    def find_model(self, job: Digest, digest: Digest) -> Path | None:
-        """The path of the model file with this SHA-256."""
-        for _, path in sorted(self._rounds(job), reverse=True):
-            if self._digest_of(path) == digest:
-                return path
-        return None
+    def find_model(self, job: Digest, training_round: int, digest: Digest) -> Path | None:
+        """The path of a training round's model, if the file exists and has this SHA-256."""
+        path = self.path(job, training_round)
+        return path if self._digest_of(path) == digest else None
 
     def _digest_of(self, path: Path) -> Digest | None:
         """Hash each version of a file only once, because every list of jobs needs the digest."""

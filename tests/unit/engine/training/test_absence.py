@@ -46,7 +46,7 @@ async def test_a_member_that_vanishes_while_the_last_model_is_judged_comes_back_
         back = world.members[world.orgs[3]]
         back.start()
         async with asyncio.timeout(30):
-            while back.engine.model_path(world.id, world.job.result.model) is None:  # noqa: ASYNC110 files give no event
+            while back.engine.result_path(world.job) is None:  # noqa: ASYNC110 files give no event
                 await asyncio.sleep(0.01)
 
 

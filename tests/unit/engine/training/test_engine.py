@@ -232,7 +232,7 @@ async def test_every_member_ends_with_the_best_model_and_keeps_its_own_figures(t
         assert (world.job.training_round, best.training_round) == (7, 1)
         async with asyncio.timeout(30):
             for member in world.members.values():
-                while member.engine.model_path(world.id, best.model) is None:  # noqa: ASYNC110 files give no event
+                while member.engine.result_path(world.job) is None:  # noqa: ASYNC110 files give no event
                     await asyncio.sleep(0.01)
         assert [judged.auc for judged in world.members[OrgId("m0")].engine.figures(world.id).values()][-1] == 0.8
         assert {member.learner.trainings for member in world.members.values()} == {7}

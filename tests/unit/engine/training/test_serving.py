@@ -231,15 +231,15 @@ async def test_models_and_updates_are_kept_as_long_as_they_are_needed(desk, tmp_
     names = {path.name for path in (tmp_path / "models").glob("*/*")}
     assert names == {f"round-{number}.safetensors" for number in (0, *range(3, MODELS_KEPT + 4))}
     assert desk.shelf.statistics(desk.id) is None
-    assert desk.shelf.find_model(desk.id, file_digest(b"\x05")).name == "round-5.safetensors"
-    assert desk.shelf.find_model(desk.id, file_digest(b"\x01")) is None
+    assert desk.shelf.find_model(desk.id, 5, file_digest(b"\x05")).name == "round-5.safetensors"
+    assert desk.shelf.find_model(desk.id, 1, file_digest(b"\x01")) is None
 
 
 async def test_files_that_somebody_put_beside_the_models_are_left_alone(desk, tmp_path):
     copy = desk.shelf.path(desk.id, 1).with_name("round-1-best.safetensors")
     copy.write_bytes(b"a copy")
     desk.shelf.forget(desk.id, MODELS_KEPT + 2)
-    assert desk.shelf.find_model(desk.id, file_digest(b"a copy")) is None
+    assert desk.shelf.find_model(desk.id, 1, file_digest(b"a copy")) is None
     assert copy.read_bytes() == b"a copy"
     assert not desk.shelf.path(desk.id, 1).exists()
 
