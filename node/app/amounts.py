@@ -16,7 +16,7 @@ _SPELLINGS = {
     "TB": "t tb",
 }
 _UNITS = {word: unit for unit, words in _SPELLINGS.items() for word in words.split()}
-_AMOUNT = re.compile(r"([0-9]{1,9}(?:\.[0-9]+)?) ?([A-Za-z]+)")
+_AMOUNT = re.compile(r"([0-9]{1,9}(?:\.[0-9]+)?)\s*([A-Za-z]+)")
 
 
 class AmountError(ExplainedError):

@@ -16,7 +16,7 @@ def test_cores_and_gpus_come_with_what_an_item_needs_beside_them():
 
 def test_units_may_be_spelled_out():
     assert {duration_ms(text) for text in ("2h", "2 hours", "120m", "120 Minutes")} == {7_200_000}
-    assert {size_mb(text) for text in ("16GB", "16 gb", "16G")} == {16_000}
+    assert {size_mb(text) for text in ("16GB", "16 gb", "16G", "16\N{NO-BREAK SPACE}GB")} == {16_000}
 
 
 @pytest.mark.parametrize("text", ["2", "2 GB", "two hours", "9" * 400 + "h"])
