@@ -14,6 +14,9 @@ from pathlib import Path
 import boto3
 import psutil
 import pytest
+from moto.ec2.exceptions import EC2ClientError
+from moto.ec2.models.instances import InstanceBackend
+from moto.moto_api._internal.models import moto_api_backend
 from moto.server import ThreadedMotoServer
 
 from node.base.work import Resources, WorkError, WorkProgram, WorkRange
@@ -51,6 +54,8 @@ def amazon(monkeypatch, tmp_path):
     ARGUMENTS["security_groups"] = [client.describe_security_groups()["SecurityGroups"][0]["GroupId"]]
     yield client
     server.stop()
+    # The mock keeps its machines in this process, beyond the server.
+    moto_api_backend.reset()
 
 
 def terms(**more):
@@ -152,3 +157,15 @@ async def test_missing_credentials_are_told(amazon, tmp_path):
 
     assert "Unable to locate credentials" in said
     assert "node.toml" in said
+
+
+async def test_an_exhausted_quota_is_told(amazon, tmp_path, monkeypatch):
+    def refuse(*_arguments, **_named):
+        raise EC2ClientError("VcpuLimitExceeded", "No more than 0 vCPU are allowed")
+
+    monkeypatch.setattr(InstanceBackend, "run_instances", refuse)
+
+    said = await failure(DaskEngine(terms(), tmp_path, lambda _program: False))
+
+    assert "VcpuLimitExceeded" in said
+    assert machines(amazon, "pending", "running") == []
