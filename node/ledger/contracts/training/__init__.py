@@ -1,6 +1,7 @@
 """Training jobs: proposed by a member, approved by every participant, and trained in rounds.
 
-`jobs` has the methods for a job, `rounds` those for a training round; `judging` compares the models.
+`jobs` has the methods for a job, `rounds` those for a training round. `phases` moves a training round on, and `judging`
+compares the models.
 
 ===========================  =================================================
 key                          value
@@ -29,6 +30,7 @@ from node.ledger.contracts.training.jobs import (
     refuse,
     withdraw,
 )
+from node.ledger.contracts.training.phases import next_round
 from node.ledger.contracts.training.rounds import (
     commit,
     commit_from,
@@ -38,7 +40,6 @@ from node.ledger.contracts.training.rounds import (
     late,
     leave,
     missing,
-    next_round,
     prepared,
     reduced,
     stop,

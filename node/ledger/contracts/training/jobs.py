@@ -5,7 +5,7 @@ from dataclasses import replace
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import Context, Rejected, is_text
-from node.ledger.contracts.training.rounds import open_round
+from node.ledger.contracts.training.phases import open_round
 from node.ledger.contracts.training.store import emit, holds_out_key, job_key, leaves_key, patience_key, proposed_key
 from node.ledger.contracts.training.types import (
     DEADLINE_MS_MAX,
