@@ -7,6 +7,7 @@ from typing import Any, cast
 
 from node.api.errors import InvalidArgument
 from node.api.session import Session, aside
+from node.app.amounts import counted
 from node.app.settings import Folder
 from node.base.types import Digest
 from node.engine.tasks import Shelf
@@ -101,5 +102,5 @@ class Tasks:
 
 
 def _machine(amount: dict[str, int]) -> str:
-    gpus = f" and {amount['gpu']} GPUs" if amount["gpu"] else ""
-    return f"{amount['cpu']} cores, {amount['memory_mb']} MB of memory{gpus}"
+    gpus = f" and {counted(amount['gpu'], 'GPU')}" if amount["gpu"] else ""
+    return f"{counted(amount['cpu'], 'core')}, {amount['memory_mb']} MB of memory{gpus}"

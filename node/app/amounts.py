@@ -51,3 +51,8 @@ def _read(text: str, units: dict[str, int], what: str, example: str) -> int:
     if found is None or unit not in units:
         raise AmountError(f"{text!r} is not {what}: write a number and one of {', '.join(units)}, as {example!r}")
     return round(float(found[1]) * units[unit])
+
+
+def counted(count: int, noun: str) -> str:
+    """`1 block`, `2 blocks`."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.app.amounts import in_words_mb, in_words_ms
+from node.app.amounts import counted, in_words_mb, in_words_ms
 from node.app.settings import read_settings
 from node.cli.common import CommandError, Json, ask, console, print_json, print_table, publish
 from node.cli.top import top
@@ -149,9 +149,9 @@ def _availability(offer: dict[str, Any]) -> str:
 
 def _words(amount: dict[str, Any]) -> str:
     parts = [
-        amount["cpu"] and f"{amount['cpu']} cores",
+        amount["cpu"] and counted(amount["cpu"], "core"),
         amount["memory_mb"] and f"{in_words_mb(amount['memory_mb'])} memory",
-        amount["gpu"] and f"{amount['gpu']} GPUs",
+        amount["gpu"] and counted(amount["gpu"], "GPU"),
         amount["storage_mb"] and f"{in_words_mb(amount['storage_mb'])} storage",
     ]
     return ", ".join(filter(None, parts)) or "nothing"

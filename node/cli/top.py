@@ -14,6 +14,8 @@ from node.operator import OperatorError
 LOOK_S = 1.0
 STALE_S = 5.0
 """A machine of which nothing new is known for so long is shown as stale."""
+POOLS = {"": "tasks", "own": "own tasks", "others": "others' tasks"}
+"""Every other part of the machine is named by the id of its lease."""
 
 
 def top(context: typer.Context, json: Json = False) -> None:
@@ -50,7 +52,7 @@ def load_table(load: dict[str, Any], now_s: float) -> Table:
     whole = f" of {load['cores']}", f" of {_size(load['memory_bytes'])}"
     table.add_row("machine", *_cells(load["machine"], *whole))
     for name, taken in sorted(load["pools"].items()):
-        table.add_row(escape(legible(name or "tasks")), *_cells(taken))
+        table.add_row(escape(legible(POOLS.get(name, f"lease {name[:12]}"))), *_cells(taken))
     return table
 
 

@@ -4,7 +4,8 @@
 findings with advice.
 """
 
-from node.app.doctor.finding import Finding, Severity, counted
+from node.app.amounts import counted
+from node.app.doctor.finding import Finding, Severity
 from node.app.doctor.findings import examine
 from node.app.doctor.gather import daemon_reading, gather
 from node.app.doctor.snapshot import Snapshot

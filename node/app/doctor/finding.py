@@ -22,8 +22,3 @@ class Finding:
     says: str
     advice: str = ""
     """What to do; empty if nothing is wrong."""
-
-
-def counted(count: int, noun: str) -> str:
-    """`1 block`, `2 blocks`."""
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"

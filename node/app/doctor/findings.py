@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from node.app.doctor.finding import Finding, Severity, counted
+from node.app.amounts import counted
+from node.app.doctor.finding import Finding, Severity
 from node.app.doctor.network import clocks, links, ports, renewal_of
 from node.app.doctor.quorum import OUTSIDE, quorum
 from node.app.doctor.snapshot import Snapshot

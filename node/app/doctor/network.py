@@ -3,7 +3,8 @@
 from collections.abc import Iterator, Sequence
 from statistics import median_high, median_low
 
-from node.app.doctor.finding import Finding, Severity, counted
+from node.app.amounts import counted
+from node.app.doctor.finding import Finding, Severity
 from node.app.doctor.quorum import OUTSIDE
 from node.app.doctor.snapshot import PeerReading, Snapshot
 

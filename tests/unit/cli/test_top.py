@@ -20,14 +20,14 @@ def test_machine_and_leases_are_shown_and_an_old_measurement_is_stale():
     meter = Meter()
     sum(range(3_000_000))
 
-    found = meter.measure([("north's lease", os.getpid())])
-    found = meter.measure([("north's lease", os.getpid())])
+    found = meter.measure([("3f9a" * 16, os.getpid())])
+    found = meter.measure([("3f9a" * 16, os.getpid())])
     load = asdict(found)
 
-    assert 0 <= found.pools["north's lease"].cores <= found.cores + 1
-    assert 0 < found.pools["north's lease"].memory_bytes < found.machine.memory_bytes < found.memory_bytes
+    assert 0 <= found.pools["3f9a" * 16].cores <= found.cores + 1
+    assert 0 < found.pools["3f9a" * 16].memory_bytes < found.machine.memory_bytes < found.memory_bytes
     fresh, stale = (text_of(load_table(load, found.time_s + age_s)) for age_s in (1, 60))
     assert "machine" in fresh
-    assert "north's lease" in fresh
+    assert "lease 3f9a3f9a3f9a " in fresh
     assert "stale" not in fresh
     assert "nothing for 60 s" in stale
