@@ -4,7 +4,7 @@ Needs the packages transformers and peft, and of distilbert/distilgpt2 on Huggin
 and tokenizer.json, as the files that the job names distilgpt2.json, distilgpt2.safetensors and distilgpt2-words.json.
 The model itself stays as it is: only the adapters and the last layer are trained, and travel.
 
-The data: a CSV file with the columns text and label, where the label is one of the job's classes.
+The data: a CSV file in UTF-8 with the columns text and label, where the label is one of the job's classes.
 """
 
 import csv
@@ -53,7 +53,14 @@ def load_data(path: str, config: dict[str, Any]) -> tuple[Any, Any]:
     tokenizer = Tokenizer.from_file(config["files"]["distilgpt2-words.json"])
     tokenizer.enable_truncation(config.get("words", 64))
     tokenizer.enable_padding(pad_id=PAD)
-    with open(path, encoding="utf-8", newline="") as file:
-        rows = list(csv.DictReader(file))
+    with open(path, encoding="utf-8-sig", newline="") as file:
+        header = file.readline()
+        separator = max(",;\t", key=header.count)
+        names = [name.strip().lower() for name in next(csv.reader([header], delimiter=separator), [])]
+        if not {"text", "label"} <= set(names):
+            raise ValueError("the first line of the file must name the columns text and label")
+        rows = [row for row in csv.DictReader(file, names, delimiter=separator, restval="") if any(row.values())]
+    if any(None in row or row["label"].strip() not in config["classes"] for row in rows):
+        raise ValueError(f"each row needs one of the labels {config['classes']}; put texts with separators in quotes")
     words = [encoded.ids for encoded in tokenizer.encode_batch([row["text"] for row in rows])]
-    return np.array(words), [config["classes"].index(row["label"]) for row in rows]
+    return np.array(words), [config["classes"].index(row["label"].strip()) for row in rows]
