@@ -96,10 +96,13 @@ def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest
             raise TaskFileError(f"{path}: a task has up to {INPUT_FILES_MAX} files and pieces: make the pieces larger")
         kept = {file.name: shelf.keep_input(_content(file)) for file in files}
     needs = Amount(described.needs.cpu, size_mb(described.needs.memory), described.needs.gpu)
-    items = [part.name for part in parts] or _items(root, path, described, program)
+    is_cut = isinstance(described.split, str) and (described.split == "files" or described.split.startswith(ROWS))
+    if is_cut and not described.files and not described.data:
+        raise TaskFileError(f"{path}: `split` divides the task's `files`: name them")
+    items = [part.name for part in parts] if is_cut and not described.data else _items(root, path, described, program)
     count = items if isinstance(items, int) else len(items)
-    if not 1 <= count <= ITEMS_MAX:
-        raise TaskFileError(f"{path}: `split` gives {count} items; a task has 1 to {ITEMS_MAX}")
+    if not 0 <= count <= ITEMS_MAX:
+        raise TaskFileError(f"{path}: `split` gives {count} items; a task has 0 to {ITEMS_MAX}")
     inputs = Inputs(
         name=program.name,
         source=program.source,
@@ -197,7 +200,8 @@ def _parts(path: Path, described: TaskFile, folder: Path) -> Iterator[Path]:
         raise TaskFileError(f'{path}: "{ROWS}10000" cuts the one table in `files` into pieces of so many rows')
     (table,) = (path.parent / name for name in described.files if Path(name).name == tables[0])
     rows = open_rows(file_source(table))
-    whole = pa.Table.from_batches([batch.cells for batch in rows.batches])
+    batches = [batch.cells for batch in rows.batches]
+    whole = pa.Table.from_batches(batches) if batches else pa.table({})
     for number, start in enumerate(range(0, len(whole), int(digits))):
         piece = folder / f"{table.stem}-{number:05}{table.suffix}"
         with open_writer(piece) as writer:

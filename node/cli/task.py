@@ -169,7 +169,7 @@ def _follow(context: typer.Context, task: str, *, json: bool) -> None:
         _print_end(context, id_, end)
     if end["state"] != "done":
         raise CommandError(f"the task was stopped: {end['why']}")
-    if not end["items"]["done"]:
+    if end["items"]["all"] and not end["items"]["done"]:
         raise CommandError("all items failed")
 
 

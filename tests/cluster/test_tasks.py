@@ -57,6 +57,8 @@ def test_members_search_together_while_one_is_killed_and_one_stopped_and_count_p
             if share.org != owner:
                 typed(site.folder(share.org), "data", "authorize", "patients", "--to", owner, "--yes")
         counted = json.loads(typed(site.folder(owner), "task", "run", statistics, "--json"))
+        search.write_text(search.read_text().replace(f"split = {TRIALS}", "split = []"))
+        empty = json.loads(typed(site.folder(owner), "task", "run", search, "--json"))
         lease = json.loads(typed(site.folder(owner), "resource", "lease", "--cpu", 1, "--for", "2h", "--json"))
         offers = json.loads(typed(site.folder(owner), "resource", "list", "--json"))["offers"]
         arrived = asyncio.run(arrivals(site, owner))
@@ -71,6 +73,7 @@ def test_members_search_together_while_one_is_killed_and_one_stopped_and_count_p
     rows = sum(len(share.train.read_text().splitlines()) - 1 for share in shares)
     assert abs(counted["value"]["rows"] - rows) < 5 * len(shares)
     assert arrived == []
+    assert (empty["state"], empty["items"]) == ("done", {"all": 0, "done": 0})
     assert [one["org"] for one in offers if "the next lease ends in" in (one["why_not"] or "")] == [lease["provider"]]
     tools.assert_clean(site.logs())
 

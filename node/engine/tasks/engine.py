@@ -80,6 +80,8 @@ class TaskEngine(Capability):
         self._tasks: dict[RangeId, asyncio.Task[None]] = {}
         self._shown: set[Digest] = set()
         """Tasks whose program was fetched so that the operator can read it."""
+        self._proposed: set[Digest] = set()
+        """Own tasks since the last look. One that is empty, or stopped at once, is never seen among the active."""
         self._capacity = Amount()
         self._changed = asyncio.Event()
 
@@ -90,6 +92,9 @@ class TaskEngine(Capability):
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """See `Capability`."""
         if touches(writes, tasks.NAME, resources.NAME, membership.NAME):
+            for id_ in () if writes is None else tasks.proposed_in(writes):
+                if (task := self._task(id_)) is not None and task.owner == self._org:
+                    self._proposed.add(id_)
             self._wake()
 
     def status(self) -> dict[str, Any]:
@@ -137,9 +142,10 @@ class TaskEngine(Capability):
             coming, now_ms = self._changed, self._now_ms()
             book = view(self._state, tasks.NAME)
             active = set(tasks.active(book, self._org))
-            for id_ in active - unfinished:
+            proposed, self._proposed = self._proposed, set()
+            for id_ in (active | proposed) - unfinished:
                 await asyncio.to_thread(self._shelf.begin, id_)
-            for id_ in unfinished - active:
+            for id_ in (unfinished | proposed) - active:
                 group.create_task(self._finish(id_))
             unfinished = active
             own = self._pools(now_ms)[0]
@@ -209,7 +215,7 @@ class TaskEngine(Capability):
         ]
         values = [one.value for _, _, one in outcomes if one.failure is None]
         value, failure = None, None
-        if values:
+        if values or not task.terms.items:
             try:
                 combined = await self._runner.combined(id_, task, values, _where(own))
                 value, failure = combined.value, combined.failure

@@ -50,11 +50,18 @@ def test_a_table_is_cut_and_every_item_gets_its_piece(tmp_path):
     assert len(piece.splitlines()) == 1 + 5
 
 
+@pytest.mark.parametrize("text", ["split = 0", "split = []", 'split = "rows:10"\nfiles = ["empty.csv"]'])
+def test_a_task_may_have_no_items(tmp_path, text):
+    (tmp_path / "empty.csv").write_text("age,ill\n")
+
+    assert prepared(tmp_path, text)[0].items == 0
+
+
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("split = 0", "gives 0 items"),
-        ("split = []", "gives 0 items"),
+        ("split = -1", "gives -1 items"),
+        ('split = "files"', "name them"),
         ('split = "halves"', "`split` is a number"),
         ('split = "rows:x"\nfiles = ["rows.csv"]', "pieces of so many rows"),
         ('split = 5\nfiles = ["none.csv"]', "cannot read"),

@@ -51,6 +51,7 @@ from node.ledger.contracts.tasks.store import (
     is_active,
     item_range,
     progress,
+    proposed_in,
     runner,
     runners,
     task,
@@ -124,6 +125,8 @@ def _propose(context: Context, terms: Propose) -> None:
     context.put(store.active_key(context.org, id_), b"")
     context.enlist("all", id_.hex())
     store.emit(context, "proposed", id_, context.org, count=terms.items, words=terms.name)
+    if not terms.items:
+        ranges.end(context, id_, found, TaskState.DONE, "")
 
 
 def _conditions(context: Context, terms: Propose) -> list[tuple[str, bool, str]]:
@@ -137,7 +140,7 @@ def _conditions(context: Context, terms: Propose) -> list[tuple[str, bool, str]]
             f"Name the task in 1 to {NAME_CHARACTERS_MAX} printable characters.",
         ),
         ("bad-purpose", is_text(terms.purpose, PURPOSE_CHARACTERS_MAX), "State the purpose in one short line."),
-        ("bad-items", 1 <= terms.items <= ITEMS_MAX, f"A task has 1 to {ITEMS_MAX} items."),
+        ("bad-items", 0 <= terms.items <= ITEMS_MAX, f"A task has up to {ITEMS_MAX} items."),
         (
             "bad-needs",
             terms.needs.cpu >= 1 and not terms.needs.storage_mb and all(0 <= one <= AMOUNT_MAX for one in needs),
@@ -310,6 +313,7 @@ __all__ = [
     "item_range",
     "next_range",
     "progress",
+    "proposed_in",
     "runner",
     "runners",
     "task",

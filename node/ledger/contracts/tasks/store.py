@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from node.base.codec import decode, encode
+from node.base.ports import Writes
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Readable, Rejected, View, view
 from node.ledger.contracts.tasks.types import ItemRange, Progress, Runner, Task, TaskEvent, TaskState
@@ -119,6 +120,12 @@ def emit(
 ) -> None:
     """Add an event about a task to the receipt."""
     context.emit(event, encode(TaskEvent(id_, owner, runner, start, count, words)))
+
+
+def proposed_in(writes: Writes) -> set[Digest]:
+    """The tasks that a block proposes."""
+    prefix = f"{NAME}/task/".encode()
+    return {Digest(bytes.fromhex(key[len(prefix) :].decode())) for key, _ in writes.state if key.startswith(prefix)}
 
 
 def task_key(id_: Digest) -> str:

@@ -248,7 +248,7 @@ def test_a_member_holds_so_many_ranges_and_no_more():
     [
         ("eve", terms(), "not-member"),
         ("ada", terms(name=""), "bad-name"),
-        ("ada", terms(0), "bad-items"),
+        ("ada", terms(-1), "bad-items"),
         ("ada", terms(1_000_001), "bad-items"),
         ("ada", terms(needs=Amount(0, 5)), "bad-needs"),
         ("ada", terms(run_at_most_ms=0), "bad-time"),
