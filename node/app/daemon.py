@@ -137,7 +137,10 @@ async def _until_told(node: MemberNode) -> None:
     try:
         with suppress(asyncio.CancelledError):
             await work
-    except* OSError as group:
+    except ExceptionGroup as group:
+        # Not `except*`: before Python 3.11.4, as in Debian 12, it puts what is raised here into a group again.
+        if group.split(OSError)[1] is not None:
+            raise
         error: BaseException = group
         while isinstance(error, BaseExceptionGroup):
             # Parts with their own task groups raise nested groups.

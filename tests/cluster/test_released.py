@@ -38,7 +38,9 @@ def lepton(*words: object) -> str:
 def network(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """The network's folder."""
     with tarfile.open(request.param) as archive:
-        archive.extractall(tmp_path, filter="data")
+        # Python has such filters from 3.11.4 on.
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(tmp_path)
     return tmp_path / "net"
 
 
