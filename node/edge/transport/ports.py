@@ -2,6 +2,7 @@
 
 import secrets
 import socket
+from collections import deque
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,6 +14,8 @@ _OUTGOING = 32_768
 _PORTS_MIN = 1_000
 """If there are fewer ports to choose from, let the system choose, since two members would soon get the same."""
 _TRIES = 100
+_given: deque[int] = deque(maxlen=_PORTS_MIN // 2)
+"""The ports that were found last. A local network asks for all its ports before it uses the first."""
 
 
 def free_port() -> int:
@@ -23,9 +26,12 @@ def free_port() -> int:
     """
     ports = _first_outgoing() - _LOW
     for _ in range(_TRIES if ports >= _PORTS_MIN else 0):
+        if (port := _LOW + secrets.randbelow(ports)) in _given:
+            continue
         with socket.socket() as probe, suppress(OSError):
-            probe.bind(("127.0.0.1", _LOW + secrets.randbelow(ports)))
-            return int(probe.getsockname()[1])
+            probe.bind(("127.0.0.1", port))
+            _given.append(port)
+            return port
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])

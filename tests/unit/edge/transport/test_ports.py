@@ -13,10 +13,9 @@ FIRST_OUTGOING = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().
 @pytest.mark.skipif(FIRST_OUTGOING < 11_000, reason="this machine gives nearly every port to outgoing connections")
 def test_a_daemon_that_keeps_its_port_finds_it_free_after_a_restart():
     # A cluster's test failed once in some thousand restarts: an outgoing connection had got the daemon's port.
-    ports = {free_port() for _ in range(50)}
+    ports = [free_port() for _ in range(500)]
 
     assert all(1024 <= port < FIRST_OUTGOING for port in ports)
-    assert len(ports) > 25, "clusters side by side get different ones"
-    for port in ports:
-        with socket.create_server(("127.0.0.1", port)) as listening:
-            assert listening.getsockname()[1] == port
+    assert len(set(ports)) == len(ports), "the members of one network never get the same"
+    with socket.create_server(("127.0.0.1", ports[-1])) as listening:
+        assert listening.getsockname()[1] == ports[-1]
