@@ -61,9 +61,12 @@ def _prepare(home: Path) -> None:
         except subprocess.CalledProcessError:
             sys.exit("Python's venv module cannot install pip here; on Debian: apt-get install python3-venv")
         torch = next(line for line in LOCK.read_text().splitlines() if line.startswith("torch=="))
-        _pip(home, "install", torch)
-        _pip(home, "install", "-r", str(LOCK))
+        _pip(home, "install", "--no-compile", torch)
+        _pip(home, "install", "--no-compile", "-r", str(LOCK))
         _pip(home, "install", "--no-deps", "--no-build-isolation", "--editable", str(ROOT))
+        # pip would compile on one core. Some packages ship files for other versions of Python, so failures don't count.
+        compile_all = [str(home / "bin" / "python"), "-m", "compileall", "-qq", "-j", "0", str(home / "lib")]
+        subprocess.run(compile_all, capture_output=True, check=False)
         (home / "lock.sha256").write_text(_stamp())
         _say("the environment is ready")
 

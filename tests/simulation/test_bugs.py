@@ -7,7 +7,9 @@ from tests.tools.simulation.bugs.hunt import occurrences
 
 SEEDS = 8
 """Per bug, after the drills; `scripts/sim --bugs` takes more."""
-JOBS = 2
+JOBS = 1
+SAMPLE = BUGS[:: len(BUGS) // 6]
+"""Enough to show that the search works. `scripts/sim --bugs` hunts all of them, which takes minutes."""
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
@@ -24,7 +26,7 @@ def test_the_list_is_long_and_names_each_bug_once():
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_the_simulator_catches_the_seeded_bugs():
-    results = hunt_all(SEEDS, JOBS)
+    results = hunt_all(SEEDS, JOBS, bugs=SAMPLE)
 
     for caught in results:
         print("caught    " if caught.words else "NOT CAUGHT", caught.bug.name, "|", caught.words or "")

@@ -15,7 +15,8 @@ from tests.tools.simulation import command
 from tests.tools.simulation.campaign import Campaign
 from tests.tools.simulation.plan import FAULTY_MS_MIN
 
-SEARCH = "import sys; from tests.tools.simulation.command import main; sys.exit(main())"
+TOLD_AFTER = 20
+SEARCH = f"from tests.tools.simulation import command; command.PROGRESS_EVERY = {TOLD_AFTER}; exit(command.main())"
 
 
 def test_seeds_that_pass_are_summed_up_and_the_exit_code_is_0(capsys):
@@ -96,7 +97,7 @@ def test_who_stops_a_campaign_is_told_how_far_it_was():
         [sys.executable, "-c", SEARCH, *words], cwd=ROOT, stderr=subprocess.PIPE, text=True, start_new_session=True
     ) as search:
         try:
-            assert search.stderr.readline() == f"{command.PROGRESS_EVERY} of 100000 seeds\n"
+            assert search.stderr.readline() == f"{TOLD_AFTER} of 100000 seeds\n"
         finally:
             # As Ctrl-C does it: to the workers, too.
             os.killpg(search.pid, signal.SIGINT)
@@ -106,5 +107,5 @@ def test_who_stops_a_campaign_is_told_how_far_it_was():
     found = re.search(r"^sim: interrupted after (\d+) of 100000 seeds, 0 failed; go on with --seed (\d+)$", said, re.M)
     assert found is not None, said
     assert int(found[2]) == 7 + int(found[1])
-    assert int(found[1]) >= command.PROGRESS_EVERY
+    assert int(found[1]) >= TOLD_AFTER
     assert "Traceback" not in said

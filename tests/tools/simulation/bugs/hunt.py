@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,13 +33,15 @@ class Caught:
     """What the simulator said of it; None when it noticed nothing."""
 
 
-def hunt_all(seeds: int, jobs: int, tell: Callable[[Caught], None] | None = None) -> list[Caught]:
+def hunt_all(
+    seeds: int, jobs: int, tell: Callable[[Caught], None] | None = None, bugs: Sequence[Bug] = BUGS
+) -> list[Caught]:
     """Hunt each bug with the drills and `seeds` seeds. Raises `AssertionError` where the unchanged package fails."""
     words = _probe(Path(node.__file__).parent.parent, seeds)
     assert words is None, f"the package without any seeded bug fails: {words}"
     results = []
     with ThreadPoolExecutor(jobs) as pool:
-        for caught in pool.map(lambda bug: _hunt(bug, seeds), BUGS):
+        for caught in pool.map(lambda bug: _hunt(bug, seeds), bugs):
             results.append(caught)
             if tell is not None:
                 tell(caught)
