@@ -95,11 +95,11 @@ class TrainingFiles:
 
     def write_model(self, job: Digest, training_round: int, file: bytes) -> Digest:
         """Write a model file, synced; returns its SHA-256. Raises `OSError`."""
-        path = self.path(job, training_round)
+        path, digest = self.path(job, training_round), file_digest(file)
         make_private_folder(path.parent)
         write_atomically(path, file, mode=PUBLIC_MODE)
         _removed(path).unlink(missing_ok=True)
-        digest, status = file_digest(file), path.stat()
+        status = path.stat()
         self._digests[path] = (status.st_mtime_ns, status.st_size, digest)
         return digest
 

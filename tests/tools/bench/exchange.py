@@ -33,6 +33,7 @@ from node.ledger.contracts.training import (
     Approve,
     JobState,
     JobTerms,
+    JobView,
     LeafTerms,
     Phase,
     job,
@@ -252,15 +253,17 @@ class BenchMember:
             if record.phase is not Phase.COMMITTING and self._first("committed", number):
                 self._worker.say({"committed": number, "at": time.monotonic()})
             if record.model is not None and record.phase is Phase.CLOSED and self._first("held", number):
-                self._spawn(self._tell_when_held(number, record.model))
+                found = job(self._bench.view, self._job)
+                assert found is not None, "it has a training round"
+                self._spawn(self._tell_when_held(number, found))
 
     def _first(self, what: str, number: int) -> bool:
         new = (what, number) not in self._seen
         self._seen.add((what, number))
         return new
 
-    async def _tell_when_held(self, number: int, model: Digest) -> None:
-        while await asyncio.to_thread(self._engine.model_path, self._job, model) is None:  # noqa: ASYNC110 files give no event
+    async def _tell_when_held(self, number: int, found: JobView) -> None:
+        while await asyncio.to_thread(self._engine.result_path, found) is None:  # noqa: ASYNC110 files give no event
             await asyncio.sleep(HELD_POLL_S)
         self._worker.say({"held": number, "at": time.monotonic()})
 
