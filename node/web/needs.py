@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+
+from node.api.shapes import Agreement, JobSummary, Membership, Request, Status
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,11 +18,11 @@ class Need:
 
 
 def needs(
-    status: dict[str, Any],
-    jobs: Sequence[dict[str, Any]],
-    network: dict[str, Any],
-    requests: Sequence[dict[str, Any]],
-    agreements: Sequence[dict[str, Any]],
+    status: Status,
+    jobs: Sequence[JobSummary],
+    network: Membership,
+    requests: Sequence[Request],
+    agreements: Sequence[Agreement],
     applicants: Sequence[dict[str, str]],
 ) -> list[Need]:
     """What waits, the daemon's own trouble first. The arguments are the operator API's answers."""

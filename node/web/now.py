@@ -5,6 +5,7 @@ from typing import Any
 from starlette.requests import Request
 
 from node.api import Member
+from node.api.shapes import Membership, Status
 from node.web.members import applicants
 from node.web.needs import needs
 from node.web.pages import Shown
@@ -31,7 +32,7 @@ async def now(member: Member, request: Request) -> Shown:
     )
 
 
-def _linked(status: dict[str, Any]) -> dict[str, int] | None:
+def _linked(status: Status) -> dict[str, int] | None:
     """How many members there are, how many are linked, and how many must agree; None before the first step."""
     agreement = status["agreement"]
     if agreement is None:
@@ -41,7 +42,7 @@ def _linked(status: dict[str, Any]) -> dict[str, int] | None:
     return {"members": len(members), "present": len(present & members), "quorum": agreement["quorum"]}
 
 
-def _members(status: dict[str, Any], network: dict[str, Any]) -> list[dict[str, Any]]:
+def _members(status: Status, network: Membership) -> list[dict[str, Any]]:
     """Each organisation with its standing on the ledger, and its link as this member sees it."""
     peers = {peer["org"]: peer for peer in status["peers"]}
     return [
