@@ -3,13 +3,14 @@
 import asyncio
 import tomllib
 from pathlib import Path
-from typing import Annotated, Any, cast
+from typing import Annotated, cast
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.session import Session
+from node.api.shapes import Lease, Lending
 from node.app.amounts import duration_ms, size_mb
 from node.base.errors import faults_in_words
 from node.ledger.contracts.resources import Amount, Apply, Offer, Release, Renew
@@ -60,14 +61,14 @@ class Resources:
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    async def get(self) -> dict[str, Any]:
+    async def get(self) -> Lending:
         """The offers with what of them is free, the leases, the applications that wait, and the members' accounts."""
         found = await self._session.client.read("resources", org=self._session.settings.org)
         linked = {peer["org"] for peer in (await self._session.client.status())["peers"] if peer["connected"]}
         for offer in found["offers"]:
             # The ledger keeps the offer of a member that is down.
             offer["stale"] = offer["org"] not in {*linked, self._session.settings.org}
-        return cast("dict[str, Any]", found)
+        return cast(Lending, found)
 
     async def offer(self, file: Path | str | None) -> Outcome:
         """Lend what a file (TOML) says, instead of what was offered before; None lends nothing any more."""
@@ -75,7 +76,7 @@ class Resources:
 
     async def lease(
         self, length: str, *, cpu: int = 0, gpu: int = 0, memory: str = "", storage: str = "0MB", wait: str = ""
-    ) -> dict[str, Any]:
+    ) -> Lease:
         """Lease a part of another member's machines for a `length` as 2h. Own tasks use it by themselves.
 
         `memory` and `storage` are amounts as 16GB. Waits for so long as `wait` says until somebody has room.
@@ -87,16 +88,7 @@ class Resources:
             Part(cpu=cpu, memory=memory, gpu=gpu, storage=storage).amount, duration_ms(length), wait_ms or 60_000
         )
         applied = await self._session.submit("resources", "apply", asked)
-        found = await self._answered(applied.id, wait_ms / 1000)
-        if found.get("provider") is None:
-            await self.release(applied.id, "nobody has room")
-            whys = "".join(
-                f"\n  {org}: {why or 'has room, and did not answer'}" for org, why in found["why_not"].items()
-            )
-            raise InvalidArgument(
-                f"nobody lends this now:{whys or ' there are no offers'}\nTo wait for it, add --wait 2h"
-            )
-        return found
+        return await self._lent(applied.id, wait_ms / 1000)
 
     async def renew(self, lease: str, length: str) -> Outcome:
         """Keep a lease for so long from now, as 2h."""
@@ -108,18 +100,25 @@ class Resources:
         id_ = await self._session.find("lease", lease)
         return await self._session.submit("resources", "release", Release(id_, why))
 
-    async def _answered(self, id_: str, wait_s: float) -> dict[str, Any]:
-        """The lease, or the application if nobody lends in time."""
+    async def _lent(self, id_: str, wait_s: float) -> Lease:
+        """Wait until an application has become a lease. Raises `InvalidArgument` if nobody lends in time."""
         until_s = asyncio.get_running_loop().time() + max(wait_s, ANSWER_S)
+        why_not: dict[str, str | None] = {}
         while True:
             found = await self.get()
-            waiting = [one for one in found["waiting"] if one["id"] == id_]
-            leases = [one for one in found["leases"] if one["id"] == id_]
-            is_late = asyncio.get_running_loop().time() >= until_s
-            is_hopeless = not wait_s and waiting and all(waiting[0]["why_not"].values())
-            if leases or is_late or is_hopeless:
-                return dict((leases or waiting)[0])
+            if lease := next((one for one in found["leases"] if one["id"] == id_), None):
+                return lease
+            waiting = next((one for one in found["waiting"] if one["id"] == id_), None)
+            if waiting is None:
+                # Its time on the ledger has run out, or somebody took it back.
+                break
+            why_not = waiting["why_not"]
+            if asyncio.get_running_loop().time() >= until_s or (not wait_s and all(why_not.values())):
+                await self.release(id_, "nobody has room")
+                break
             await asyncio.sleep(LOOK_S)
+        whys = "".join(f"\n  {org}: {why or 'has room, and did not answer'}" for org, why in why_not.items())
+        raise InvalidArgument(f"nobody lends this now:{whys or ' there are no offers'}\nTo wait for it, add --wait 2h")
 
 
 def _read_offer(path: Path) -> Offer:

@@ -276,3 +276,112 @@ class Membership(TypedDict):
     """Accepted changes that are not in force yet."""
     faults: list[dict[str, Any]]
     """Members that provably signed two different messages."""
+
+
+class Task(TypedDict):
+    """A task, as far as the ledger knows it."""
+
+    id: str
+    name: str
+    owner: str
+    state: str
+    why: str
+    """Why it was stopped."""
+    proposed: str
+    program: str
+    inputs: str
+    data: list[str]
+    purpose: str
+    items: int
+    taken: int
+    accepted: int
+    runners: dict[str, int]
+    """How many items of each member were accepted."""
+    left_out: dict[str, str]
+    """Members that take no part, and why."""
+
+
+class ItemFailure(TypedDict):
+    """An item that gave no value."""
+
+    item: int
+    runner: str
+    why: str
+
+
+class TaskResult(TypedDict):
+    """What an own task came to."""
+
+    task: str
+    name: str
+    state: str
+    why: str
+    value: Any
+    """What the program's `combine` made of all values."""
+    combining_failed: str | None
+    items: dict[str, int]
+    """How many there are (`all`), and how many gave a value (`done`)."""
+    failures: list[ItemFailure]
+    runners: dict[str, int]
+    left_out: dict[str, str]
+
+
+class Amount(TypedDict):
+    """A part of an organisation's machines."""
+
+    cpu: int
+    memory_mb: int
+    gpu: int
+    storage_mb: int
+
+
+class Offer(TypedDict):
+    """What a member lends."""
+
+    org: str
+    total: Amount
+    free: Amount
+    most: Amount
+    """For one lease."""
+    longest_ms: int
+    orgs: list[str]
+    """For whom it is; empty for all members."""
+    open_now: bool
+    why_not: str | None
+    """Why this member gets nothing of it now."""
+    stale: bool
+    """Whether there is no link to the member."""
+
+
+class Lease(Amount):
+    """A part of a provider's machines that the holder has for a time."""
+
+    id: str
+    holder: str
+    provider: str | None
+    until: str
+    until_ms: int
+
+
+class Application(Lease):
+    """A lease that waits for a provider."""
+
+    why_not: dict[str, str | None]
+    """For each provider, why it does not lend this now."""
+
+
+class Account(TypedDict):
+    """How much work a member did for others, and had others do."""
+
+    gave: int
+    used: int
+    balance: int
+
+
+class Lending(TypedDict):
+    """What members lend each other."""
+
+    offers: list[Offer]
+    leases: list[Lease]
+    waiting: list[Application]
+    accounts: dict[str, Account]

@@ -7,6 +7,7 @@ from typing import Any, cast
 
 from node.api.errors import InvalidArgument
 from node.api.session import Session, aside
+from node.api.shapes import Task, TaskResult
 from node.app.amounts import counted
 from node.app.settings import Folder
 from node.base.types import Digest
@@ -50,15 +51,15 @@ class Tasks:
             await self._require_machine(org, terms.needs)
         return await session.submit("tasks", "propose", terms)
 
-    async def get(self, task: str) -> dict[str, Any]:
+    async def get(self, task: str) -> Task:
         """How far a task is, who ran what, and who doesn't take part and why."""
         id_ = await self._session.find("task", task)
         (found,) = await self._session.client.read("tasks", task=id_.hex())
-        return cast("dict[str, Any]", found)
+        return cast(Task, found)
 
-    def end(self, task: str) -> dict[str, Any] | None:
+    def end(self, task: str) -> TaskResult | None:
         """What an own task came to, by its whole id; None as long as it runs."""
-        return self._shelf.end(Digest(bytes.fromhex(task)))
+        return cast("TaskResult | None", self._shelf.end(Digest(bytes.fromhex(task))))
 
     def results(self, task: str) -> Path:
         """The file with all results of an own task, by its whole id."""
@@ -86,9 +87,9 @@ class Tasks:
                 (self._shelf.release if release else self._shelf.withhold)(place)
         return found
 
-    async def list(self) -> list[dict[str, Any]]:
+    async def list(self) -> list[Task]:
         """The newest tasks of all members."""
-        return cast("list[dict[str, Any]]", await self._session.client.read("tasks"))
+        return cast("list[Task]", await self._session.client.read("tasks"))
 
     async def _require_machine(self, org: str, needs: Any) -> None:
         """Refuse with the reason of each provider if no machine is large enough for one item."""

@@ -1,10 +1,11 @@
 """`lepton resource offer | list | lease | renew | release | usage | top`: lend machines to others, and use theirs."""
 
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
+from node.api.shapes import Amount, Offer
 from node.app.amounts import counted, in_words_mb, in_words_ms
 from node.app.settings import read_settings
 from node.cli.common import CommandError, Json, ask, console, print_json, print_table, publish
@@ -64,7 +65,9 @@ def list_offers(context: typer.Context, json: Json = False) -> None:
     ]
     print_table("offers", ["member", "free now", "the most for one lease", "for", "can you lease it now"], rows)
     if found["leases"]:
-        rows = [(one["id"][:12], one["holder"], one["provider"], _words(one), one["until"]) for one in found["leases"]]
+        rows = [
+            (one["id"][:12], one["holder"], one["provider"] or "", _words(one), one["until"]) for one in found["leases"]
+        ]
         print_table("leases", ["lease", "holder", "provider", "what", "until"], rows)
     for one in found["waiting"]:
         whys = "; ".join(f"{org} {why or 'has room and will answer'}" for org, why in one["why_not"].items())
@@ -141,17 +144,17 @@ def usage(context: typer.Context, json: Json = False) -> None:
     print_table("time of one core; who is served first stands first", ["member", "", "", ""], rows)
 
 
-def _availability(offer: dict[str, Any]) -> str:
+def _availability(offer: Offer) -> str:
     if offer["why_not"]:
         return f"no: it {offer['why_not']}"
     return "stale: there is no link to it" if offer["stale"] else "yes"
 
 
-def _words(amount: dict[str, Any]) -> str:
+def _words(amount: Amount) -> str:
     parts = [
         amount["cpu"] and counted(amount["cpu"], "core"),
         amount["memory_mb"] and f"{in_words_mb(amount['memory_mb'])} memory",
         amount["gpu"] and counted(amount["gpu"], "GPU"),
         amount["storage_mb"] and f"{in_words_mb(amount['storage_mb'])} storage",
     ]
-    return ", ".join(filter(None, parts)) or "nothing"
+    return ", ".join(part for part in parts if part) or "nothing"

@@ -4,12 +4,13 @@ import asyncio
 import json as jsonlib
 from dataclasses import asdict
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 
 from node.api import Member
+from node.api.shapes import TaskResult
 from node.app.settings import read_settings
 from node.cli.common import (
     CommandError,
@@ -90,7 +91,7 @@ def show(context: typer.Context, task: TaskId, json: Json = False) -> None:
     found = ask(context.obj, lambda member: member.tasks.get(task))
     end = Member(context.obj.dir).tasks.end(found["id"])
     if json:
-        print_json(found | {"result": end})
+        print_json({**found, "result": end})
         return
     checked = "by their owners alone, so that nobody can check the results" if found["data"] else "by anybody with room"
     rows: list[tuple[str, object]] = [
@@ -173,7 +174,7 @@ def _follow(context: typer.Context, task: str, *, json: bool) -> None:
         raise CommandError("all items failed")
 
 
-async def _until_ended(member: Member, id_: str, *, quiet: bool) -> dict[str, Any]:
+async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:
     told: dict[str, str] = {}
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TextColumn("{task.fields[by]}"))
     with Progress(*columns, console=console, disable=quiet) as progress:
@@ -191,7 +192,7 @@ async def _until_ended(member: Member, id_: str, *, quiet: bool) -> dict[str, An
     return end
 
 
-def _print_end(context: typer.Context, id_: str, end: dict[str, Any]) -> None:
+def _print_end(context: typer.Context, id_: str, end: TaskResult) -> None:
     if end["value"] is not None:
         lines = jsonlib.dumps(end["value"], indent=1, ensure_ascii=False).splitlines()
         typer.echo(legible("\n".join(lines[:LINES_SHOWN_MAX])))

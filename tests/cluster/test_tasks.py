@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from node.api.shapes import Lease, Offer, Task, TaskResult
 from node.cli.main import lepton
 from node.local.plan import deal_rows, member_names, read_scenario, write_job
 
@@ -61,6 +62,9 @@ def test_members_search_together_while_one_is_killed_and_one_stopped_and_count_p
         empty = json.loads(typed(site.folder(owner), "task", "run", search, "--json"))
         lease = json.loads(typed(site.folder(owner), "resource", "lease", "--cpu", 1, "--for", "2h", "--json"))
         offers = json.loads(typed(site.folder(owner), "resource", "list", "--json"))["offers"]
+        shown = json.loads(typed(site.folder(owner), "task", "show", task, "--json"))
+        words = ("resource", "lease", "--cpu", "64", "--for", "2h", "--wait", "1s")
+        too_large = CliRunner().invoke(lepton, ["--dir", str(site.folder(owner)), *words])
         arrived = asyncio.run(arrivals(site, owner))
     finally:
         site.stop()
@@ -75,6 +79,9 @@ def test_members_search_together_while_one_is_killed_and_one_stopped_and_count_p
     assert arrived == []
     assert (empty["state"], empty["items"]) == ("done", {"all": 0, "done": 0})
     assert [one["org"] for one in offers if "the next lease ends in" in (one["why_not"] or "")] == [lease["provider"]]
+    assert "nobody lends this now" in str(too_large.exception)
+    for shape, document in ((Task, shown), (TaskResult, found), (Lease, lease), (Offer, offers[0])):
+        assert shape.__required_keys__ <= document.keys()
     tools.assert_clean(site.logs())
 
 
