@@ -25,7 +25,7 @@ from node.edge.transport.limits import (
     RENEWING_MAX,
 )
 from node.edge.transport.report import RefusalReport
-from node.edge.transport.session import Link, Session, error_of, settle
+from node.edge.transport.session import Link, Session, error_of, settle, without_trace
 from node.edge.transport.stream import SERVICE, FrameStream, check_hello, hello_frame
 
 S = TypeVar("S", bound=Session)
@@ -164,9 +164,7 @@ class Dialler(Generic[S]):
             try:
                 ended = await self._use(call, own, certificate, renews=renews)
             except LinkError as error:
-                # The traceback refers to this frame, and so to the call. Until the garbage collector ran, gRPC would
-                # keep the closed channel, and continue to connect.
-                ended = error.with_traceback(None)
+                ended = without_trace(error)
             finally:
                 # grpc.aio leaks calls that the garbage collector ends (grpc#43462).
                 call.cancel()

@@ -82,8 +82,7 @@ class Session(ABC):
         # Both tasks report a broken stream, but only one reports a violation of the protocol. Prefer that.
         errors.sort(key=lambda error: type(error) is LinkError)
         if isinstance(errors[0], LinkError):
-            # The traceback refers to this session, which could keep the call alive until the garbage collector runs.
-            return errors[0].with_traceback(None)
+            return without_trace(errors[0])
         raise errors[0]
 
     async def _read(self) -> Never:
@@ -121,6 +120,15 @@ async def settle(tasks: Sequence[asyncio.Task[Any]]) -> None:
         error_of(task)
     if is_interrupted:
         raise asyncio.CancelledError
+
+
+def without_trace(error: LinkError) -> LinkError:
+    """The error without its traceback and its causes, so that it can be kept.
+
+    Tracebacks refer to the call. Until the garbage collector ran, gRPC would keep the closed channel, and dial on.
+    """
+    error.__cause__ = error.__context__ = None
+    return error.with_traceback(None)
 
 
 def error_of(task: asyncio.Task[Any]) -> BaseException | None:
