@@ -12,6 +12,7 @@ key                          value
 ``figures/<job>/<number>``   `Figures` of this training round's model, from members with enough held-out rows
 ``early/<job>``              `EarlyCommits`: commitments to the next training round, while this one closes
 ``best/<job>``               `Version`: the best model so far; only where there are figures
+``gain/<job>``               `Version`: the last one that was better than those before; patience counts from it
 ``leaves/<job>``             `LeafSize`; jobs without it have leaves of `LEAF_VALUES`
 ``patience/<job>``           `Patience`; only of jobs that may end early
 ``listed/all/...``           jobs, newest first: `Context.enlist`

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from node.base.figures import STEPS
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
-from node.ledger.contracts.training.store import best_key, emit, figures_key, holds_out_key, patience_key
+from node.ledger.contracts.training.store import best_key, emit, figures_key, gain_key, holds_out_key, patience_key
 from node.ledger.contracts.training.types import FigureBy, Figures, Patience, Version
 
 TRIMMED_MIN = 4
@@ -41,16 +41,17 @@ def judge(context: Context, id_: Digest, version: Version) -> bool:
 
     It should if no model was better for as many training rounds as its proposer wants to wait.
     """
-    found = context.load(Figures, figures_key(id_, version.training_round))
-    best = context.load(Version, best_key(id_))
-    if found is not None:
-        before = None if best is None else context.load(Figures, figures_key(id_, best.training_round))
-        if before is None or is_better(_by_org(found), _by_org(before)):
+    gain, best = (context.load(Version, key(id_)) for key in (gain_key, best_key))
+    if found := _figures_of(context, id_, version):
+        if is_better(found, _figures_of(context, id_, gain)):
+            gain = version
+            context.store(gain_key(id_), gain)
+        # Figures move in coarse steps. Of two models that look alike, the later one has usually learned more.
+        if gain == version or _is_no_worse(found, _figures_of(context, id_, best)):
             context.store(best_key(id_), version)
             emit(context, "best", id_, version.training_round, version.model.hex())
-            return False
     patience = context.load(Patience, patience_key(id_))
-    return patience is not None and best is not None and version.training_round - best.training_round >= patience.rounds
+    return patience is not None and gain is not None and version.training_round - gain.training_round >= patience.rounds
 
 
 def is_better(new: Mapping[OrgId, int], best: Mapping[OrgId, int]) -> bool:
@@ -66,5 +67,11 @@ def is_better(new: Mapping[OrgId, int], best: Mapping[OrgId, int]) -> bool:
     return sum(changes) > 0
 
 
-def _by_org(figures: Figures) -> dict[OrgId, int]:
-    return {figure.org: figure.steps for figure in figures.reported}
+def _is_no_worse(new: Mapping[OrgId, int], best: Mapping[OrgId, int]) -> bool:
+    """Whether every member that judged the best model finds the new one at least as good."""
+    return all(org in new and new[org] >= steps for org, steps in best.items())
+
+
+def _figures_of(context: Context, id_: Digest, version: Version | None) -> dict[OrgId, int]:
+    found = None if version is None else context.load(Figures, figures_key(id_, version.training_round))
+    return {} if found is None else {figure.org: figure.steps for figure in found.reported}

@@ -208,6 +208,11 @@ def figures_key(id_: Digest, number: int) -> str:
     return f"figures/{id_.hex()}/{number:06d}"
 
 
+def gain_key(id_: Digest) -> str:
+    """The key of the last model of a job that was better than those before it."""
+    return f"gain/{id_.hex()}"
+
+
 def best_key(id_: Digest) -> str:
     """The key of a job's best model."""
     return f"best/{id_.hex()}"

@@ -877,7 +877,16 @@ def test_a_patient_job_ends_after_so_many_training_rounds_without_a_better_model
 
     assert world.job.state is JobState.DONE
     assert world.job.training_round == 3
-    assert world.job.result == Version(1, digest_of(99))
+    assert world.job.result == Version(2, digest_of(100)), "the later of two that are equally good"
+
+
+def test_gains_of_one_member_at_a_time_add_up():
+    world = JudgedWorld(4, rounds=9)
+    world.id, _ = world.bench.call(world.orgs[0], "propose-patient", PatientTerms(world.terms, 2))
+    world.to_training().train([25, 25, 25, 25], [26, 25, 25, 25], [26, 26, 25, 25], [26, 26, 25, None])
+
+    assert world.job.state is JobState.TRAINING
+    assert world.job.best == Version(2, digest_of(100))
 
 
 @pytest.mark.parametrize("patience", [0, 100_001])
