@@ -31,6 +31,7 @@ from node.tables import (
     plain,
     typed,
 )
+from node.tables.matching import match_names
 
 TEXTS_MAX: Final = 256
 """A text column with more distinct values is not categorical."""
@@ -155,13 +156,15 @@ def draft_from_rows(
     """What the rows of a file suggest. Raises `JobDraftError`, `TableError`."""
     source, choice = file_source(path), parse_read_as(read_as)
     rows = open_rows(source, read_as=choice)
-    _require_column(path.name, label, rows.names)
+    label = _column_named(path.name, label, rows.names)
     batches = []
     for batch in rows.batches:
         if batch.broken:
             raise JobDraftError(f"{path.name}, row {batch.broken[0].row}: {batch.broken[0].words}")
         batches.append(batch)
         progress(batch.read_bytes)
+    if not any(len(batch.cells) for batch in batches):
+        raise JobDraftError(f"{path.name} has no rows below the names of its columns")
     table = pa.Table.from_batches([batch.cells for batch in batches])
     seen = {column.name: column for column in draft_columns(replace(rows, batches=iter(batches)))}
     predicted = _label(seen.pop(label), plain(table[label].combine_chunks()))
@@ -176,16 +179,18 @@ def draft_from_rows(
 
 def draft_from_schema(schema: str, columns: Sequence[SchemaColumn], label: str) -> JobDraft:
     """What a schema says of its columns. Raises `JobDraftError`."""
-    _require_column(schema, label, [column.name for column in columns])
+    label = _column_named(schema, label, [column.name for column in columns])
     (predicted,) = (_label_of_schema(column) for column in columns if column.name == label)
     inputs = [_from_schema(column) for column in columns if column.name != label]
     return JobDraft(_within_column_limit(inputs), (), None, predicted)
 
 
-def _require_column(where: str, label: str, names: Sequence[str]) -> None:
-    if label not in names:
-        closest = get_close_matches(label, names, n=1, cutoff=0)
-        raise JobDraftError(f"{where} has no column {label!r}; the closest one is {closest[0]!r}")
+def _column_named(where: str, label: str, names: Sequence[str]) -> str:
+    """The column that `label` means, in its own spelling. Raises `JobDraftError`."""
+    if matching := match_names([label], names):
+        return next(iter(matching))
+    closest = get_close_matches(label, names, n=1, cutoff=0)
+    raise JobDraftError(f"{where} has no column {label!r}; the closest one is {closest[0]!r}")
 
 
 def _label(column: DraftColumn, cells: Any) -> Input:

@@ -145,7 +145,9 @@ def read_job_file(file: Path) -> dict[str, Any]:
             raise JobFileError(f"{file} has more than {FILE_BYTES_MAX} bytes: that is no job")
         content = file.read_bytes()
         described = read_toml(content.decode("utf-8-sig")) if form == "TOML" else json.loads(content)
-    except (OSError, ValueError, RecursionError) as error:
+    except OSError as error:
+        raise JobFileError(f"{file} cannot be read: {error.strerror}") from error
+    except (ValueError, RecursionError) as error:
         raise JobFileError(f"{file} cannot be read as {form}: {error}") from error
     if not isinstance(described, dict) or not {"name", "purpose", "rounds", "recipe"} <= described.keys():
         what = "must have" if form == "TOML" else "must be a JSON object with"

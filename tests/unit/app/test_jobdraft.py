@@ -131,6 +131,17 @@ def test_what_cannot_be_predicted_is_refused_with_what_to_do(table, label, words
         draft_from_rows(table, label)
 
 
+def test_the_label_may_be_typed_in_another_case(table):
+    assert draft_from_rows(table, "ILL").label.name == "ill"
+
+
+def test_a_file_without_rows_is_refused(tmp_path):
+    (tmp_path / "empty.csv").write_text("age,ill\n")
+
+    with pytest.raises(JobDraftError, match="has no rows"):
+        draft_from_rows(tmp_path / "empty.csv", "ill")
+
+
 def test_a_schema_gives_units_ranges_and_categories(tmp_path):
     columns = [
         SchemaColumn("age", "integer", "years", "0", "120", (), "", True, False),
