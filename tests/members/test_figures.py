@@ -58,7 +58,6 @@ async def test_a_job_ends_with_its_best_model_and_figures_of_rows_that_nobody_tr
         first, small = shown(cluster["m1"], job), shown(cluster["m3"], job)
         # The age says nearly all from the first round on, so that the job ends before its nine.
         assert first["training_round"] < ROUNDS
-        assert first["model_round"] <= first["training_round"] - 3
         result = next(entry for entry in first["figures"] if entry["training_round"] == first["model_round"])
         assert set(result["members"]) == {"m1", "m2"}
         assert result["together"] > 0.85

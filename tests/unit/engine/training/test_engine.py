@@ -225,7 +225,7 @@ async def test_whoever_may_not_use_its_rows_any_more_stops_at_once_and_ends_the_
 async def test_every_member_ends_with_the_best_model_and_keeps_its_own_figures(tmp_path):
     async with TrainingWorld(tmp_path, 4, rounds=7) as world:
         for member in world.members.values():
-            member.learner.areas = [0.5, 0.8, 0.7, 0.7, 0.7, 0.7, 0.7, 0.8]
+            member.learner.areas = [0.5, 0.8, 0.7, 0.7, 0.7, 0.7, 0.7, 0.76]
         world.approve()
         await world.until_done()
         best = world.job.result
@@ -234,5 +234,5 @@ async def test_every_member_ends_with_the_best_model_and_keeps_its_own_figures(t
             for member in world.members.values():
                 while member.engine.result_path(world.job) is None:  # noqa: ASYNC110 files give no event
                     await asyncio.sleep(0.01)
-        assert [judged.auc for judged in world.members[OrgId("m0")].engine.figures(world.id).values()][-1] == 0.8
+        assert [judged.auc for judged in world.members[OrgId("m0")].engine.figures(world.id).values()][-1] == 0.76
         assert {member.learner.trainings for member in world.members.values()} == {7}
