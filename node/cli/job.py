@@ -1,10 +1,8 @@
 """`lepton job new | check | propose | approve | refuse | withdraw | stop | leave | list | show | watch | compare`."""
 
-import json as jsonlib
 import sys
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 from rich.live import Live
@@ -28,6 +26,7 @@ from node.cli.common import (
     say_more,
 )
 from node.cli.figures import compared, print_figures, round_line
+from node.cli.jobterms import print_job
 from node.ledger.contracts.training import DEADLINE_MS_MAX, DEADLINE_MS_MIN, PARTICIPANTS_MAX, ROUNDS_MAX
 
 commands = typer.Typer(no_args_is_help=True, help="Train a model together, each on its own rows.")
@@ -236,7 +235,7 @@ def show(context: typer.Context, job: JobId, json: Json = False) -> None:
     if json:
         print_json(found)
         return
-    print_table(found["name"], ["", ""], _rows({name: value for name, value in found.items() if name != "figures"}))
+    print_job(found)
     print_figures(found)
 
 
@@ -307,11 +306,6 @@ def _say_proposed(outcome: Outcome, *, quiet: bool) -> None:
         console.print(
             f"job {job}\nEach participant looks at it and approves: lepton job approve {job[:16]} --data FILE"
         )
-
-
-def _rows(job: Mapping[str, Any]) -> list[tuple[str, object]]:
-    """All that is known of a job, the recipe too: who approves answers for what it does with the rows."""
-    return [(name, jsonlib.dumps(value) if isinstance(value, list | dict) else value) for name, value in job.items()]
 
 
 def _progress(job: Job, status: Status) -> Table:

@@ -121,7 +121,11 @@ def show(
         print_json(described)
         return
     rows = [("digest", found.digest), ("parameters", found.parameters)]
-    print_table(str(found.path), ["", ""], [*rows, ("preparation", jsonlib.dumps(found.preparation, indent=1))])
+    print_table(
+        str(found.path),
+        ["", ""],
+        [*rows, ("preparation", jsonlib.dumps(found.preparation, indent=1, ensure_ascii=False))],
+    )
     if known is not None:
         contributors = [
             (org, f"{part['rows']:,}", number(known["members"].get(org)), part["data"])

@@ -1,10 +1,7 @@
 """What people see of a job's figures."""
 
-import pytest
-
 from node.cli import common
 from node.cli.figures import compared, curve, print_figures, round_line
-from node.cli.job import _rows
 
 OWN = {
     "auc": 0.8,
@@ -89,8 +86,3 @@ def test_two_jobs_stand_side_by_side_also_where_one_has_no_figures():
     assert lines["measure"] == ["AUC", "R²"]
     assert lines["bob"] == ["0.860", ""]
     assert lines["F1, here"] == ["0.700", ""]
-
-
-@pytest.mark.parametrize("name", ["rounds", "recipe"])
-def test_all_else_that_is_known_of_a_job_is_shown_too(name):
-    assert name in dict(_rows(JOB))

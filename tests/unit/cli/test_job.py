@@ -1,12 +1,11 @@
 """What `lepton job` prints of jobs that others proposed."""
 
-import json
 import re
 
 from rich.console import Console
 
 from node.app.jobfile import terms_from_file
-from node.cli.job import _progress, _rows, propose
+from node.cli.job import _progress, propose
 
 JOB = {
     "id": "3f9a",
@@ -62,9 +61,3 @@ def test_who_watches_a_job_sees_what_its_members_are_at():
 
     assert lines[-2:] == ["ada: summing", "bob: epoch 3 of 9\N{REPLACEMENT CHARACTER}[red]done"]
     assert "summing" not in shown(JOB, STATUS | {"worked_on": "77c2"})
-
-
-def test_who_looks_at_a_job_before_it_approves_sees_the_recipe():
-    recipe = {"training": {"epochs": 1, "batch_rows": None}}
-
-    assert dict(_rows(JOB | {"recipe": recipe}))["recipe"] == json.dumps(recipe)

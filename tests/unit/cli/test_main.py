@@ -36,7 +36,7 @@ def test_a_command_loads_no_other_command():
 
     found = subprocess.run([sys.executable, "-P", "-c", look], capture_output=True, text=True, check=True).stdout
 
-    parts = ("bar", "common", "figures", "job", "jobfile", "lazily", "main", "owner", "table")
+    parts = ("bar", "common", "figures", "job", "jobfile", "jobterms", "lazily", "main", "owner", "table")
     assert found.split() == [f"node.cli.{name}" for name in parts]
 
 

@@ -1,0 +1,41 @@
+"""What `lepton job show` tells the person who is asked to approve a job."""
+
+import pytest
+
+from node.api.shapes import Job
+from node.cli.common import console
+from node.cli.jobterms import print_job
+
+JOB = {
+    **dict.fromkeys(Job.__required_keys__),
+    **{name: [] for name in ("absent", "awaited", "contributors", "notes")},
+    **{name: {} for name in ("weights", "left_out", "used")},
+    "name": "heart",
+    "state": "proposed",
+    "deadline_ms": 5_000,
+    "weight_cap": 1.5,
+    "participants": ["east", "west"],
+    "approved": ["east"],
+    "rows": {"east": 480},
+}
+
+
+def shown(**changes):
+    with console.capture() as capture:
+        print_job(JOB | changes)
+    return " ".join(capture.get().replace("│", " ").split())
+
+
+def test_it_says_who_has_approved_and_names_columns_as_they_are_written():
+    text = shown(recipe={"columns": [{"kind": "numeric", "name": "Größe"}], "seed": 7})
+
+    assert "east approved 480 west has not approved" in text
+    assert 'name = "Größe" seed 7' in text
+
+
+@pytest.mark.parametrize("recipe", [None, [1], "\x1b[2J", {"\x1b[2J": {"[/red]\x1b[2J": "\u202e"}}])
+def test_any_recipe_is_shown_and_controls_no_terminal(recipe):
+    text = shown(recipe=recipe)
+
+    assert "recipe" in text
+    assert not any(control in text for control in ("\x1b[2J", "\u202e"))
