@@ -266,6 +266,9 @@ class Gossip:
             self._catch_up.drop_peer(peer)
             self._relink()
             return []
+        if self._links and self._tell_at_ms is None and (tip := self.tip) is not None and peer in tip.unlinked:
+            # The others pass transactions on between the two until they hear of this link.
+            self._tell_at_ms = now.mono_ms + TIP_INTERVAL_MS
         self._links.add(peer)
         self._relink()
         if self._repeat_at_ms is None or self._repeat_at_ms <= now.mono_ms:

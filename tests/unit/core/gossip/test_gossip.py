@@ -472,6 +472,17 @@ def test_who_lacks_a_link_gets_from_this_member_what_the_other_made():
     assert sent(machine.step(gossip.NewTransactions((transaction(A, 1),)), now=at(40))) == []
 
 
+def test_peers_hear_of_a_new_link_without_a_block_so_that_they_pass_nothing_on_in_vain():
+    machine = gossip.Gossip(ME)
+    machine.step(gossip.HeadChanged(Height(0), HEAD, others=(A, B)), now=at(0))
+    machine.step(LinkChanged(A, True), now=at(0))
+    machine.step(LinkChanged(B, True), now=at(10))
+
+    assert machine.wake_at == 1_010
+    told = machine.step(Tick(), now=at(1_010))
+    assert [(effect.peer, effect.message.unlinked) for effect in told] == [(A, ()), (B, ())]
+
+
 def test_who_lacks_a_link_hears_of_each_block_at_once():
     machine = apart()
 
