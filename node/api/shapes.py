@@ -343,7 +343,7 @@ class Offer(TypedDict):
     free: Amount
     most: Amount
     """For one lease."""
-    longest_ms: int
+    length_ms_max: int
     orgs: list[str]
     """For whom it is; empty for all members."""
     open_now: bool
