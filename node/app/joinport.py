@@ -59,7 +59,8 @@ async def join_port(node: MemberNode, folder: Folder, settings: Settings, genesi
 
 async def _open_when_wanted(server: JoinServer, folder: Folder) -> None:
     """Open the port once the settings name one: `lepton network invite` writes it while the daemon runs."""
-    seen = folder.settings.stat().st_mtime_ns
+    # Read the file once in any case: it may have changed since the daemon read it at its start.
+    seen = None
     while True:
         await asyncio.sleep(LOOK_EVERY_S)
         with suppress(OSError, SettingsError):

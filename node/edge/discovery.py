@@ -7,12 +7,14 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from zeroconf import Error, InterfaceChoice, IPVersion, ServiceStateChange, Zeroconf
+from zeroconf import DNSQuestionType, Error, InterfaceChoice, IPVersion, ServiceStateChange, Zeroconf
 from zeroconf.asyncio import AsyncServiceBrowser, AsyncServiceInfo, AsyncZeroconf
 
 SERVICE = "_lepton._tcp.local."
 FOUND_MAX = 256
 ANSWER_MS = 1_000
+QUESTIONS = DNSQuestionType.QM
+"""Answers come by multicast. One to this machine alone would reach only one of the programs that share the port."""
 
 Announcement = Mapping[str, str]
 """Short texts by name; one with its name has at most 255 bytes."""
@@ -59,10 +61,10 @@ async def look_around(seconds: float, interfaces: Sequence[str]) -> list[Announc
 
     zeroconf = _opened(interfaces)
     try:
-        browser = AsyncServiceBrowser(zeroconf.zeroconf, SERVICE, handlers=[changed])
+        browser = AsyncServiceBrowser(zeroconf.zeroconf, SERVICE, handlers=[changed], question_type=QUESTIONS)
         await asyncio.sleep(seconds)
         infos = [AsyncServiceInfo(SERVICE, name) for name in sorted(names)]
-        await asyncio.gather(*(info.async_request(zeroconf.zeroconf, ANSWER_MS) for info in infos))
+        await asyncio.gather(*(info.async_request(zeroconf.zeroconf, ANSWER_MS, QUESTIONS) for info in infos))
         await browser.async_cancel()
     finally:
         await zeroconf.async_close()
