@@ -72,8 +72,8 @@ class _Tap:
         return False
 
 
-def _messages_per_block(members: int) -> float:
-    simulation = _started(members, Parameters())
+def _messages_per_block(members: int, seed: int = 1) -> float:
+    simulation = _started(members, Parameters(), seed)
     # The first one after a long rest is told of at once.
     _submit(simulation, simulation.founded.orgs[0], 1_000)
     _until(simulation, lambda: min(simulation.heights()) > 0)
@@ -104,8 +104,8 @@ def _bytes_over_blocks(members: int) -> tuple[float, float]:
     return float(tap.bytes), float(size * (members - 1))
 
 
-def _started(members: int, parameters: Parameters) -> Simulation:
-    simulation = Simulation(Plan(seed=1, members=members, parameters=parameters))
+def _started(members: int, parameters: Parameters, seed: int = 1) -> Simulation:
+    simulation = Simulation(Plan(seed=seed, members=members, parameters=parameters))
     simulation.start()
     simulation.run(SETTLE_MS)
     return simulation

@@ -158,7 +158,9 @@ def test_four_members_send_half_the_messages_of_that():
     # A proposal, which is its proposer's prepare, and the three others' prepares, each to three members.
     least = 3 * (1 + 3)
 
-    assert least <= _messages_per_block(4) <= ideal_messages(4) / 2
+    # Over several seeds, because one late prepare makes members send commits for a while.
+    mean = sum(_messages_per_block(4, seed) for seed in range(1, 5)) / 4
+    assert least <= mean <= ideal_messages(4) / 2
 
 
 def test_transactions_of_the_load_have_250_bytes_and_each_its_own_data_set():
