@@ -282,7 +282,7 @@ class MemberNode:
             Parts(
                 org=self.org,
                 chain=self.chain,
-                state=self.engine.replica.state,
+                state=self.store.state,
                 clock=clock,
                 fetcher=self.fetcher,
                 folder=self._folder.vault,

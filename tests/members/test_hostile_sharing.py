@@ -34,6 +34,7 @@ from node.edge.vault import Envelopes, open_source
 from node.edge.vault.vault import Vault
 from node.engine.exchange.requests import Ask as Asking
 from node.engine.exchange.requests import ask_for
+from node.engine.transfer.engine import LOOK_S
 from node.engine.transfer.requests import (
     ChunksRequest,
     DigestsRequest,
@@ -193,6 +194,28 @@ async def test_a_data_key_to_which_nothing_can_be_sealed_costs_its_owner_the_dat
         for asking in ("m3", FRIEND):
             request = await say(cluster, asking, "access", "request", ask(Operation.DOWNLOAD))
             await say(cluster, OWNER, "access", "grant", Grant(request))
+
+        await cluster.until(lambda: sealed(cluster, request) is not None)
+
+
+async def test_a_key_is_sealed_though_its_owner_looks_while_the_grant_is_being_written(tmp_path, monkeypatch):
+    async with Cluster(2) as cluster:
+        await add(cluster, OWNER, tmp_path)
+        owner = cluster[OWNER].up
+        commit = owner.store.commit
+
+        async def slowly(*arguments, **named):
+            """The block can be read for a while before the replica hears that it is written."""
+            await commit(*arguments, **named)
+            await asyncio.sleep(LOOK_S + 0.3)
+
+        request = await say(cluster, FRIEND, "access", "request", ask(Operation.DOWNLOAD))
+        monkeypatch.setattr(owner.store, "commit", slowly)
+        # As after an earlier grant: the list of keys to seal is not cached, and the request is.
+        monkeypatch.setattr("node.engine.state_cache.SCANS_KEPT_MAX", 0)
+        owner.engine.replica.state.replaced()
+        await say(cluster, OWNER, "access", "grant", Grant(request))
+        monkeypatch.undo()
 
         await cluster.until(lambda: sealed(cluster, request) is not None)
 

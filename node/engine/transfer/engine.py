@@ -46,7 +46,7 @@ class Parts:
     org: OrgId
     chain: Digest
     state: StateReader
-    """Read before every chunk and after many blocks, so it should have a cache."""
+    """Not the replica's cache: while a block is written, that mixes old values with new ones."""
     clock: Clock
     fetcher: Fetcher
     folder: Path
