@@ -30,9 +30,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(240), pytest.mark.asyncio(lo
 
 ROUNDS = 26
 DEADLINE_MS = 5_000
-SLACK_MS = 12_000
-"""For one resend, for making a lost sum again, and for a machine with other work. Exact times are tested with a virtual
-clock in `tests/unit`."""
+SLACK_MS = 3_000
+"""For one resend, and for a machine with other work."""
 RECOVERY_S_MAX = 90
 PROPOSAL_S_MAX = 60
 JOB_S_MAX = 200

@@ -156,7 +156,7 @@ def apply_sum(
 
 def pack24(values: Int32s) -> bytes:
     """Three little-endian bytes per value."""
-    # Copying two whole columns is several times faster than copying three bytes of each value.
+    # Copying two whole columns is faster than copying three bytes of each value.
     source = np.ascontiguousarray(values, dtype="<i4")
     packed = np.empty(source.size, dtype=[("low", "<u2"), ("high", "u1")])
     packed["low"], packed["high"] = source.view("<u2")[::2], source.view("u1")[2::4]

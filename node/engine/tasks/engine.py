@@ -205,6 +205,9 @@ class TaskEngine(Capability):
 
     async def _finish(self, id_: Digest) -> None:
         """Combine the results of a task that has ended, and write what it came to."""
+        if await asyncio.to_thread(self._shelf.end, id_) is not None:
+            # A member that fetches the chain anew meets its old tasks again, whose inputs may be gone.
+            return
         book = view(self._state, tasks.NAME)
         task, progress = tasks.task(book, id_), tasks.progress(book, id_)
         assert task is not None, "it is an own one"

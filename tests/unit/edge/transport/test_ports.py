@@ -17,5 +17,6 @@ def test_a_daemon_that_keeps_its_port_finds_it_free_after_a_restart():
 
     assert all(1024 <= port < FIRST_OUTGOING for port in ports)
     assert len(set(ports)) == len(ports), "the members of one network never get the same"
-    with socket.create_server(("127.0.0.1", ports[-1])) as listening:
-        assert listening.getsockname()[1] == ports[-1]
+    for port in ports[-50:]:
+        with socket.create_server(("127.0.0.1", port)) as listening:
+            assert listening.getsockname()[1] == port
