@@ -1,7 +1,7 @@
 """Tests how members exchange updates in a training round, with members that vanish and links that are blocked.
 
 The training engines are real; ledger, network and learner are simple ones in memory. There is no consensus: each
-transaction becomes a block at once.
+transaction becomes a block. Time is virtual, and nothing takes any unless the test gives a `delay`.
 """
 
 import asyncio
@@ -30,12 +30,11 @@ from node.base.ports import (
 )
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.edge.storage.sealed import FileSealer
-from node.edge.telemetry import SystemClock, SystemEntropy
+from node.edge.telemetry import SystemEntropy
 from node.engine.exchange import Fetcher, Server
 from node.engine.training import EgressPolicy, TrainingEngine
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (
-    CONTRACT,
     TRAINING,
     Approve,
     JobState,
@@ -46,7 +45,9 @@ from node.ledger.contracts.training import (
     job,
     training_round,
 )
+from node.ledger.memory import MemoryState
 from node.testing.contract_bench import ContractBench
+from tests.tools.virtual_time import VirtualLoop
 
 WAIT_S = 30.0
 
@@ -65,6 +66,8 @@ class FakeLearner:
         self.gate = asyncio.Event()
         """Training waits for it; set from the start."""
         self.gate.set()
+        self.takes_s = 0.0
+        """How long a training takes."""
         self.hangs = False
         """Whether its process uses no processor time."""
         self.areas: Sequence[float] = ()
@@ -112,6 +115,7 @@ class FakeLearner:
             raise LearnerError(self.trouble)
         progress("epoch 1 of 1")
         await self.gate.wait()
+        await _pause(self.takes_s)
         new = np.frombuffer(base, dtype="<f4") + self.update(training_round)
         return Trained(new.astype("<f4").tobytes(), 0.5, self._judged(training_round - 1))
 
@@ -180,12 +184,14 @@ class _Transport:
         """Send a request. Fails at once if the peer is down or the link is blocked."""
         world = self._world
         member = world.members.get(peer)
+        await _pause(world.delay(self._org))
         if member is None or not member.alive or (self._org, peer) in world.blocked:
             raise LinkError(f"{peer} cannot be reached")
         if (self._org, peer) in world.swallowing:
             await asyncio.Event().wait()
         try:
             async for chunk in member.server.serve(self._org, request):
+                await _pause(world.delay(self._org) + world.members[self._org].chunk_s)
                 if not member.alive:
                     raise LinkError(f"{peer} went away")
                 world.sent[peer] += len(chunk)
@@ -216,6 +222,11 @@ class WorldMember:
         self.key = X25519PrivateKey.generate()
         self.alive = False
         self.behind = False
+        self.chunk_s = 0.0
+        """How long each chunk takes to arrive here."""
+        self._state = MemoryState()
+        self._height = 0
+        self._next_block: asyncio.TimerHandle | None = None
         self.egress = EgressPolicy()
         """Used from the member's next start on."""
         self.log: list[str] = []
@@ -223,19 +234,21 @@ class WorldMember:
     def start(self) -> None:
         """Start, or start again on the same folder."""
         learner: Learner = self.learner
+        clock = asyncio.get_running_loop()
+        assert isinstance(clock, VirtualLoop), "mark the test with `virtual_time`"
         transport = _Transport(self._world, self.org)
         self.server = Server(self.org, transport, self._data_key_of)
         self.engine = TrainingEngine(
             org=self.org,
-            state=self._world.bench.state,
+            state=self._state,
             transport=transport,
             learner=learner,
-            clock=SystemClock(),
+            clock=clock,
             entropy=SystemEntropy(),
             sealer=FileSealer(self.key.private_bytes_raw()),
             submit=self._submit,
             rows=self.rows,
-            fetcher=Fetcher(self.org, transport, SystemClock(), lambda: (self.key.private_bytes_raw(),), self._blame),
+            fetcher=Fetcher(self.org, transport, clock, lambda: (self.key.private_bytes_raw(),), self._blame),
             on_work_done=self.server.changed,
             members=lambda: self._world.bench.members.keys,
             models=self.folder / "models",
@@ -247,6 +260,28 @@ class WorldMember:
         self.server.register(self.engine.served())
         self.alive = True
         self.task = asyncio.create_task(self.engine.run())
+        self.follow()
+
+    def follow(self) -> None:
+        """Take the blocks that this member lacks, one after the other."""
+        while self.alive and self._next_block is None and self._height < len(self._world.blocks):
+            if delay_s := self._world.delay(self.org):
+                self._next_block = asyncio.get_running_loop().call_later(delay_s, self._block_arrives)
+            else:
+                self._take_block()
+
+    def _block_arrives(self) -> None:
+        self._next_block = None
+        if self.alive:
+            self._take_block()
+            self.follow()
+
+    def _take_block(self) -> None:
+        writes = self._world.blocks[self._height]
+        self._height += 1
+        self._state.apply(writes)
+        self.engine.on_block(Height(self._height), writes)
+        self.server.changed()
 
     async def stop(self) -> None:
         """Stop the member without notice to the others."""
@@ -261,6 +296,7 @@ class WorldMember:
         self.log.append(f"{peer}: {reason}")
 
     async def _submit(self, contract: str, method: str, payload: bytes) -> None:
+        await _pause(self._world.delay(self.org))
         self._world.take(self.org, method, payload)
 
 
@@ -277,11 +313,14 @@ class TrainingWorld:
             "rounds": 2,
             "minimum": 1,
             "recipe": b"{}",
-            # How long others wait for a stopped member. Shorter waits would fail on a busy machine.
             "progress_deadline_ms": 1_200,
         }
         self.terms = JobTerms(**(chosen | terms))  # type: ignore[arg-type]
         self.members = {org: WorldMember(self, org, folder / org, length) for org in self.orgs}
+        self.blocks: list[Writes] = []
+        self._told: dict[bytes, bytes] = {}
+        self.delay: Callable[[OrgId], float] = lambda org: 0.0
+        """How many seconds this member's next block, transaction, request or chunk is under way."""
         self.blocked: set[tuple[OrgId, OrgId]] = set()
         """(asker, asked) whose bulk requests fail."""
         self.swallowing: set[tuple[OrgId, OrgId]] = set()
@@ -324,11 +363,11 @@ class TrainingWorld:
         self._tell()
 
     def _tell(self) -> None:
-        changed = Writes(((f"{CONTRACT}/job/{self.id.hex()}".encode(), b""),), ())
+        before, self._told = self._told, dict(self.bench.state.values)
+        keys = sorted(key for key in before.keys() | self._told.keys() if before.get(key) != self._told.get(key))
+        self.blocks.append(Writes(tuple((key, self._told.get(key)) for key in keys), ()))
         for member in self.members.values():
-            if member.alive:
-                member.engine.on_block(Height(1), changed)
-                member.server.changed()
+            member.follow()
         self._changed.set()
 
     @property
@@ -390,3 +429,8 @@ class TrainingWorld:
                     await asyncio.sleep(0.01)
                 found[org] = path.read_bytes()
         return found
+
+
+async def _pause(seconds: float) -> None:
+    if seconds:
+        await asyncio.sleep(seconds)

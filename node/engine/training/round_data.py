@@ -76,7 +76,8 @@ class RunningRound:
     moved_ms: int = 0
     """When data last arrived or a step was finished, on the monotonic clock."""
 
-    @property
-    def busy(self) -> bool:
-        """Whether any work is running."""
+    def is_making_model(self, moved_since_ms: int) -> bool:
+        """Whether the new model is still to come from this member's own work, which has moved since this moment."""
+        if self.applied.is_set() or self.holdings.lost or self.moved_ms <= moved_since_ms:
+            return False
         return any(not task.done() for task in self.tasks.values())

@@ -7,6 +7,7 @@ on worker threads.
 import asyncio
 import hashlib
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -53,6 +54,8 @@ from node.ledger.contracts.training.types import EXPONENT_MIN
 from node.ledger.contracts.training.weights import map_ranges
 
 BEAT_S = 1.0
+LOOK_S = 0.1
+"""How often a work that waits for a model checks whether this member is still making it."""
 REFUSED_MS = 1_000
 """If nobody gives a sum for this long, the range's second makes it again."""
 STEP_MS_MAX = 120_000
@@ -160,15 +163,12 @@ class Worker:
         if self._last_model is not None and self._last_model[0] == model:
             return self._last_model[1:]
         deadline_ms = job.terms.progress_deadline_ms
-        while running is not None and running.busy and not running.applied.is_set():
-            left_ms = running.moved_ms + deadline_ms - self._clock.now().mono_ms
-            if left_ms <= 0:
-                break
-            try:
-                async with asyncio.timeout(left_ms / 1000):
+        while running is not None and running.is_making_model(self._clock.now().mono_ms - deadline_ms):
+            # The others are in the next training round, and call a member late that is silent there.
+            watch.waiting(f"making the model of training round {training_round}")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LOOK_S):
                     await running.applied.wait()
-            except TimeoutError:
-                continue
         file = await self.model_file(job, training_round, model, watch)
         preparation, parameters = await asyncio.to_thread(self._learner.open_model, file)
         self._last_model = (model, preparation, parameters)

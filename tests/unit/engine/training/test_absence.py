@@ -11,6 +11,8 @@ from node.base.types import Height, MemberSet, OrgId
 from node.ledger.contracts.training import Leave, Phase
 from tests.tools.training import TrainingWorld
 
+pytestmark = pytest.mark.virtual_time
+
 PHASES = [
     (0, Phase.PREPARING),
     (1, Phase.COMMITTING),

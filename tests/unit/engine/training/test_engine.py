@@ -14,6 +14,8 @@ from node.ledger.contracts.training.types import LEAF_VALUES
 from node.ledger.memory import MemoryState
 from tests.tools.training import TrainingWorld
 
+pytestmark = pytest.mark.virtual_time
+
 
 def parameters_of(world, file):
     return flat(world.members[OrgId("m0")].learner.open_model(file)[1]).astype(np.float64)

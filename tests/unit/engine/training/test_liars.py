@@ -3,12 +3,16 @@
 import asyncio
 from dataclasses import replace
 
+import pytest
+
 from node.base.codec import DecodeError, decode, encode
 from node.base.types import Digest
 from node.core.averaging.leaves import UpdateChunk
 from node.engine.training.requests import LeavesRequest
 from node.ledger.contracts.training import CommitFrom, JobState, Late, Phase, Prepared, Reduced
 from tests.tools.training import TrainingWorld
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def test_relayed_leaves_cannot_be_read_by_who_carries_them(tmp_path):
