@@ -190,7 +190,8 @@ class _Transport:
         if (self._org, peer) in world.swallowing:
             await asyncio.Event().wait()
         try:
-            async for chunk in member.server.serve(self._org, request):
+            answer = member.server.serve(self._org, request)
+            while (chunk := await member.next_of(answer)) is not None:
                 await _pause(world.delay(self._org) + world.members[self._org].chunk_s)
                 if not member.alive:
                     raise LinkError(f"{peer} went away")
@@ -226,6 +227,7 @@ class WorldMember:
         """How long each chunk takes to arrive here."""
         self._state = MemoryState()
         self._height = 0
+        self._held: set[asyncio.Timeout] = set()
         self._next_block: asyncio.TimerHandle | None = None
         self.egress = EgressPolicy()
         """Used from the member's next start on."""
@@ -286,8 +288,22 @@ class WorldMember:
     async def stop(self) -> None:
         """Stop the member without notice to the others."""
         self.alive = False
+        for held in self._held:
+            held.reschedule(0)
+        self._held.clear()
         self.task.cancel()
         await asyncio.wait([self.task])
+
+    async def next_of(self, answer: AsyncIterator[bytes | memoryview]) -> bytes | memoryview | None:
+        """The next chunk of an answer of this member. Raises `LinkError` if it stops while it holds the request."""
+        try:
+            async with asyncio.timeout(None) as held:
+                self._held.add(held)
+                return await anext(answer, None)
+        except TimeoutError as error:
+            raise LinkError(f"{self.org} went away") from error
+        finally:
+            self._held.discard(held)
 
     def _data_key_of(self, org: OrgId) -> PublicKey:
         return PublicKey(self._world.members[org].key.public_key().public_bytes_raw())

@@ -44,12 +44,14 @@ from node.ledger.contracts.training import (
     Late,
     LeafRange,
     Missing,
+    PassOn,
     Phase,
     Prepared,
     Reduced,
     Unable,
     next_round,
     quorum,
+    stand_ins,
 )
 from node.ledger.contracts.training import TrainingRound as Record
 
@@ -256,6 +258,8 @@ class AveragingRound:
         mine = [range_ for range_ in record.ranges if range_.reducer == self._org]
         inputs: list[Work] = [*inputs_of(self._org, record.ranges, record.candidates)]
         says = self._complaints(job, record, inputs)
+        if self._is_stuck(record, inputs):
+            says.append(("pass-on", PassOn(job.id, record.training_round, record.attempt)))
         # Wait also for the inputs held as second: if a reducer vanishes after the reports, nothing is lost.
         held = all(work in self._done for work in inputs)
         sums: list[Work] = [Reduce(range_.start, range_.stop, record.candidates) for range_ in mine]
@@ -266,6 +270,11 @@ class AveragingRound:
                 payload = Reduced(job.id, record.training_round, record.attempt, index, Digest(root))
                 says.append(("reduced", payload))
         return [*inputs, *sums], says
+
+    def _is_stuck(self, record: Record, inputs: list[Work]) -> bool:
+        """Whether this member misses the leaves of one that nobody can call late, and a third could try to get them."""
+        owners = {work.owner for work in inputs if isinstance(work, FetchLeaves) and work in self._failed}
+        return bool(owners - _waited_for(record) and stand_ins(record, self._org))
 
     def _closing(self, job: JobView, record: Record) -> tuple[list[Work], list[tuple[str, object]]]:
         works: list[Work] = []

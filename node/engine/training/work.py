@@ -57,7 +57,7 @@ BEAT_S = 1.0
 LOOK_S = 0.1
 """How often a work that waits for a model checks whether this member is still making it."""
 REFUSED_MS = 1_000
-"""If nobody gives a sum for this long, the range's second makes it again."""
+"""How long everybody may refuse a sum, or leaves that another member has missed, before they count as lost."""
 STEP_MS_MAX = 120_000
 """A learner that says nothing of its progress for this long seems to hang, though it computes."""
 QUIET_DEADLINES = 2
@@ -319,7 +319,9 @@ class Worker:
     async def _fetch_leaves(self, task: Task, work: FetchLeaves) -> None:
         job, record = task.job, task.record
         piece = LeavesPiece(_leaves_request(task, work), _root_of(record, work.owner), job.leaf_count, job.leaf_values)
-        await self._fetch(job, piece, [work.owner], task.watch)
+        # A member whose leaves another one misses has had its deadline already.
+        is_accused = any(complaint.member == work.owner for complaint in record.missing)
+        await self._fetch(job, piece, [work.owner], task.watch, refused_ms=REFUSED_MS if is_accused else None)
         task.running.holdings.inputs[work.owner, work.start, work.stop] = piece.values
 
     async def _reduce(self, task: Task, work: Reduce) -> Digest:

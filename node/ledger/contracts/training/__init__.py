@@ -31,7 +31,7 @@ from node.ledger.contracts.training.jobs import (
     refuse,
     withdraw,
 )
-from node.ledger.contracts.training.phases import next_round
+from node.ledger.contracts.training.phases import next_round, stand_ins
 from node.ledger.contracts.training.rounds import (
     commit,
     commit_from,
@@ -41,6 +41,7 @@ from node.ledger.contracts.training.rounds import (
     late,
     leave,
     missing,
+    pass_on,
     prepared,
     reduced,
     stop,
@@ -86,6 +87,7 @@ from node.ledger.contracts.training.types import (
     Leave,
     LeftOut,
     Missing,
+    PassOn,
     PatientTerms,
     Phase,
     Prepared,
@@ -129,6 +131,7 @@ TRAINING = Contract(
         "commit-from": Method(CommitFrom, commit_from, companions),
         "late": Method(Late, late),
         "missing": Method(Missing, missing),
+        "pass-on": Method(PassOn, pass_on),
         "prepared": Method(Prepared, prepared, companions),
         "unable": Method(Unable, unable),
         "reduced": Method(Reduced, reduced, companions),
@@ -170,6 +173,7 @@ __all__ = [
     "Leave",
     "LeftOut",
     "Missing",
+    "PassOn",
     "PatientTerms",
     "Phase",
     "Prepared",
@@ -192,6 +196,7 @@ __all__ = [
     "newest_jobs",
     "next_round",
     "quorum",
+    "stand_ins",
     "training_round",
     "training_rounds",
     "why_not_used",

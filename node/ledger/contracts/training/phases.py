@@ -219,10 +219,28 @@ def relieve_reducer(open_: OpenRound, member: OrgId) -> bool:
     others = [org for org in round_.candidates if org != member and org not in accused]
     if not accused or not others:
         return False
+    give_ranges(open_, member, others)
+    return True
+
+
+def stand_ins(round_: TrainingRound, member: OrgId) -> list[OrgId]:
+    """Who may take the ranges that a reducer passes on; nobody unless it owes a sum and misses somebody's leaves.
+
+    A member that has complained takes none, so that ranges cannot go round in a circle.
+    """
+    accused = {complaint.member for complaint in round_.missing if complaint.by == member}
+    if not accused or member not in awaited_in(round_):
+        return []
+    involved = accused | {complaint.by for complaint in round_.missing}
+    return [org for org in round_.candidates if org not in involved]
+
+
+def give_ranges(open_: OpenRound, member: OrgId, others: list[OrgId]) -> None:
+    """Give the ranges that `member` has not summed to the next of `others`."""
+    round_ = open_.round
     ranges = relieve(round_.ranges, member, others, round_.candidates)
     open_.round = replace(round_, attempt=round_.attempt + 1, ranges=ranges, lates=())
     emit(open_.context, "relieved", open_.id, round_.training_round, member)
-    return True
 
 
 def hand_over(open_: OpenRound, member: OrgId, why: str) -> None:

@@ -19,10 +19,12 @@ from node.ledger.contracts.training.phases import (
     drop,
     end_committing,
     exponent_after,
+    give_ranges,
     hand_over,
     load_open,
     relieve_reducer,
     remove_from_cohort,
+    stand_ins,
 )
 from node.ledger.contracts.training.store import (
     early_key,
@@ -48,6 +50,7 @@ from node.ledger.contracts.training.types import (
     Leave,
     LeftOut,
     Missing,
+    PassOn,
     Phase,
     Prepared,
     PreparedBy,
@@ -194,6 +197,19 @@ def missing(context: Context, asked: Missing) -> None:
     signed = sum(complaint.member == asked.member for complaint in open_.round.missing)
     if signed >= more_than_third(len(open_.round.cohort)):
         drop(open_, asked.member, "missing")
+    open_.save()
+
+
+def pass_on(context: Context, asked: PassOn) -> None:
+    """Leave the caller's ranges to a third member, which then gets the missing leaves or complains as well.
+
+    The others cannot always relieve the caller by `late`: without it and the accused member, they may be no quorum.
+    """
+    open_ = _load(context, asked.job, asked.training_round, Phase.REDUCING, asked.attempt)
+    others = stand_ins(open_.round, context.org)
+    if not others:
+        raise Rejected("no-stand-in", "a range is passed on for missing leaves, to a member that misses none")
+    give_ranges(open_, context.org, others)
     open_.save()
 
 

@@ -205,6 +205,15 @@ class Missing:
 
 
 @dataclass(frozen=True, slots=True)
+class PassOn:
+    """`pass-on`: a reducer that has reported another's update as missing leaves its ranges to a third member."""
+
+    job: Digest
+    training_round: int
+    attempt: int
+
+
+@dataclass(frozen=True, slots=True)
 class Prepared:
     """`prepared`: what a member derived from the candidates' statistics."""
 

@@ -82,6 +82,26 @@ async def test_a_member_that_gave_its_statistics_to_some_alone_stops_nobody(tmp_
         assert world.record(2).candidates == (m0, m1, m2)
 
 
+@pytest.mark.parametrize(("count", "lacking"), [(4, 0), (4, 1), (4, 2), (7, 3)])
+async def test_a_member_that_vanishes_after_its_report_while_one_lacks_its_leaves_stops_nobody(
+    tmp_path, count, lacking
+):
+    async with TrainingWorld(tmp_path, count, rounds=1, progress_deadline_ms=5_000) as world:
+        *others, gone = world.orgs
+        learner = world.members[others[lacking]].learner
+        learner.takes_s = 0.1
+        world.approve()
+        # A link that failed earlier would be avoided through a relay.
+        await learner.began.wait()
+        world.swallowing.add((others[lacking], gone))
+        await world.until(lambda job: sum(range_.root is not None for range_ in job.current.ranges) == count - 1)
+        await world.members[gone].stop()
+        async with asyncio.timeout(9):
+            await world.until(lambda job: job.absent)
+        assert world.record(1).candidates == tuple(others)
+        await world.finished()
+
+
 async def test_a_result_whose_reducer_has_no_link_is_made_again_long_before_the_deadline(tmp_path):
     deadline_s = 20
     async with TrainingWorld(tmp_path, 4, rounds=1, progress_deadline_ms=1_000 * deadline_s) as world:

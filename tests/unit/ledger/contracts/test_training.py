@@ -20,6 +20,7 @@ from node.ledger.contracts.training import (
     LeafTerms,
     Leave,
     Missing,
+    PassOn,
     PatientTerms,
     Phase,
     Prepared,
@@ -496,6 +497,19 @@ def test_a_reducer_that_lacks_anothers_leaves_is_relieved_and_neither_is_dropped
     # And who gives nothing to m1 either is dropped.
     world.call("m1", "missing", world.missing("m0"))
     assert world.round.candidates == ("m1", "m2", "m3")
+
+
+def test_a_range_is_passed_on_only_for_missing_leaves_and_never_in_a_circle():
+    world = World().to_reducing()
+    assert world.refused("m3", "pass-on", PassOn(world.id, 1, 0)) == "no-stand-in"
+    world.call("m3", "missing", world.missing("m0"))
+    world.call("m3", "pass-on", PassOn(world.id, 1, 0))
+    assert [range_.reducer for range_ in world.round.ranges] == ["m0", "m1", "m2", "m1"]
+    assert world.refused("m3", "pass-on", PassOn(world.id, 1, 1)) == "no-stand-in"
+    world.call("m1", "missing", world.missing("m2"))
+    world.call("m1", "pass-on", PassOn(world.id, 1, 1))
+    assert [range_.reducer for range_ in world.round.ranges] == ["m0", "m0", "m2", "m0"]
+    assert (world.round.candidates, world.job.absent) == (tuple(world.orgs), ())
 
 
 def test_a_reducer_that_is_late_and_blames_all_others_is_dropped():
