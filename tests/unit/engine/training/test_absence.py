@@ -102,6 +102,22 @@ async def test_a_member_that_vanishes_after_its_report_while_one_lacks_its_leave
         await world.finished()
 
 
+async def test_a_training_round_waits_for_two_that_vanish_with_their_sums_and_goes_on_when_they_are_back(tmp_path):
+    async with TrainingWorld(tmp_path, 7, rounds=1) as world:
+        gone = [world.members[world.orgs[at]] for at in (2, 5)]
+        world.delay = lambda org: 0.01
+        world.approve()
+        await world.until(lambda job: job.phase is Phase.CLOSING)
+        for member in gone:
+            await member.stop()
+        await asyncio.sleep(10)
+        assert world.job.phase is Phase.CLOSING
+        for member in gone:
+            member.start()
+        await world.finished()
+        assert world.record(1).candidates == tuple(world.orgs)
+
+
 async def test_a_result_whose_reducer_has_no_link_is_made_again_long_before_the_deadline(tmp_path):
     deadline_s = 20
     async with TrainingWorld(tmp_path, 4, rounds=1, progress_deadline_ms=1_000 * deadline_s) as world:
