@@ -6,8 +6,9 @@ transaction becomes a block. Time is virtual, and nothing takes any unless the t
 
 import asyncio
 import json
-from collections import Counter
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from contextlib import aclosing
 from pathlib import Path
 from typing import cast
 
@@ -31,6 +32,7 @@ from node.base.ports import (
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.edge.storage.sealed import FileSealer
 from node.edge.telemetry import SystemEntropy
+from node.edge.transport.limits import FETCHES_PER_PEER_MAX
 from node.engine.exchange import Fetcher, Server
 from node.engine.training import EgressPolicy, TrainingEngine
 from node.ledger.contracts.contract import Rejected
@@ -172,6 +174,7 @@ class _Transport:
     def __init__(self, world: "TrainingWorld", org: OrgId) -> None:
         self._world = world
         self._org = org
+        self._places = defaultdict[OrgId, asyncio.Semaphore](lambda: asyncio.Semaphore(FETCHES_PER_PEER_MAX))
 
     def send(self, peer: OrgId, message: bytes) -> None:
         """Deliver in the next turn of the loop."""
@@ -181,7 +184,12 @@ class _Transport:
             asyncio.get_running_loop().call_soon(member.engine.on_heard, self._org, heard)
 
     async def fetch(self, peer: OrgId, request: bytes) -> AsyncIterator[bytes | memoryview]:
-        """Send a request. Fails at once if the peer is down or the link is blocked."""
+        """Send a request once the link has room for it. Fails if the peer is down or the link is blocked."""
+        async with self._places[peer], aclosing(self._answer(peer, request)) as answer:
+            async for chunk in answer:
+                yield chunk
+
+    async def _answer(self, peer: OrgId, request: bytes) -> AsyncGenerator[bytes, None]:
         world = self._world
         member = world.members.get(peer)
         await _pause(world.delay(self._org))

@@ -42,6 +42,8 @@ DETOUR_MS = 30_000
 """A linked member that delivered nothing is also asked through relays for this long."""
 RELAYS_MAX = 2
 """Relays that are asked for each member without a link."""
+EARLY_PER_PEER_MAX = 2
+"""Early requests to one peer; a further one ends the oldest. Those sent in vain must not take a link's few places."""
 TOLD_PER_DEADLINE = 4
 
 OnFault = Callable[[OrgId, str], None]
@@ -128,9 +130,14 @@ class Fetcher:
         """Ask for what the peer may not give yet, so that it comes as soon as that may. `fetch` takes it over."""
         ask = ask_for(request, EARLY_WAIT_MS)
         key = (peer, ask.kind, ask.body)
-        if key not in self._early and peer in self._transport.connected():
-            answer = cast("Messages", self._transport.fetch(peer, encode(ask)))
-            self._early[key] = _Early(answer, partial(self._early.pop, key, None))
+        if key in self._early or self.sources([peer])[:1] != (ChunkSource(peer),):
+            # If `fetch` goes through a relay, nobody would take this answer.
+            return
+        waiting = [early for (asked, _, _), early in self._early.items() if asked == peer]
+        if len(waiting) >= EARLY_PER_PEER_MAX:
+            waiting[0].give_up()
+        answer = cast("Messages", self._transport.fetch(peer, encode(ask)))
+        self._early[key] = _Early(answer, partial(self._early.pop, key, None))
 
     async def ask(self, source: ChunkSource, request: Any, bytes_max: int) -> bytes:
         """Get one short answer as a whole. Raises `LinkError`, `BadChunk`."""
@@ -372,7 +379,7 @@ class _Early:
         self._forget = forget
         self._first = asyncio.ensure_future(anext(answer, None))
         self._first.add_done_callback(self._began)
-        self._end = asyncio.get_running_loop().call_later(2 * EARLY_WAIT_MS / 1000, self._give_up)
+        self._end = asyncio.get_running_loop().call_later(2 * EARLY_WAIT_MS / 1000, self.give_up)
 
     def _began(self, first: "asyncio.Future[bytes | memoryview | None]") -> None:
         """Forget an answer that failed, so that the peer is asked again when it is time."""
@@ -391,8 +398,9 @@ class _Early:
         finally:
             await self._close()
 
-    def _give_up(self) -> None:
-        """Free the memory of an answer that nobody needed after all."""
+    def give_up(self) -> None:
+        """Free the memory and the place on the link of an answer that nobody needed after all."""
+        self._end.cancel()
         self._forget()
         self._closing = asyncio.ensure_future(self._close())
 

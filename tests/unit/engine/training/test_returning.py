@@ -53,3 +53,34 @@ async def test_a_member_that_still_gathers_the_sums_when_the_others_have_gone_on
         await world.finished()
         assert asyncio.get_running_loop().time() > DEADLINE_S
         assert world.record(2).candidates == tuple(world.orgs)
+
+
+async def test_requests_that_were_sent_early_in_vain_never_fill_a_link(tmp_path):
+    async with TrainingWorld(tmp_path, 4, rounds=100, progress_deadline_ms=1_000 * DEADLINE_S) as world:
+        world.delay = lambda org: 0.01
+        unsteady = world.members[world.orgs[3]]
+        world.approve()
+        for _ in range(8):
+            # Each time the others ask for ranges of four members, and then sum ranges of three.
+            await world.until(lambda job: job.phase is Phase.CLOSING and unsteady.org in job.current.candidates)
+            unsteady.learner.gate.clear()
+            await world.until(lambda job: job.phase is Phase.COMMITTING)
+            await unsteady.stop()
+            await world.until(lambda job: job.absent)
+            async with asyncio.timeout(1):
+                await world.until(lambda job: job.phase is Phase.CLOSING)
+            unsteady.learner.gate.set()
+            unsteady.start()
+        assert world.job.current.candidates == tuple(world.orgs[:3])
+
+
+async def test_nothing_is_sent_twice_to_a_member_that_avoids_a_link_that_failed_once(tmp_path):
+    async with TrainingWorld(tmp_path, 4, rounds=8, progress_deadline_ms=1_000 * DEADLINE_S) as world:
+        world.delay = lambda org: 0.01
+        m0, m1 = world.orgs[:2]
+        world.blocked.add((m0, m1))
+        world.approve()
+        await world.until(lambda job: job.training_round == 1)
+        world.blocked.clear()
+        await world.finished()
+        assert world.received[m0] < 1.1 * world.received[m1]
