@@ -18,7 +18,7 @@ import pytest_asyncio
 from node.app.jobfile import terms_from_file
 from node.app.settings import Folder
 from node.base.codec import decode, encode
-from node.base.types import FIRST_HEIGHT, Digest, PeerMessage, Proposal
+from node.base.types import FIRST_HEIGHT, Digest, PeerMessage, Proposal, final_votes
 from node.edge.storage import FileVoteLog, SqliteReader
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.sharing import Register
@@ -326,7 +326,8 @@ def assert_in_time(trial, victim, witness, number, height, killed_ms):
     spans = [after - before for before, after in pairwise(opened[1 : number + 1])]
     usual_ms = int(median(spans or [0]))
     left_ms = max(0, usual_ms - (killed_ms - opened[number]))
-    changes_ms = sum(1_000 * (2**block.certificate.round - 1) for block in trial.site.blocks(witness, height))
+    decided_in = [final_votes(block.certificate)[1] for block in trial.site.blocks(witness, height)]
+    changes_ms = sum(1_000 * (2**round_ - 1) for round_ in decided_in)
     longer_ms = opened[number + 2] - killed_ms - left_ms - usual_ms
     print(f"{victim} killed in training round {number}: {longer_ms} ms longer; usual {usual_ms}, changes {changes_ms}")
     assert longer_ms <= DEADLINE_MS + changes_ms + SLACK_MS

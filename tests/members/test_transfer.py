@@ -227,6 +227,8 @@ async def test_who_takes_nothing_of_what_is_relayed_to_it_does_not_stop_relays_f
         await add(cluster, tmp_path, chunks=6)
         given = await say(cluster, "m1", "sharing", "authorize", Authorize(DATA, OrgId("m4")))
         fetch = await say(cluster, "m4", "access", "fetch", Fetch(given, 1))
+        # Its daemon fetches the key through a relay too, which would take one of the places that are counted here.
+        await cluster.until(lambda: len(sealed_keys(cluster["m4"])) == 1)
         asked = encode(replace(ask_for(ChunksRequest(Fetching(fetch), 0, 6)), source=M1))
         answers = [cluster["m4"].up.transport.fetch(OrgId("m3"), asked) for _ in range(3)]
         for answer in answers:
