@@ -233,7 +233,8 @@ class WorldMember:
         self.behind = False
         self.chunk_s = 0.0
         """How long each chunk takes to arrive here."""
-        self._state = MemoryState()
+        self.state = MemoryState()
+        """The ledger as far as its blocks have arrived here."""
         self._height = 0
         self._held: set[asyncio.Timeout] = set()
         self._next_block: asyncio.TimerHandle | None = None
@@ -250,7 +251,7 @@ class WorldMember:
         self.server = Server(self.org, transport, self._data_key_of)
         self.engine = TrainingEngine(
             org=self.org,
-            state=self._state,
+            state=self.state,
             transport=transport,
             learner=learner,
             clock=clock,
@@ -289,7 +290,7 @@ class WorldMember:
     def _take_block(self) -> None:
         writes = self._world.blocks[self._height]
         self._height += 1
-        self._state.apply(writes)
+        self.state.apply(writes)
         self.engine.on_block(Height(self._height), writes)
         self.server.changed()
 

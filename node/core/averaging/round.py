@@ -272,7 +272,7 @@ class AveragingRound:
         return [*inputs, *sums], says
 
     def _is_stuck(self, record: Record, inputs: list[Work]) -> bool:
-        """Whether this member misses the leaves of one that nobody can call late, and a third could try to get them."""
+        """Whether leaves are missing whose owner has reported and so cannot be called late, and another may try."""
         owners = {work.owner for work in inputs if isinstance(work, FetchLeaves) and work in self._failed}
         return bool(owners - _waited_for(record) and stand_ins(record, self._org))
 

@@ -60,11 +60,14 @@ class CountedState(MemoryState):
 
 async def test_a_block_costs_nothing_for_jobs_that_it_did_not_change(tmp_path):
     world = TrainingWorld(tmp_path, 4)
-    state = world.bench.state = CountedState()
+    world.bench.state = CountedState()
+    for member in world.members.values():
+        member.state = CountedState()
     async with world:
         world.approve()
         await world.finished()
-        assert state.readings == 0  # not even as a member begins
+        assert world.bench.state.readings == 0
+        assert [member.state.readings for member in world.members.values()] == [0] * 4  # not even as they begin
 
 
 async def test_a_job_that_ends_before_it_begins_leaves_no_learner_behind(tmp_path):
