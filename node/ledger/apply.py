@@ -28,17 +28,17 @@ from node.base.types import (
     receipts_root,
     transactions_root,
 )
-from node.ledger import system
+from node.ledger import protocol, system
 from node.ledger.certificates import verify_final
 from node.ledger.contracts import membership
-from node.ledger.contracts.contract import BUDGET_SPENT, Context, Contract, Frame, Readable, Rejected, View
+from node.ledger.contracts.contract import BUDGET_SPENT, Context, Contract, Frame, Method, Readable, Rejected, View
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.errors import InvalidBlock, Unacceptable
 from node.ledger.overlay import Overlay
 from node.ledger.signers import SigningRight, is_other_key, signing_right
 from node.ledger.system import Head, NonceWindow
 from node.ledger.tree import updated
-from node.ledger.turn import begin_block
+from node.ledger.turn import begin_block, end_block
 
 ACCEPTED = "ok"
 
@@ -153,8 +153,15 @@ def check_transaction(
     contract = CONTRACTS.get(body.contract)
     if contract is None:
         raise Unacceptable("unknown-contract", NO_CONTRACT)
-    if body.method not in contract.methods:
+    method = contract.methods.get(body.method)
+    if method is None:
         raise Unacceptable("unknown-method", NO_METHOD)
+    if _is_too_new(reader, method):
+        raise Unacceptable(
+            "needs-upgrade",
+            f"{body.contract}.{body.method} needs protocol version {method.since}; to vote for it, run: "
+            "lepton network upgrade",
+        )
     try:
         _check_signature(right, transaction, verify)
     except Unacceptable:
@@ -273,6 +280,7 @@ class _Execution:
         position, overlay = self._position, self._overlay
         for org, window in self._windows.items():
             overlay.put(system.nonce_key(org), encode(window))
+        end_block(overlay)
         overlay.put(system.HEAD_KEY, encode(Head(position.height, self._time_ms)))
         changes = overlay.changes()
         tree = updated(self._reader, changes)
@@ -312,7 +320,7 @@ def _call(savepoint: Overlay, contracts: Mapping[str, Contract], frame: Frame, t
     if contract is None:
         raise Rejected("unknown-contract", NO_CONTRACT)
     method = contract.methods.get(body.method)
-    if method is None:
+    if method is None or _is_too_new(savepoint, method):
         raise Rejected("unknown-method", NO_METHOD)
     try:
         payload = decode(method.payload, body.payload)
@@ -321,6 +329,10 @@ def _call(savepoint: Overlay, contracts: Mapping[str, Contract], frame: Frame, t
     context = Context(savepoint, contract.name, frame, org=body.org, transaction=transaction.id)
     method.run(context, payload)
     return context
+
+
+def _is_too_new(reader: Readable, method: Method) -> bool:
+    return method.since > protocol.FIRST and method.since > protocol.in_force(reader)
 
 
 def _check_body(chain: Digest, time_ms: int, right: SigningRight | None, transaction: Transaction) -> SigningRight:

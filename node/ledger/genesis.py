@@ -14,6 +14,7 @@ from node.base.types import (
     genesis_signing_bytes,
     is_cel_version,
 )
+from node.ledger import protocol
 from node.ledger.cards import TIME_MS_LIMIT, card_fault
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import WritableView
@@ -37,7 +38,7 @@ BLOCK_BYTES_LIMIT = 64 << 20
 def verify_genesis(genesis: Genesis, verify: Verifier = crypto.verify) -> None:
     """Raises `InvalidGenesis` unless:
 
-    - the name, the time and the parameters are within their limits;
+    - the name, the time and the parameters are within their limits, and this software supports the protocol version;
     - there is at least one card, the cards are sorted by organisation, and no key is used twice;
     - each card is valid (`card_fault`);
     - each card's organisation key signed the genesis, in the order of the cards.
@@ -47,6 +48,11 @@ def verify_genesis(genesis: Genesis, verify: Verifier = crypto.verify) -> None:
         raise InvalidGenesis(f"the network's name has {len(body.name)} characters, not 1 to {NAME_CHARACTERS_MAX}")
     if not 0 <= body.time_ms < TIME_MS_LIMIT:
         raise InvalidGenesis(f"the genesis's time {body.time_ms} is out of range")
+    if not protocol.FIRST <= body.protocol <= protocol.LATEST:
+        raise InvalidGenesis(
+            f"the network uses protocol version {body.protocol}, but this version of Lepton supports "
+            f"{protocol.FIRST} to {protocol.LATEST}; install a newer Lepton"
+        )
     _check_parameters(body.parameters)
     if not body.cards:
         raise InvalidGenesis("a network needs at least one member")
@@ -79,6 +85,7 @@ def genesis_writes(genesis: Genesis) -> Writes:
     overlay.put(MEMBERS_KEY, encode(Quorums(members, members)))
     overlay.put(PARAMETERS_KEY, encode(genesis.body.parameters))
     overlay.put(set_key(Height(1)), encode(members))
+    protocol.activate(overlay, genesis.body.protocol)
     for card in genesis.body.cards:
         membership.found_member(WritableView(overlay, membership.NAME), card)
     changes = overlay.changes()

@@ -6,6 +6,7 @@ key                           value
 ``sys/head``                  `Head`: height and time of the last block
 ``sys/members``               `Quorums`: the members that signed the last block, and those that sign the next
 ``sys/parameters``            `Parameters` of the chain
+``sys/protocol``              int: the protocol version of the next block; absent at version 1
 ``sys/recent/<slot>``         `Root` of one of the last `ROOTS_MAX` blocks, by which a candidate shows that it has
                               caught up; written only while there are candidates
 ``sys/set/<height>``          `MemberSet` from that height on; written at height 1 and at every change

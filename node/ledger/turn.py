@@ -1,9 +1,9 @@
-"""The writes at the beginning of each block, before its transactions: above all, the next height's member set."""
+"""The writes before and after each block's transactions: the next height's member set and protocol version."""
 
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Height, MemberSet
-from node.ledger import system
+from node.ledger import protocol, system
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import WritableView
 from node.ledger.overlay import Overlay
@@ -24,3 +24,14 @@ def begin_block(reader: StateReader, overlay: Overlay, height: Height, time_ms: 
     if (quorums := Quorums(members, next_members)) != system.quorums(reader):
         overlay.put(system.MEMBERS_KEY, encode(quorums))
     return next_members
+
+
+def end_block(overlay: Overlay) -> None:
+    """Activate a protocol upgrade that passed in this block.
+
+    The whole block ran under the old rules, so a member without the new ones can still execute it and learn why it must
+    stop.
+    """
+    version = membership.take_upgrade(WritableView(overlay, membership.NAME))
+    if version is not None:
+        protocol.activate(overlay, version)

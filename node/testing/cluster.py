@@ -32,6 +32,7 @@ from node.base.codec import encode
 from node.base.crypto import Ed25519Signer
 from node.base.ports import TransactionRecord
 from node.base.types import (
+    PROTOCOL_VERSION,
     Card,
     CardBody,
     Genesis,
@@ -137,18 +138,20 @@ class Cluster:
         snapshots: Terms = NO_SNAPSHOTS,
         tls_until_ms: int | None = None,
         settings: Mapping[str, Any] | None = None,
+        protocol: int = PROTOCOL_VERSION,
     ) -> None:
         """`members` is their number (then they are named m1, m2, ...) or their names.
 
         `refuses` blocks traffic between members. `tls_until_ms` is when the founders' TLS certificates expire.
         `settings` are further contents of every member's `node.toml`, such as `{"learning": {"threads": 1}}`.
+        `protocol` is the ledger's protocol version at the genesis.
         """
         names = [f"m{number}" for number in range(1, members + 1)] if isinstance(members, int) else list(members)
         self._scratch = tempfile.TemporaryDirectory(prefix="lepton-")
         root = Path(self._scratch.name)
         self.members = {OrgId(name): ClusterMember(OrgId(name), root / name, tls_until_ms) for name in sorted(names)}
         self.memory = MemoryNetwork() if network == "memory" else None
-        self.genesis = self._found(parameters or Parameters())
+        self.genesis = self._found(parameters or Parameters(), protocol)
         self.clock = AheadClock()
         self._refuses = refuses
         self._settings = {
@@ -209,9 +212,9 @@ class Cluster:
         """Wait until every running member has committed this height."""
         await self.until(lambda: all(member.height >= height for member in self.running), timeout_s)
 
-    def _found(self, parameters: Parameters) -> Genesis:
+    def _found(self, parameters: Parameters, protocol: int) -> Genesis:
         cards = [member.card for member in self.members.values()]
-        body = draft_genesis("cluster", time.time_ns() // 1_000_000, cards, parameters)
+        body = draft_genesis("cluster", time.time_ns() // 1_000_000, cards, parameters, protocol)
         message = genesis_signing_bytes(body)
         signatures = tuple(Signature(member.organisation.sign(message)) for member in self.members.values())
         return Genesis(body, signatures)

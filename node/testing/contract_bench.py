@@ -11,9 +11,11 @@ from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.ports import Writes
 from node.base.types import Digest, Event, Height, Member, MemberSet, OrgId, Parameters, PublicKey
+from node.ledger.apply import NO_METHOD
 from node.ledger.contracts.contract import Context, Contract, Frame, Rejected, View
 from node.ledger.memory import MemoryState
 from node.ledger.overlay import Overlay
+from node.ledger.protocol import LATEST, entries
 from node.testing.signing import verify_hash
 
 CHAIN = Digest(bytes(32))
@@ -22,14 +24,21 @@ CHAIN = Digest(bytes(32))
 class ContractBench:
     """A contract and its state. Each call is executed as a block of its own, one second after the last."""
 
-    def __init__(self, contract: Contract, orgs: Sequence[str], state: Mapping[str, Any] | None = None) -> None:
-        """`orgs` are the network's members; `state` contains the contract's initial entries."""
+    def __init__(
+        self, contract: Contract, orgs: Sequence[str], state: Mapping[str, Any] | None = None, *, protocol: int = LATEST
+    ) -> None:
+        """`orgs` are the members, `state` the contract's initial entries, `protocol` the ledger's protocol version."""
         self.contract = contract
         self.state = MemoryState()
         self.members = MemberSet(tuple(Member(OrgId(org), PublicKey(bytes(32))) for org in sorted(orgs)))
         self.height = 0
         self.time_ms = 1_000_000
         self.state.apply(Writes(self._stored(state or {}), ()))
+        self.upgrade(protocol)
+
+    def upgrade(self, protocol: int = LATEST) -> None:
+        """Execute later calls under this protocol version, as after a vote."""
+        self.state.apply(Writes(entries(protocol), ()))
 
     def expect(
         self, org: str, method: str, payload: Any, *, writes: Mapping[str, Any], events: Sequence[tuple[str, Any]]
@@ -84,6 +93,8 @@ class ContractBench:
         )
         context = Context(overlay, asked.name, frame, org=OrgId(org), transaction=id_)
         chosen = asked.methods[method]
+        if chosen.since > context.protocol:
+            raise Rejected("unknown-method", NO_METHOD)
         chosen.run(context, decode(chosen.payload, encode(payload, chosen.payload)))
         self.state.apply(Writes(tuple(overlay.changes()), ()))
         return id_, context.events

@@ -24,8 +24,8 @@ from node.ledger.contracts.membership import (
     Replace,
     Revoke,
     Standing,
-    Support,
     Suspend,
+    Upgrade,
 )
 from node.ledger.system import head, quorums
 
@@ -98,7 +98,7 @@ def _motion(id_: str, found: OpenMotion, members: MemberSet, time_ms: int) -> di
         "needed": members.quorum,
         "until": iso(found.until_ms),
         "run_out": found.until_ms < time_ms,
-        "support": encode(Support(found.motion)).hex(),
+        "support": encode(found.motion, Motion).hex(),
     }
 
 
@@ -108,7 +108,7 @@ def _subject(motion: Motion) -> str | None:
             return card.body.org
         case Suspend(org) | Remove(org) | Revoke(org, _):
             return org
-        case Adopt():
+        case Adopt() | Upgrade():
             return None
         case _:
             assert_never(motion)
@@ -122,6 +122,8 @@ def _about(motion: Motion) -> dict[str, Any]:
             return {"key": key.hex()}
         case Adopt(version, from_height):
             return {"cel_version": version, "from_height": from_height}
+        case Upgrade(version):
+            return {"protocol": version}
         case Suspend() | Remove():
             return {}
         case _:

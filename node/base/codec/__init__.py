@@ -12,7 +12,8 @@ type                 bytes
 sized ``NewType``    exactly `SIZES[type]` bytes, no length
 ``tuple[T, ...]``    count in four bytes, then the items
 ``T | None``         one byte, 0 or 1, then the value
-dataclass            its fields in order
+dataclass            its fields in order; if `versioned`, 0xFF and the version come first
+                     unless the version is 1
 ``A | B``            one byte, the index in the union, then the dataclass
 ===================  =====================================================================
 
@@ -20,7 +21,7 @@ Each value has exactly one encoding, and `decode` refuses all others, so that a 
 A count that exceeds the remaining input is refused before anything is allocated for it.
 """
 
-from node.base.codec.hints import DecodeError, keeps_bytes, register_check, register_size
+from node.base.codec.hints import DecodeError, keeps_bytes, register_check, register_size, versioned
 from node.base.codec.layout import decode, encode
 
-__all__ = ["DecodeError", "decode", "encode", "keeps_bytes", "register_check", "register_size"]
+__all__ = ["DecodeError", "decode", "encode", "keeps_bytes", "register_check", "register_size", "versioned"]

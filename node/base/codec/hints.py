@@ -16,6 +16,8 @@ U32 = struct.Struct(">I")
 _SIZES: dict[Any, int] = {}
 _CHECKS: dict[Any, Callable[[Any], bool]] = {}
 _KEEPERS: set[type] = set()
+_VERSION_FIELDS: dict[type, str] = {}
+VERSION_MARK = b"\xff"
 
 
 class DecodeError(ValueError):
@@ -44,6 +46,26 @@ def keeps_bytes(cls: type[T]) -> type[T]:
 def keeps(cls: Any) -> bool:
     """Whether the class is decorated with `keeps_bytes`."""
     return cls in _KEEPERS
+
+
+def versioned(name: str) -> Callable[[type[T]], type[T]]:
+    """Class decorator: `name` is a version number that was added without changing the encoding of version 1.
+
+    A later version is encoded first, after `VERSION_MARK`. The class's first field must be a string, whose length
+    cannot begin with that byte.
+    """
+
+    def register(cls: type[T]) -> type[T]:
+        _VERSION_FIELDS[cls] = name
+        assert fields(cls)[0][1] is str, "the version mark would be ambiguous"
+        return cls
+
+    return register
+
+
+def version_field(cls: Any) -> str | None:
+    """The name given to `versioned`, if the class has that decorator."""
+    return _VERSION_FIELDS.get(cls)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,9 +101,10 @@ def scalar(hint: Any) -> Scalar | None:
 
 @cache
 def fields(hint: Any) -> tuple[tuple[str, Any], ...]:
-    """Names and hints of a dataclass's fields, in order."""
+    """Names and hints of a dataclass's fields, in order, except its `version_field`."""
     hints = typing.get_type_hints(hint)
-    return tuple((field.name, hints[field.name]) for field in dataclasses.fields(hint))
+    names = (field.name for field in dataclasses.fields(hint))
+    return tuple((name, hints[name]) for name in names if name != version_field(hint))
 
 
 def optional(hint: Any) -> Any:

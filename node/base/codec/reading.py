@@ -1,11 +1,25 @@
 """Generates a function from a type hint that decodes values. `writing` generates its counterpart in the same way."""
 
+import dataclasses
 import struct
 from collections.abc import Callable
 from functools import cache
 from typing import Any
 
-from node.base.codec.hints import U32, DecodeError, Scalar, fields, item, keeps, made, optional, scalar, union
+from node.base.codec.hints import (
+    U32,
+    VERSION_MARK,
+    DecodeError,
+    Scalar,
+    fields,
+    item,
+    keeps,
+    made,
+    optional,
+    scalar,
+    union,
+    version_field,
+)
 
 Reader = Callable[[bytes, int], tuple[Any, int]]
 
@@ -22,7 +36,24 @@ def reader(hint: Any) -> Reader:
         return _union_reader(tuple(reader(arm) for arm in arms))
     if (entry := item(hint)) is not None:
         return _tuple_reader(reader(entry))
+    if (name := version_field(hint)) is not None:
+        return _versioned_reader(name, _plain_reader(hint))
     return _plain_reader(hint)
+
+
+def _versioned_reader(name: str, inner: Reader) -> Reader:
+    read_version = reader(int)
+
+    def read_versioned(data: bytes, at: int) -> tuple[Any, int]:
+        version = 1
+        if data[at : at + 1] == VERSION_MARK:
+            version, at = read_version(data, at + 1)
+            if version == 1:
+                raise DecodeError("version 1 is encoded without a version mark")
+        value, at = inner(data, at)
+        return dataclasses.replace(value, **{name: version}), at
+
+    return read_versioned
 
 
 def _optional_reader(inner: Reader) -> Reader:

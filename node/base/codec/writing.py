@@ -9,7 +9,19 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any
 
-from node.base.codec.hints import U32, Scalar, fields, item, keeps, made, optional, scalar, union
+from node.base.codec.hints import (
+    U32,
+    VERSION_MARK,
+    Scalar,
+    fields,
+    item,
+    keeps,
+    made,
+    optional,
+    scalar,
+    union,
+    version_field,
+)
 
 Writer = Callable[[Any, list[bytes]], None]
 
@@ -23,7 +35,21 @@ def writer(hint: Any) -> Writer:
         return _union_writer(arms)
     if (entry := item(hint)) is not None:
         return _tuple_writer(writer(entry))
+    if (name := version_field(hint)) is not None:
+        return _versioned_writer(name, _plain_writer(hint))
     return _plain_writer(hint)
+
+
+def _versioned_writer(name: str, inner: Writer) -> Writer:
+    write_version = writer(int)
+
+    def write_versioned(value: Any, out: list[bytes]) -> None:
+        if (version := getattr(value, name)) != 1:
+            out.append(VERSION_MARK)
+            write_version(version, out)
+        inner(value, out)
+
+    return write_versioned
 
 
 def _optional_writer(inner: Writer) -> Writer:

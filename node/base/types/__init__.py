@@ -27,6 +27,7 @@ from node.base.types.envelopes import (
 from node.base.types.faults import PeerFault
 from node.base.types.identity import (
     CEL_VERSION,
+    PROTOCOL_VERSION,
     TLS_DOMAIN,
     Card,
     CardBody,
@@ -98,6 +99,7 @@ __all__ = [
     "GENESIS_HEIGHT",
     "HEADER_VERSION",
     "NONCE_WINDOW",
+    "PROTOCOL_VERSION",
     "TLS_DOMAIN",
     "TRANSACTION_BYTES_MAX",
     "ZERO_DIGEST",

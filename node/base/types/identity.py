@@ -4,9 +4,12 @@ import re
 from dataclasses import dataclass
 from functools import cached_property
 
-from node.base.codec import encode
+from node.base.codec import encode, versioned
 from node.base.crypto import digest
 from node.base.types.names import Digest, OrgId, PublicKey, Signature
+
+PROTOCOL_VERSION = 2
+"""The latest version of the ledger's rules, at which new networks start. See `node.ledger.protocol`."""
 
 CEL_VERSION = "0.1.3"
 """The version of cel-expr-python with which new chains evaluate contracts."""
@@ -91,6 +94,7 @@ class Parameters:
         return Digest(digest("lepton/parameters", encode(self)))
 
 
+@versioned("protocol")
 @dataclass(frozen=True)
 class GenesisBody:
     """What all founders sign."""
@@ -100,6 +104,8 @@ class GenesisBody:
     cards: tuple[Card, ...]
     """In ascending order of organisation."""
     parameters: Parameters
+    protocol: int = PROTOCOL_VERSION
+    """The protocol version of the first block."""
 
     @cached_property
     def digest(self) -> Digest:

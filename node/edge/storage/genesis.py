@@ -14,7 +14,17 @@ from typing import Any
 from node.base.codec import encode
 from node.base.crypto import verify
 from node.base.ports import Signer
-from node.base.types import Card, Genesis, GenesisBody, OrgId, Parameters, Signature, chain_id, genesis_signing_bytes
+from node.base.types import (
+    PROTOCOL_VERSION,
+    Card,
+    Genesis,
+    GenesisBody,
+    OrgId,
+    Parameters,
+    Signature,
+    chain_id,
+    genesis_signing_bytes,
+)
 from node.edge.storage.errors import FileDamaged, NotGenuine
 from node.edge.storage.files import PUBLIC_MODE, write_atomically
 from node.edge.storage.identity import check_card, decode_part, from_json, readable_card, to_json
@@ -46,7 +56,9 @@ class GenesisDraft:
         )
 
 
-def draft_genesis(name: str, time_ms: int, cards: Iterable[Card], parameters: Parameters) -> GenesisBody:
+def draft_genesis(
+    name: str, time_ms: int, cards: Iterable[Card], parameters: Parameters, protocol: int = PROTOCOL_VERSION
+) -> GenesisBody:
     """Make the genesis that the founders will sign. Raises `NotGenuine` for an invalid or repeated card."""
     ordered = sorted(cards, key=lambda card: card.body.org)
     orgs = [card.body.org for card in ordered]
@@ -56,7 +68,7 @@ def draft_genesis(name: str, time_ms: int, cards: Iterable[Card], parameters: Pa
         raise NotGenuine("two cards have the same organisation: keep the newer one")
     for card in ordered:
         check_card(card)
-    return GenesisBody(name=name, time_ms=time_ms, cards=tuple(ordered), parameters=parameters)
+    return GenesisBody(name=name, time_ms=time_ms, cards=tuple(ordered), parameters=parameters, protocol=protocol)
 
 
 def write_genesis_draft(path: Path, body: GenesisBody, signatures: Mapping[OrgId, Signature] | None = None) -> None:
@@ -88,7 +100,7 @@ def read_genesis_draft(path: Path) -> GenesisDraft:
     given = content.pop("signatures", None)
     if content != _readable(body):
         raise NotGenuine(f"the readable part of {path} is not what was signed: ask for the file again")
-    if draft_genesis(body.name, body.time_ms, body.cards, body.parameters) != body:
+    if draft_genesis(body.name, body.time_ms, body.cards, body.parameters, body.protocol) != body:
         raise NotGenuine(f"the cards in {path} are not in order: ask for the file again")
     return GenesisDraft(body, _checked_signatures(path, body, given))
 
@@ -124,6 +136,7 @@ def _readable(body: GenesisBody) -> dict[str, Any]:
         "name": body.name,
         "chain": chain_id(body).hex(),
         "time_ms": body.time_ms,
+        **({} if body.protocol == 1 else {"protocol": body.protocol}),
         "parameters": {name: getattr(body.parameters, name) for name in Parameters.__dataclass_fields__},
         "members": [readable_card(card) for card in body.cards],
     }

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar, cast
 from node.base.codec import decode, encode
 from node.base.ports import Verifier, Writes
 from node.base.types import Digest, Event, Height, MemberSet, OrgId, Parameters
+from node.ledger import protocol
 from node.ledger.errors import Unacceptable
 
 T = TypeVar("T")
@@ -67,6 +68,8 @@ class Method:
 
     A proposer waits a moment for all of them, so that they share one block. Validity must never depend on this.
     """
+    since: int = protocol.FIRST
+    """The first protocol version that has this method. Before that, a call is refused as an unknown method."""
 
 
 class Call(NamedTuple):
@@ -171,6 +174,11 @@ class View:
     def ledger(self) -> Readable:
         """The whole state, for reading the ledger's own entries."""
         return self._source
+
+    @property
+    def protocol(self) -> int:
+        """The protocol version in force. A changed rule applies only from the version that introduced it."""
+        return protocol.in_force(self._source)
 
     def other(self, contract: str) -> "View":
         """Another contract's entries, read-only."""

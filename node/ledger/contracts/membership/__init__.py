@@ -20,12 +20,13 @@ key                              value
 ``rotated/<organisation>``       block time at which no earlier change of the node key counts towards the limit
 ``recovered/<org>/<height>``     `Recovered`: an operator let the member vote again after a lost vote log
 ``cel/<height>``                 the version of CEL that is used from this height on
+``upgrade``                      int; the protocol version adopted in this block, moved to `sys/protocol` at its end
 ``epoch``                        int; grows whenever members that may connect, certificates or addresses change
 ===============================  ==================================================================================
 
 Refusals: already-admitted, already-leaving, already-ready, already-revoked, already-supported, bad-card, bad-height,
 bad-signature, bad-version, known, last-member, name-taken, not-a-candidate, not-a-member, not-endorsed,
-not-in-force, not-supported, old-card, old-height, revoked-key, rotated-often, rotation-waits, term-over,
+not-in-force, not-newer, not-supported, old-card, old-height, revoked-key, rotated-often, rotation-waits, term-over,
 too-many-motions, unknown-height, unknown-key, wrong-root.
 """
 
@@ -33,7 +34,7 @@ from node.ledger.contracts.contract import Contract, Method
 from node.ledger.contracts.membership.cards import end_overlaps, found_member, present
 from node.ledger.contracts.membership.changes import changes_max, coming_members, take_changes
 from node.ledger.contracts.membership.entering import leave, ready, recovered
-from node.ledger.contracts.membership.motions import support, suspend_now, withdraw
+from node.ledger.contracts.membership.motions import support, suspend_now, vote, withdraw
 from node.ledger.contracts.membership.store import (
     NAME,
     candidates,
@@ -53,6 +54,7 @@ from node.ledger.contracts.membership.store import (
     replaced_key,
     standing_of,
     standings,
+    take_upgrade,
 )
 from node.ledger.contracts.membership.types import (
     Admit,
@@ -76,6 +78,7 @@ from node.ledger.contracts.membership.types import (
     State,
     Support,
     Suspend,
+    Upgrade,
     Withdraw,
     motion_id,
 )
@@ -104,6 +107,7 @@ __all__ = [
     "State",
     "Support",
     "Suspend",
+    "Upgrade",
     "Withdraw",
     "candidates",
     "card_of",
@@ -129,12 +133,14 @@ __all__ = [
     "standings",
     "suspend_now",
     "take_changes",
+    "take_upgrade",
 ]
 
 MEMBERSHIP = Contract(
     NAME,
     {
         "support": Method(Support, support),
+        "upgrade": Method(Upgrade, vote),
         "withdraw": Method(Withdraw, withdraw),
         "present": Method(Present, present),
         "ready": Method(Ready, ready),

@@ -20,6 +20,7 @@ from node.ledger.contracts.membership.types import (
     State,
     Support,
     Suspend,
+    Upgrade,
     Withdraw,
     motion_id,
 )
@@ -33,21 +34,26 @@ MOTIONS_PER_ORG_MAX = 16
 
 def support(context: Context, call: Support) -> None:
     """The method `support`."""
+    vote(context, call.motion)
+
+
+def vote(context: Context, proposed: Motion) -> None:
+    """Count the caller's vote for a motion, and apply the motion if it now has a quorum."""
     _check_voter(context)
-    _check(context, call.motion)
-    id_ = motion_id(call.motion)
+    _check(context, proposed)
+    id_ = motion_id(proposed)
     found = store.open_motion(context, id_)
     if found is not None and found.until_ms < context.time_ms:
         # An expired motion starts again without its earlier supporters.
         _close(context, id_, found)
         found = None
-    motion = found or _opened(context, call.motion)
+    motion = found or _opened(context, proposed)
     supporters = tuple(sorted({*motion.supporters, context.org}))
     # Count only supporters that are members now.
     counted = sum(1 for org in supporters if org in context.members.keys)
     if counted >= context.members.quorum:
         _close(context, id_, motion)
-        _pass(context, call.motion)
+        _pass(context, proposed)
         context.emit("passed", id_)
     elif context.org in motion.supporters:
         raise Rejected("already-supported", "You support this motion already; the others must decide.")
@@ -147,6 +153,11 @@ def _check(context: Context, motion: Motion) -> None:
                 raise Rejected("bad-version", "A version is 1 to 32 of a-z, 0-9, '.', '+' and '-'.")
             if not context.height + ADOPT_AHEAD_MIN <= from_height <= context.height + ADOPT_AHEAD_MAX:
                 raise Rejected("bad-height", "Name a height that is still to come, so that all can prepare for it.")
+        case Upgrade(number):
+            # No upper bound from this software's own version: all members must decide alike.
+            current = store.passed_upgrade(context) or context.protocol
+            if number <= current:
+                raise Rejected("not-newer", f"The network already uses protocol version {current}.")
         case Replace(card):
             if not store.may_connect(context, card.body.org):
                 raise Rejected("not-a-member", "The organisation is not in the network; admit its card instead.")
@@ -171,6 +182,8 @@ def _pass(context: Context, motion: Motion) -> None:
             take_card(context, card)
         case Adopt(version, from_height):
             context.put(store.cel_key(from_height), version.encode())
+        case Upgrade(number):
+            context.store(store.UPGRADE_KEY, number)
         case _:
             assert_never(motion)
 

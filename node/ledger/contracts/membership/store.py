@@ -17,6 +17,7 @@ from node.ledger.contracts.membership.types import (
 )
 
 NAME = "membership"
+UPGRADE_KEY = "upgrade"
 
 
 def cel_version_at(membership: View, height: Height) -> str | None:
@@ -39,6 +40,19 @@ def cel_coming(membership: View, height: Height) -> Iterator[tuple[Height, str]]
 def cel_key(height: Height) -> str:
     """The key of the version that is used from this height on."""
     return f"cel/{height:020}"
+
+
+def passed_upgrade(membership: View) -> int | None:
+    """The protocol version that was adopted in the current block, if any."""
+    return membership.load(int, UPGRADE_KEY)
+
+
+def take_upgrade(membership: WritableView) -> int | None:
+    """Remove and return `passed_upgrade`."""
+    version = passed_upgrade(membership)
+    if version is not None:
+        membership.delete(UPGRADE_KEY)
+    return version
 
 
 def card_of(membership: View, org: OrgId) -> Card | None:

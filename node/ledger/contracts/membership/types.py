@@ -89,7 +89,17 @@ class Adopt:
     from_height: Height
 
 
-Motion = Admit | Suspend | Remove | Revoke | Replace | Adopt
+@dataclass(frozen=True, slots=True)
+class Upgrade:
+    """`upgrade`: vote to use this protocol version, starting with the block after the one in which the motion passes.
+
+    It has its own method because `support` must keep refusing the payloads that it refused in released versions.
+    """
+
+    protocol: int
+
+
+Motion = Admit | Suspend | Remove | Revoke | Replace | Adopt | Upgrade
 """The motions on which members vote. Add new kinds at the end only, because the position is part of the encoding."""
 
 
@@ -102,7 +112,7 @@ def motion_id(motion: Motion) -> Digest:
 class Support:
     """`support`: vote for a motion. The first vote opens it, and a quorum makes it pass."""
 
-    motion: Motion
+    motion: Admit | Suspend | Remove | Revoke | Replace | Adopt
 
 
 @dataclass(frozen=True, slots=True)

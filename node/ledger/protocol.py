@@ -1,0 +1,37 @@
+"""The ledger's protocol version, which selects the contract rules for each block.
+
+Final blocks must execute the same way forever, so a rule changes only in a new version: a contract checks
+`Context.protocol`, and a new method sets `Method.since`. A network starts at the version in its genesis and upgrades by
+vote (`membership.Upgrade`). `docs/operations.md` lists what each version changed.
+"""
+
+from typing import TYPE_CHECKING
+
+from node.base.codec import decode, encode
+from node.base.types import PROTOCOL_VERSION
+
+if TYPE_CHECKING:
+    from node.ledger.contracts.contract import Readable, Writable
+
+FIRST = 1
+LATEST = PROTOCOL_VERSION
+"""The highest version that this software can execute."""
+KEY = b"sys/protocol"
+"""Absent at the first version, which predates this key."""
+
+
+def in_force(reader: "Readable") -> int:
+    """The version of the block that is being executed or, between blocks, of the next one."""
+    value = reader.get(KEY)
+    return FIRST if value is None else decode(int, value)
+
+
+def entries(version: int) -> tuple[tuple[bytes, bytes], ...]:
+    """The state entries that record `version`."""
+    return () if version == FIRST else ((KEY, encode(version)),)
+
+
+def activate(state: "Writable", version: int) -> None:
+    """Make `version` the version of the next block."""
+    for key, value in entries(version):
+        state.put(key, value)
