@@ -143,6 +143,8 @@ class Web(_Strict):
     enabled: bool = True
     listen: Annotated[str, AfterValidator(_address)] | None = None
     """`host:port`. None: a free port of 127.0.0.1, another one at each start."""
+    upload_bytes: Annotated[int, Field(ge=1)] = 1 << 30
+    """The size limit for a file that is uploaded in the dashboard."""
 
 
 class Settings(_Strict):
