@@ -9,10 +9,12 @@ from typing import TYPE_CHECKING, Any
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, aside, unseen
 from node.app.jobfile import read_toml
+from node.app.kinds import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.app.programs import Programs as Allowed
 from node.app.programs import own_learner
 from node.app.settings import Folder
 from node.edge.learning.recipe import Program, parse_recipe, program_in
+from node.edge.learning.shipped import source_to_run
 from node.engine.tasks import Shelf
 from node.engine.tasks.documents import read_inputs
 
@@ -26,14 +28,21 @@ ROUNDS = 3
 
 
 class Programs:
-    """Programs. `which` is a job or a task that brings one, or a Python file."""
+    """Programs. `which` is a job or a task that brings one, a Python file, or a built-in task program's name."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
         self._allowed = Allowed(Folder(session.folder))
 
     async def get(self, which: Path | str) -> Program:
-        """A program with its source and its SHA-256."""
+        """A program with its source and its SHA-256. For a built-in program, that is the version that runs here."""
+        program = await self._find(which)
+        source = TASK_PROGRAMS.source_for(program.digest) or source_to_run(program)
+        return program.model_copy(update={"source": source})
+
+    async def _find(self, which: Path | str) -> Program:
+        if which in KINDS:
+            return Program(kind="program", source=TASK_PROGRAMS.sources[str(which)])
         path = Path(which)
         if path.suffix == ".py":
             return Program(kind="program", source=_read(path))
@@ -50,6 +59,8 @@ class Programs:
         if len(ids) > 1:
             raise InvalidArgument(f"{len(ids)} tasks begin so; to list them: lepton task list")
         (found,) = await self._session.client.read("tasks", task=ids[0])
+        if source := TASK_PROGRAMS.source_for(found["program"]):
+            return Program(kind="program", source=source)
         try:
             inputs = read_inputs(Shelf(Folder(self._session.folder).tasks).input(found["inputs"]).read_bytes())
         except FileNotFoundError as error:
@@ -111,8 +122,8 @@ class Programs:
         return found[0].stem
 
     def is_allowed(self, program: Program) -> bool:
-        """Whether this member runs it: the operator allowed it, or it came with Lepton."""
-        return self._allowed.is_allowed(program)
+        """Whether this member runs it on its data: the operator allowed it, or it needs no approval."""
+        return TASK_PROGRAMS.name_of(program.digest) in UNAPPROVED_ON_DATA or self._allowed.is_allowed(program)
 
     def allowed(self) -> list[Path]:
         """The sources of all programs that the operator allowed, the newest first; each named by its SHA-256."""

@@ -1,9 +1,11 @@
 """Programs that jobs carry: which ones this member runs, and how."""
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from node.app.kinds import TASK_PROGRAMS
 from node.app.settings import Folder, Settings, read_settings
 from node.base.errors import ExplainedError
 from node.base.machine import usable_cores
@@ -34,16 +36,17 @@ class Programs:
         return sorted(self._folder.glob("*.py"), key=lambda path: path.stat().st_mtime, reverse=True)
 
     def forbid(self, digest: str) -> None:
-        """Take an allowance back."""
-        self._path(digest).unlink()
+        """Withdraw an approval; for a built-in program, that of every version."""
+        for version in _versions(digest):
+            self._path(version).unlink(missing_ok=True)
 
     def is_allowed(self, program: Program) -> bool:
         """Whether this member runs it: the operator allowed it, or it came with Lepton."""
         return is_shipped(program) or self.is_digest_allowed(program.digest)
 
     def is_digest_allowed(self, digest: str) -> bool:
-        """Whether the operator allowed the program with this SHA-256."""
-        return self._path(digest).exists()
+        """Whether the operator allowed the program with this SHA-256; for a built-in program, any version."""
+        return any(self._path(version).exists() for version in _versions(digest))
 
     def require_allowed(self, recipe: bytes, job: str) -> None:
         """Raises `ProgramRefused` for a recipe with a program that its operator has not allowed."""
@@ -57,6 +60,12 @@ class Programs:
 
     def _path(self, digest: str) -> Path:
         return self._folder / f"{digest}.py"
+
+
+def _versions(digest: str) -> Sequence[str]:
+    """The digests that stand for the same program."""
+    name = TASK_PROGRAMS.name_of(digest)
+    return [digest] if name is None else TASK_PROGRAMS.digests[name]
 
 
 def learner_of(folder: Folder, settings: Settings, split_key: bytes) -> ProcessLearner:

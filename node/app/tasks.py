@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from node.app.kinds import shipped
+from node.app.kinds import TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.app.programs import Programs
 from node.app.rows import ApprovedRows, Chosen
 from node.app.settings import Folder
@@ -41,13 +41,14 @@ def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task],
 
     def why_not(id_: Digest, task: Task) -> str | None:
         digest = task.terms.program.hex()
-        known = {program.digest: name for name, program in shipped().items()}
+        builtin = TASK_PROGRAMS.name_of(digest)
         bases = [access.basis(state, source.basis) for source in task.terms.sources if source.basis is not None]
-        if known.get(digest) != "statistics" and any(
+        if builtin != "statistics" and any(
             basis is not None and basis.operation is Operation.STATISTICS for basis in bases
         ):
             return "The data may be used for statistics alone: run the program statistics, or request compute."
-        if digest in known or programs.is_digest_allowed(digest):
+        is_exempt = builtin in UNAPPROVED_ON_DATA if task.terms.sources else builtin is not None
+        if is_exempt or programs.is_digest_allowed(digest):
             return None
         short = id_.hex()[:12]
         return (

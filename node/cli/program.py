@@ -8,6 +8,7 @@ import typer
 
 from node.api import Member
 from node.api.programs import ROUNDS, functions_in
+from node.app.kinds import TASK_PROGRAMS
 from node.app.settings import Folder, read_settings
 from node.cli.common import CommandError, Json, ask, console, legible, print_json, print_table, write_out
 from node.cli.jobfile import print_trial, trial_as_json, trial_progress
@@ -17,7 +18,9 @@ from node.edge.learning.shipped import is_shipped, shipped
 
 commands = typer.Typer(no_args_is_help=True, help="Train a PyTorch model of your own.")
 
-Which = Annotated[str, typer.Argument(help="The job or task that brings the program, or a .py file.")]
+Which = Annotated[
+    str, typer.Argument(help="The job or task that brings the program, a .py file, or a built-in task program.")
+]
 
 
 @commands.command()
@@ -134,7 +137,7 @@ def forbid(
 
 @commands.command(name="list")
 def list_programs(context: typer.Context, json: Json = False) -> None:
-    """The programs that this member runs. Those that come with Lepton are allowed from the start.
+    """The programs that this member runs. Built-in training programs are allowed from the start.
 
     Example: lepton --dir cleveland program list
     """
@@ -142,13 +145,16 @@ def list_programs(context: typer.Context, json: Json = False) -> None:
     if json:
         print_json({"shipped": list(shipped()), "allowed": [path.stem for path in allowed]})
         return
-    rows = [(name, "comes with Lepton") for name in shipped()] + [(path.stem, "allowed by you") for path in allowed]
+    rows = [(name, "comes with Lepton") for name in shipped()]
+    for path in allowed:
+        builtin = TASK_PROGRAMS.name_of(path.stem)
+        rows.append((path.stem, "allowed by you" if builtin is None else f"allowed by you: built-in {builtin}"))
     print_table("programs", ["program", ""], rows)
 
 
 def _walls(context: typer.Context, program: Program) -> str:
     """What keeps the program from the rest of this machine."""
-    if is_shipped(program):
+    if is_shipped(program) or TASK_PROGRAMS.name_of(program.digest):
         return "none: it comes with Lepton"
     folder = Folder(context.obj.dir)
     if folder.settings.exists() and read_settings(folder.root).learning.unconfined:
