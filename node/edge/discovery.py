@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from zeroconf import DNSQuestionType, Error, InterfaceChoice, IPVersion, ServiceStateChange, Zeroconf
+from zeroconf import DNSOutgoing, DNSQuestionType, Error, InterfaceChoice, IPVersion, ServiceStateChange, Zeroconf
 from zeroconf.asyncio import AsyncServiceBrowser, AsyncServiceInfo, AsyncZeroconf
 
 SERVICE = "_lepton._tcp.local."
@@ -56,7 +56,7 @@ async def look_around(seconds: float, interfaces: Sequence[str]) -> list[Announc
     def changed(zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange) -> None:
         if state_change is ServiceStateChange.Removed:
             names.discard(name)
-        elif len(names) < FOUND_MAX:
+        elif len(names) < FOUND_MAX and _is_valid(name):
             names.add(name)
 
     zeroconf = _opened(interfaces)
@@ -69,6 +69,15 @@ async def look_around(seconds: float, interfaces: Sequence[str]) -> list[Announc
     finally:
         await zeroconf.async_close()
     return [_texts(info) for info in infos]
+
+
+def _is_valid(name: str) -> bool:
+    """Whether zeroconf can ask for this name. It receives names that it refuses to send."""
+    try:
+        DNSOutgoing(0).write_name(AsyncServiceInfo(SERVICE, name).name)
+    except (Error, UnicodeError):
+        return False
+    return True
 
 
 def _opened(interfaces: Sequence[str]) -> AsyncZeroconf:
