@@ -13,12 +13,13 @@ from pathlib import Path
 from typing import Any, Final
 
 import dask
-from distributed import Security
+from distributed import LocalCluster, Security
 from distributed.core import Status, rpc
 from pydantic import BaseModel
 
 from node.base.drafts import draft_of
 from node.base.work import WorkError
+from node.edge.compute.dask.localcluster import secured
 from node.edge.compute.settings import Compute
 
 WATCH_S: Final = 0.5
@@ -80,7 +81,11 @@ class OwnCluster:
         dask.config.set({"distributed.scheduler.idle-timeout": f"{2 * self._terms.idle_s} s"})
         self._records.left = Left(cluster=name, arguments=self._terms.arguments)
         try:
-            self._cluster = _class(name)(**self._terms.arguments, asynchronous=True)
+            kind, arguments = _class(name), self._terms.arguments
+            if isinstance(kind, type) and issubclass(kind, LocalCluster):
+                arguments, config = secured(arguments)
+                dask.config.set(config)
+            self._cluster = kind(**arguments, asynchronous=True)
             self._watching.clear()
             threading.Thread(target=self._watch, daemon=True).start()
             async with asyncio.timeout(self._terms.start_s):
