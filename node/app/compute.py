@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from node.app.kinds import is_shipped
+from node.app.kinds.engine import CurrentBuiltins
 from node.app.settings import Settings
 from node.base.work import WorkEngine, WorkProgram
 from node.edge.compute.dask.engine import DaskEngine
@@ -13,12 +14,14 @@ from node.edge.compute.usage import whole_machine
 def engine_of(settings: Settings, root: Path | None = None) -> WorkEngine:
     """The engine of the member in `root`; without it, this machine, for commands that run a program once.
 
-    Programs that came with Lepton run without walls.
+    Built-in programs run without the sandbox.
     """
 
     def confines(program: WorkProgram) -> bool:
-        return not settings.learning.unconfined and not is_shipped(program)
+        return not is_shipped(program)
 
+    unconfined = settings.learning.unconfined
     if root is not None and (settings.compute.scheduler or settings.compute.cluster):
-        return DaskEngine(settings.compute, root, confines)
-    return LocalEngine(settings.compute.within(whole_machine()), confines=confines)
+        return CurrentBuiltins(DaskEngine(settings.compute, root, confines, unconfined=unconfined))
+    total = settings.compute.within(whole_machine())
+    return CurrentBuiltins(LocalEngine(total, confines=confines, unconfined=unconfined))

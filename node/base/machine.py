@@ -2,10 +2,13 @@
 
 import ctypes
 import fcntl
+import math
 import os
 import sys
 from contextlib import suppress
 from pathlib import Path
+
+from node.base import cgroups
 
 _CLOSE_ON_EXEC_SEALABLE = ctypes.c_uint(1 | 2)
 """`MFD_CLOEXEC` and `MFD_ALLOW_SEALING` in Linux's memfd.h."""
@@ -15,11 +18,11 @@ _ALL_SEALS = 1 | 2 | 4 | 8
 """No more seals, no shrinking, no growing, no writing."""
 
 
-def usable_cores() -> int:
-    """How many cores this process may run on."""
-    if sys.platform == "linux":
-        return len(os.sched_getaffinity(0))
-    return os.cpu_count() or 1
+def usable_cores(proc: Path = cgroups.SELF) -> int:
+    """How many cores this process may use; a container's quota is rounded up."""
+    cores = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
+    quota = cgroups.cpu_limit(proc)
+    return cores if quota is None else min(cores, math.ceil(quota.cores))
 
 
 def gpu_devices() -> list[Path]:

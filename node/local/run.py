@@ -34,7 +34,7 @@ class Ended:
 
 
 def let_programs_run(cluster: ProcessCluster) -> None:
-    """Let the members run programs without walls, which not every machine has: the person brought the program."""
+    """Let the members run the user's own program even if this machine has no sandbox."""
     for org in cluster.orgs:
         with Folder(cluster.folder(org)).settings.open("a") as settings:
             settings.write("\n[learning]\nunconfined = true\n")

@@ -11,7 +11,9 @@ its children in order.
 
 import os
 import sys
+from contextlib import suppress
 from importlib import import_module
+from pathlib import Path
 from typing import Final
 
 NICENESS: Final = 10
@@ -29,6 +31,9 @@ def step_back() -> None:
     os.nice(NICENESS)
     if sys.platform == "linux":
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+        # If the machine or container runs out of memory, the kernel kills this process and not the daemon.
+        with suppress(OSError):
+            Path("/proc/self/oom_score_adj").write_text("1000")
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ import sys
 import sysconfig
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -23,7 +24,7 @@ SCRATCH_BYTES_MAX: Final = 256 << 20
 DATA: Final = "/data"
 FILES: Final = "/files"
 ADVICE: Final = (
-    "install bubblewrap (the package has this name), or let programs run without walls: `unconfined = true` in "
+    "install bubblewrap (the package has this name), or let programs run without a sandbox: `unconfined = true` in "
     "[learning] of node.toml"
 )
 _SYSTEM: Final = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/etc/ld.so.cache", "/etc/alternatives")
@@ -80,19 +81,58 @@ def confine(
     return found
 
 
+def uses_sandbox(*, unconfined: bool) -> bool:
+    """Whether another member's program must start in the sandbox on this machine; blocking.
+
+    `unconfined` is the operator's setting. It is only a fallback for machines where bubblewrap does not work.
+    """
+    if not unconfined:
+        return True
+    try:
+        _require_bubblewrap()
+    except ConfinementError:
+        return False
+    except subprocess.TimeoutExpired:
+        # A program can overload the machine, and that must not switch the sandbox off.
+        pass
+    return True
+
+
+def describe_sandbox(*, unconfined: bool) -> str:
+    """How another member's program would run on this machine, for the operator; blocking."""
+    if (why := why_not()) is None:
+        return "no network, no keys, no other data"
+    if uses_sandbox(unconfined=unconfined):
+        return f"unavailable, so the program will not run: {why}"
+    return f"none: {why}, and node.toml says `unconfined = true`"
+
+
 def why_not() -> str | None:
     """Why programs can't be confined on this machine; None if they can."""
-    if sys.platform != "linux" or shutil.which("bwrap") is None:
-        return "there is no bubblewrap"
-    trial = ["bwrap", *_walls(), "--remount-ro", "/", "--", sys.executable, "-c", ""]
     try:
-        done = subprocess.run(trial, capture_output=True, timeout=_TRIAL_S, check=False)
+        _require_bubblewrap()
+    except ConfinementError as error:
+        return str(error)
     except subprocess.TimeoutExpired:
         return f"bubblewrap does not end within {_TRIAL_S} s"
-    if done.returncode == 0:
-        return None
-    said = done.stderr.decode("utf-8", "replace").strip().splitlines()
-    return f"bubblewrap does not work ({said[-1][:200] if said else done.returncode})"
+    return None
+
+
+def _require_bubblewrap() -> None:
+    """Raises `ConfinementError`, `subprocess.TimeoutExpired`."""
+    if sys.platform != "linux" or (bwrap := shutil.which("bwrap")) is None:
+        raise ConfinementError("there is no bubblewrap")
+    _try_bubblewrap(bwrap)
+
+
+@cache
+def _try_bubblewrap(bwrap: str) -> None:
+    """Only success is cached: a sandbox that has worked stays mandatory, even if a program exhausts namespaces."""
+    trial = [bwrap, *_walls(), "--remount-ro", "/", "--", sys.executable, "-c", ""]
+    done = subprocess.run(trial, capture_output=True, timeout=_TRIAL_S, check=False)
+    if done.returncode != 0:
+        said = done.stderr.decode("utf-8", "replace").strip().splitlines()
+        raise ConfinementError(f"bubblewrap does not work ({said[-1][:200] if said else done.returncode})")
 
 
 def _walls(gpus: Sequence[Path] = ()) -> list[str]:

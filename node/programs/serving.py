@@ -9,16 +9,18 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, BinaryIO
 
 from node.programs.framing import FrameError, frame_head, read_request
+from node.programs.seccomp import limit_shared_memory
 
 Request = tuple[dict[str, Any], list[bytes]]
 Answer = Callable[[Mapping[str, Any], Sequence[bytes]], None]
 
 
 def limit_memory(size_bytes: int) -> None:
-    """Let this process and its children have no more private memory than this, each."""
+    """Make allocations beyond this size fail in each process. The parent limits the sum: see `watch_memory`."""
     # macOS refuses to set it.
     if sys.platform != "darwin":
         resource.setrlimit(resource.RLIMIT_DATA, (size_bytes, size_bytes))
+    limit_shared_memory(size_bytes)
 
 
 def connect(waiting_max: int) -> tuple[Iterator[Request], Answer]:

@@ -447,7 +447,8 @@ async def test_requests_of_one_program_at_the_same_time_share_its_process(data):
     learner = ProcessLearner(A, unconfined=True)
     try:
         await asyncio.gather(*(learner.statistics(JOB, programmed(), data) for _ in range(2)))
-        assert len(children()) == 1
+        # A sandbox has processes of its own below the one that the learner started.
+        assert len([child for child in children() if child.ppid() == psutil.Process().pid]) == 1
     finally:
         await learner.close_all()
 

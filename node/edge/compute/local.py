@@ -9,8 +9,10 @@ from typing import Any, Final
 
 from node.base.work import ItemResult, Resources, WorkProgram, WorkRange
 from node.edge.compute.room import Left, Room, fits
-from node.edge.compute.usage import memory_of, taken_by, whole_machine
+from node.edge.compute.usage import whole_machine
 from node.edge.compute.worker import Worker
+from node.programs.confinement import uses_sandbox
+from node.programs.memory import process_tree
 
 IDLE_S: Final = 30.0
 """How long a process stays without work."""
@@ -34,9 +36,17 @@ class LocalEngine:
     """Implements `WorkEngine`."""
 
     def __init__(
-        self, total: Resources | None = None, *, confines: Callable[[WorkProgram], bool] = lambda _program: True
+        self,
+        total: Resources | None = None,
+        *,
+        confines: Callable[[WorkProgram], bool] = lambda _program: True,
+        unconfined: bool = False,
     ) -> None:
-        """`total` is what it may use, by default the whole machine; `confines` says which programs get walls."""
+        """`total` is what it may use, by default the whole machine.
+
+        `confines` selects the programs that need the sandbox; `unconfined` lets them run where there is none.
+        """
+        self._unconfined = unconfined
         self._room = Room(total or whole_machine())
         self._confines = confines
         self._warm: list[_Warm] = []
@@ -50,7 +60,14 @@ class LocalEngine:
 
     async def run(self, work: WorkRange, on_result: Callable[[ItemResult], None]) -> None:
         """See `WorkEngine`."""
-        await self._room.fill(work, lambda left, gpus: self._run_in_turn(work, left, gpus, on_result))
+        await self.run_as(work, on_result, needs_sandbox=self._confines(work.program), unconfined=self._unconfined)
+
+    async def run_as(
+        self, work: WorkRange, on_result: Callable[[ItemResult], None], *, needs_sandbox: bool, unconfined: bool
+    ) -> None:
+        """Like `run`, with the caller's sandbox policy: several members may share a Dask worker."""
+        is_confined = needs_sandbox and (not unconfined or await asyncio.to_thread(uses_sandbox, unconfined=True))
+        await self._room.fill(work, lambda left, gpus: self._run_in_turn(work, left, gpus, is_confined, on_result))
 
     def processes(self) -> list[tuple[str, int]]:
         """See `WorkEngine`."""
@@ -69,11 +86,16 @@ class LocalEngine:
             await self._warm.pop().worker.close()
 
     async def _run_in_turn(
-        self, work: WorkRange, left: Left, gpus: tuple[int, ...], on_result: Callable[[ItemResult], None]
+        self,
+        work: WorkRange,
+        left: Left,
+        gpus: tuple[int, ...],
+        is_confined: bool,
+        on_result: Callable[[ItemResult], None],
     ) -> None:
         """Run one item after another in one place, until none is left."""
         while left:
-            warm = await self._process_for(work, gpus)
+            warm = await self._process_for(work, gpus, is_confined)
             try:
                 while left and warm.worker.lives:
                     on_result(await warm.worker.run(*left.popleft(), work))
@@ -82,9 +104,9 @@ class LocalEngine:
                 if not warm.worker.lives:
                     await self._end(warm)
 
-    async def _process_for(self, work: WorkRange, gpus: tuple[int, ...]) -> _Warm:
+    async def _process_for(self, work: WorkRange, gpus: tuple[int, ...], is_confined: bool) -> _Warm:
         """A process with the range's program: an idle one, or a new one."""
-        key = _key(work, gpus)
+        key = (*_key(work, gpus), is_confined)
         for warm in self._idle():
             if warm.key == key and warm.worker.lives:
                 warm.idle_since = None
@@ -94,7 +116,7 @@ class LocalEngine:
             # Looked up anew each time: while one process ends, other ranges take or end idle ones, too.
             while (idle := self._idle()) and not self._all_fit():
                 await self._end(idle[0])
-            worker = await Worker.start(work, gpus, is_confined=self._confines(work.program))
+            worker = await Worker.start(work, gpus, is_confined=is_confined)
         finally:
             self._starting.remove(work.needs)
         warm = _Warm(key, worker, work.needs, work.pool)
@@ -115,19 +137,13 @@ class LocalEngine:
             await warm.worker.close()
 
     async def _watch(self) -> None:
-        """End processes that take too much, or have nothing to do."""
+        """End processes that start too many others, or have nothing to do. Each worker limits its own memory."""
         while self._warm:
             await asyncio.sleep(WATCH_S)
             for warm in tuple(self._warm):
-                if warm.idle_since is not None:
-                    if warm.idle_since < time.monotonic() - IDLE_S:
-                        await self._end(warm)
-                    continue
-                pid, most = warm.worker.pid, warm.needs.memory_bytes
-                taken = await asyncio.to_thread(taken_by, pid)
-                if taken.memory_bytes > most and await asyncio.to_thread(memory_of, pid) > most:
-                    warm.worker.stop(f"It took more memory than the {most >> 20} MiB that it may.")
-                elif taken.processes > PROCESSES_MAX:
+                if warm.idle_since is not None and warm.idle_since < time.monotonic() - IDLE_S:
+                    await self._end(warm)
+                elif len(await asyncio.to_thread(process_tree, warm.worker.pid)) > PROCESSES_MAX:
                     warm.worker.stop(f"It started more than {PROCESSES_MAX} processes.")
 
 

@@ -8,7 +8,8 @@ from typing import Any
 
 import psutil
 
-from node.edge.compute.usage import Taken, taken_by, whole_machine
+from node.base import cgroups
+from node.edge.compute.usage import Taken, machine_memory, taken_by, whole_machine
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,8 +63,8 @@ class Meter:
                 sum_.disk_bytes_s + max(0, now.disk_bytes - before.disk_bytes) / passed_s,
             )
         self._time_s, self._machine, self._taken = now_s, counters, {pid: now for pid, (_, now) in taken.items()}
-        whole, memory = whole_machine(), psutil.virtual_memory()
-        machine = Load(cpu, memory.total - memory.available, disk, network, _gpus())
+        whole = whole_machine()
+        machine = Load(cpu, machine_memory().used_bytes, disk, network, _gpus())
         return Measurement(time.time(), whole.cpu, whole.memory_bytes, machine, pools)
 
 
@@ -71,6 +72,8 @@ def _counters() -> tuple[float, int, int]:
     """Processor seconds, bytes of disks and of networks, since the machine started."""
     times, disk, network = psutil.cpu_times(), psutil.disk_io_counters(), psutil.net_io_counters()
     busy = sum(times) - times.idle - getattr(times, "iowait", 0.0) - getattr(times, "guest", 0.0)
+    if (quota := cgroups.cpu_limit()) is not None and quota.used_s is not None:
+        busy = quota.used_s
     return (
         busy,
         0 if disk is None else disk.read_bytes + disk.write_bytes,

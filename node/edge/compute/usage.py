@@ -1,12 +1,16 @@
 """Measures what running processes take of the machine, by the pool that they run in."""
 
+import sys
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 import psutil
 
+from node.base import cgroups
 from node.base.machine import gpu_devices, usable_cores
 from node.base.work import Resources
+from node.programs.memory import memory_used, process_tree
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,45 +20,33 @@ class Taken:
     cpu_s: float = 0.0
     """Processor time since they began."""
     memory_bytes: int = 0
-    """Private memory now; what forked processes share counts for each."""
+    """Held now; what forked processes share counts for each."""
     disk_bytes: int = 0
     """Read and written since they began."""
-    processes: int = 0
 
 
-def whole_machine() -> Resources:
-    """All that this machine has."""
-    return Resources(usable_cores(), psutil.virtual_memory().total, len(gpu_devices()))
+def whole_machine(proc: Path = cgroups.SELF) -> Resources:
+    """All that this machine has, or the container that this process runs in."""
+    return Resources(usable_cores(proc), machine_memory(proc).limit_bytes, len(gpu_devices()))
 
 
-def _tree(pid: int) -> list[psutil.Process]:
-    with suppress(psutil.NoSuchProcess):
-        root = psutil.Process(pid)
-        return [root, *root.children(recursive=True)]
-    return []
-
-
-def memory_of(pid: int) -> int:
-    """The memory of a process and its descendants in bytes, with what they share counted once. Takes milliseconds."""
-    found = 0
-    for process in _tree(pid):
-        with suppress(psutil.Error):
-            held = process.memory_full_info()
-            found += getattr(held, "pss", held.uss)
-    return found
+def machine_memory(proc: Path = cgroups.SELF) -> cgroups.MemoryLimit:
+    """The size and use of the machine's memory, or of the container's if that is smaller."""
+    host, container = psutil.virtual_memory(), cgroups.memory_limit(proc)
+    if container is not None and container.limit_bytes < host.total:
+        return container
+    return cgroups.MemoryLimit(host.total, host.total - host.available)
 
 
 def taken_by(pid: int) -> Taken:
     """What a process and its descendants take; nothing if it has ended."""
-    cpu, memory, disk, count = 0.0, 0, 0, 0
-    for process in _tree(pid):
+    cpu, disk, tree = 0.0, 0, process_tree(pid)
+    for process in tree:
         with suppress(psutil.Error):
-            times, held = process.cpu_times(), process.memory_info()
+            times = process.cpu_times()
             cpu += times.user + times.system
-            memory += held.rss - getattr(held, "shared", 0)
-            count += 1
             # Not on macOS.
             if hasattr(process, "io_counters"):
                 counters = process.io_counters()
                 disk += counters.read_bytes + counters.write_bytes
-    return Taken(cpu, memory, disk, count)
+    return Taken(cpu, memory_used(tree, exact_above=sys.maxsize), disk)

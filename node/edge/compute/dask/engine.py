@@ -36,8 +36,14 @@ class _Gone(WorkError):
 class DaskEngine:
     """Implements `WorkEngine`."""
 
-    def __init__(self, terms: Compute, folder: Path, confines: Callable[[WorkProgram], bool]) -> None:
-        """`folder` is the member's; `confines` says which programs get walls."""
+    def __init__(
+        self, terms: Compute, folder: Path, confines: Callable[[WorkProgram], bool], *, unconfined: bool = False
+    ) -> None:
+        """`folder` is the member's.
+
+        `confines` selects the programs that need the sandbox; `unconfined` lets them run on workers that have none.
+        """
+        self._unconfined = unconfined
         self._terms = terms
         self._folder = folder
         self._confines = confines
@@ -70,6 +76,7 @@ class DaskEngine:
     async def run(self, work: WorkRange, on_result: Callable[[ItemResult], None]) -> None:
         """See `WorkEngine`."""
         left = dict(enumerate(work.items))
+        policy = {"needs_sandbox": self._confines(work.program), "unconfined": self._unconfined}
 
         def ended(body: bytes) -> None:
             result = _RESULT.validate_python(read_json(body))
@@ -79,7 +86,7 @@ class DaskEngine:
         for _ in range(STARTS_MAX):
             parts = [_WORK.dump_json(replace(work, items=list(left.values()))), json.dumps(list(left)).encode()]
             try:
-                await self._ask({"do": "run", "is_confined": self._confines(work.program)}, parts, ended)
+                await self._ask({"do": "run", "policy": policy}, parts, ended)
                 return
             except _Gone as error:
                 why = str(error)

@@ -49,11 +49,7 @@ class _Machine:
         worker = get_worker()
         here = whole_machine()
         memory = worker.memory_manager.memory_limit or here.memory_bytes
-        self.unconfined: set[str] = set()
-        self.engine = LocalEngine(
-            Resources(worker.state.nthreads, memory, here.gpu),
-            confines=lambda program: program.digest not in self.unconfined,
-        )
+        self.engine = LocalEngine(Resources(worker.state.nthreads, memory, here.gpu))
         self.folder = Path(tempfile.mkdtemp(prefix="lepton-", dir=worker.local_directory))
         self.running: dict[str, set[asyncio.Task[None]]] = {}
         """By range."""
@@ -62,12 +58,10 @@ class _Machine:
 
 
 async def run_item(
-    client: str, range_id: str, work: WorkRange, inputs: Inputs, index: int, item: Any, is_confined: bool
+    client: str, range_id: str, work: WorkRange, inputs: Inputs, index: int, item: Any, policy: Mapping[str, bool]
 ) -> Ended:
-    """Run one item of a range. Raises `WorkError`."""
+    """Run one item of a range; `policy` has the options of `LocalEngine.run_as`. Raises `WorkError`."""
     machine = _here()
-    if not is_confined:
-        machine.unconfined.add(work.program.digest)
     place = machine.folder / range_id
     if not place.exists():
         await asyncio.to_thread(_unpack, inputs, place)
@@ -76,7 +70,7 @@ async def run_item(
     with tempfile.TemporaryDirectory(dir=machine.folder) as out:
         files = {name: place / "files" / name for name in inputs.files}
         one = replace(work, items=[item], data=data, files=files, out=Path(out))
-        running = asyncio.create_task(machine.engine.run(one, found.append))
+        running = asyncio.create_task(machine.engine.run_as(one, found.append, **policy))
         machine.running.setdefault(range_id, set()).add(running)
         machine.heard.setdefault(client, time.monotonic())
         try:

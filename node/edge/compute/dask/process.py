@@ -37,12 +37,12 @@ ANY: Final = Resources(1 << 20, 1 << 60, 1 << 10)
 class _Range:
     """A range that runs."""
 
-    def __init__(self, name: str, work: WorkRange, places: list[int], is_confined: bool) -> None:
-        """`places` are those of the items in the range as it was first asked for."""
+    def __init__(self, name: str, work: WorkRange, places: list[int], policy: Mapping[str, bool]) -> None:
+        """`places` are those of the items in the range as it was first asked for; `policy` is the sandbox's."""
         self.name = name
         self.work = work
         self.places = places
-        self.is_confined = is_confined
+        self.policy = policy
         self.terms = replace(work, items=(), data=None, files={}, out=None)
         """What the cluster's machines are told."""
         self.inputs: tuple[Client, Any] | None = None
@@ -81,7 +81,7 @@ class Process:
         match header["do"]:
             case "run":
                 range_ = _Range(
-                    f"{self._name}-{id_}", WORK.validate_json(parts[0]), json.loads(parts[1]), header["is_confined"]
+                    f"{self._name}-{id_}", WORK.validate_json(parts[0]), json.loads(parts[1]), header["policy"]
                 )
                 work = self._run(id_, range_)
             case "capacity":
@@ -131,7 +131,7 @@ class Process:
             client = await self._connected()
             try:
                 terms = (self._name, range_.name, range_.terms, await _sent(range_, client), index, item)
-                ended: Ended = await client.submit(run_item, *terms, range_.is_confined, pure=False)
+                ended: Ended = await client.submit(run_item, *terms, range_.policy, pure=False)
                 return ended
             except WorkError:
                 raise

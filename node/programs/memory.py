@@ -1,0 +1,135 @@
+"""Measures the memory that a program holds, from outside its processes.
+
+Counted over the whole process tree: private memory (also swapped), page tables, shared anonymous mappings, memfds,
+POSIX shared memory and the sandbox's tmpfs folders. What processes share counts once. Libraries and input files don't
+count. Shared mappings count at their full size, because their pages stay allocated when they leave the resident set.
+"""
+
+import os
+import re
+import sys
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+FileId = tuple[int, int]
+"""Device and inode."""
+
+_SCRATCH: Final = ("tmp", "dev/shm")
+_INODE_BYTES: Final = 1024
+"""The kernel memory of an empty file in a tmpfs."""
+_SHARED: Final = r"/memfd:|/secretmem|/dev/zero \(deleted\)|\[anon_shmem:|/SYSV|/dev/shm/.* \(deleted\)"
+_SHARED_FILE: Final = re.compile(_SHARED)
+_SHARED_MAPPING: Final = re.compile(
+    rf"^(\w+)-(\w+) (\S+) (\w+) (\w+):(\w+) (\d+) +(?:({_SHARED})|/dev/shm/)", re.MULTILINE
+)
+
+
+def process_tree(pid: int) -> list[psutil.Process]:
+    """A process and its descendants; empty if it has ended."""
+    with suppress(psutil.NoSuchProcess):
+        root = psutil.Process(pid)
+        return [root, *root.children(recursive=True)]
+    return []
+
+
+def memory_used(tree: Collection[psutil.Process], *, inputs: Collection[FileId] = (), exact_above: int = 0) -> int:
+    """The bytes that these processes hold; blocking. `inputs` are in-memory files that they were given.
+
+    Up to `exact_above` the result is a cheap upper bound, which counts pages shared by forks once for each process.
+    """
+    if sys.platform != "linux":
+        return _unique_bytes(tree)
+    folders = [folder for process in tree if (folder := _proc_folder(process.pid)) is not None]
+    shared = _shared_bytes(folders, inputs)
+    statuses = {folder: _sizes(folder / "status") for folder in folders}
+    bound = shared + sum(_private_bytes(status, {}) for status in statuses.values())
+    if bound <= exact_above:
+        return bound
+    # A process that ends meanwhile has freed its memory, so its status is read again.
+    return shared + sum(_private_bytes(_sizes(one / "status"), _sizes(one / "smaps_rollup")) for one in folders)
+
+
+def _unique_bytes(tree: Iterable[psutil.Process]) -> int:
+    total = 0
+    for process in tree:
+        with suppress(psutil.Error):
+            total += process.memory_full_info().uss
+    return total
+
+
+def _proc_folder(pid: int) -> Path | None:
+    """Where /proc shows the process's memory: under another thread if the main thread has exited."""
+    folder = Path(f"/proc/{pid}")
+    if "VmRSS" in _sizes(folder / "status"):
+        return folder
+    return next((thread for thread in _entries(folder / "task") if "VmRSS" in _sizes(thread / "status")), None)
+
+
+def _private_bytes(status: dict[str, int], rollup: dict[str, int]) -> int:
+    resident = rollup.get("Pss_Anon", status.get("RssAnon", status.get("VmRSS", 0)))
+    return resident + rollup.get("SwapPss", status.get("VmSwap", 0)) + status.get("VmPTE", 0)
+
+
+def _shared_bytes(folders: Collection[Path], inputs: Collection[FileId]) -> int:
+    scratch = {device: size for folder in folders for device, size in _scratch_folders(folder)}
+    sizes: dict[FileId, int] = {}
+    for folder in folders:
+        for file, size in _mappings(folder):
+            sizes[file] = max(size, sizes.get(file, 0))
+    # An open file shows how much of it is really allocated.
+    sizes.update(entry for folder in folders for entry in _open_files(folder))
+    if sizes:
+        # Decrypted datasets are memfds of this process, which a program without a sandbox opens by their paths.
+        inputs = {*inputs, *dict(_open_files(Path("/proc/self")))}
+    files = sum(size for file, size in sizes.items() if file[0] not in scratch and file not in inputs)
+    return files + sum(scratch.values())
+
+
+def _scratch_folders(folder: Path) -> Iterator[tuple[int, int]]:
+    """The device and used bytes of each tmpfs that the process has to itself."""
+    for name in _SCRATCH:
+        with suppress(OSError):
+            descriptor = os.open(folder / "root" / name, os.O_PATH | os.O_DIRECTORY)
+            try:
+                device, usage = os.fstat(descriptor).st_dev, os.fstatvfs(descriptor)
+            finally:
+                os.close(descriptor)
+            if device != os.stat(f"/{name}").st_dev:
+                inodes = usage.f_files - usage.f_ffree
+                yield device, (usage.f_blocks - usage.f_bfree) * usage.f_frsize + inodes * _INODE_BYTES
+
+
+def _mappings(folder: Path) -> Iterator[tuple[FileId, int]]:
+    for start, end, mode, offset, major, minor, inode, nameless in _SHARED_MAPPING.findall(_text(folder / "maps")):
+        # A named file in /dev/shm that is only read may be an input.
+        if nameless or mode.startswith("rw"):
+            file = os.makedev(int(major, 16), int(minor, 16)), int(inode)
+            yield file, int(offset, 16) + int(end, 16) - int(start, 16)
+
+
+def _open_files(folder: Path) -> Iterator[tuple[FileId, int]]:
+    for link in _entries(folder / "fd"):
+        with suppress(OSError):
+            if _SHARED_FILE.match(os.readlink(link)):
+                status = link.stat()
+                yield (status.st_dev, status.st_ino), status.st_blocks * 512
+
+
+def _sizes(file: Path) -> dict[str, int]:
+    return {name: int(kib) << 10 for name, kib in re.findall(r"^(\w+):\s+(\d+) kB$", _text(file), re.MULTILINE)}
+
+
+def _entries(folder: Path) -> list[Path]:
+    with suppress(OSError):
+        return list(folder.iterdir())
+    return []
+
+
+def _text(file: Path) -> str:
+    with suppress(OSError):
+        return file.read_bytes().decode("latin-1")
+    return ""
