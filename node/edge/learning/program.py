@@ -20,6 +20,7 @@ from torch.utils.data import Dataset, IterableDataset
 from node.base.ports import LearnerError
 from node.edge.learning.preparation import Preparation, width_of
 from node.edge.learning.recipe import FILES_VARIABLE, Program, Recipe
+from node.edge.learning.shipped import source_to_run
 from node.programs.source import run_source, why_it_failed
 
 FUNCTIONS: Final = ("build_model", "load_data", "loss", "predict", "train")
@@ -38,7 +39,7 @@ class ProgramError(LearnerError):
 
 def functions_of(program: Program) -> Mapping[str, Callable[..., Any]]:
     """The program's own functions of those that Lepton calls. Raises `ProgramError`."""
-    return _functions_in(program.source)
+    return _functions_in(source_to_run(program))
 
 
 def own_function(recipe: Recipe, name: str) -> Callable[..., Any] | None:
