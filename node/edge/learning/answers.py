@@ -105,6 +105,13 @@ class TrainAnswer(Part):
     judged: Figures | None = None
 
 
+class LoadAnswer(Part):
+    """The answer to `load`."""
+
+    kind: Literal["done"]
+    parts: tuple[()]
+
+
 class JudgeAnswer(Part):
     """The answer to `judge`."""
 
@@ -128,7 +135,9 @@ class ExportAnswer(Part):
     parts: tuple[Annotated[int, Field(ge=0, le=BODY_BYTES_MAX)]]
 
 
-Done = TypeVar("Done", ExportAnswer, StatisticsAnswer, StartAnswer, PrepareAnswer, TrainAnswer, JudgeAnswer, JsonAnswer)
+Done = TypeVar(
+    "Done", ExportAnswer, StatisticsAnswer, StartAnswer, PrepareAnswer, LoadAnswer, TrainAnswer, JudgeAnswer, JsonAnswer
+)
 
 
 def read_answer(header: bytes, body_length: int, done: type[Done]) -> ProgressAnswer | FailedAnswer | Done:

@@ -19,7 +19,7 @@ from node.edge.learning.model import train
 from node.edge.learning.predict import judge_rows, predict
 from node.edge.learning.preparation import Preparation, read_preparation, write_preparation
 from node.edge.learning.ranges import unlike_others
-from node.edge.learning.recipe import canonical_json, parse_recipe
+from node.edge.learning.recipe import Recipe, canonical_json, parse_recipe
 from node.edge.learning.starting import first_parameters, prepare_from
 from node.edge.learning.statistics import combine
 from node.edge.learning.summary import summarise
@@ -30,12 +30,15 @@ from node.programs.serving import Answer, connect, limit_memory
 
 REQUESTS_WAITING_MAX: Final = 1
 
+_FileVersion = tuple[str, int, int]
+"""A file's path, size and modification time."""
+
 
 @dataclass(frozen=True, slots=True)
 class _Warm:
     """The last training rows in numbers, and what they were made from."""
 
-    made_from: tuple[bytes, str, int, int]
+    made_from: tuple[bytes, _FileVersion]
     preparation: Preparation
     features: Matrix
     labels: Floats
@@ -50,17 +53,24 @@ class Child:
     def __init__(self, answer: Answer) -> None:
         self._answer = answer
         self._warm: _Warm | None = None
+        self._loaded: tuple[tuple[Recipe, _FileVersion], Rows] | None = None
+        """The rows as they were read, from the job's approval until its first training round."""
 
     def serve(self, header: dict[str, Any], parts: list[bytes]) -> None:
         """Answer one request."""
         try:
             match header["do"]:
                 case "statistics":
-                    self._answer(*summarise(parts[0], Path(header["data"]), _split_key(header)))
+                    data = Path(header["data"])
+                    loaded = self._load(parse_recipe(parts[0]), data)
+                    self._answer(*summarise(parts[0], data, _split_key(header), loaded))
                 case "start":
                     self._answer({"kind": "done"}, [first_parameters(parse_recipe(parts[0]))])
                 case "prepare":
                     self._prepare(parts[0], parts[1], dict(zip(header["orgs"], parts[2:], strict=True)))
+                case "load":
+                    self._rows(parts[0], Path(header["data"]), _split_key(header))
+                    self._answer({"kind": "done"}, [])
                 case "train":
                     self._train(header, parts[0], parts[1])
                 case "judge":
@@ -124,16 +134,29 @@ class Child:
 
     def _rows(self, preparation: bytes, data: Path, split_key: bytes) -> _Warm:
         """The rows as features; read again only if the file or the preparation is another."""
-        try:
-            facts = data.stat()
-        except OSError as error:
-            raise LearnerError(f"{data} cannot be read: {error.strerror}.") from error
-        made_from = (preparation, str(data), facts.st_size, facts.st_mtime_ns)
+        made_from = (preparation, _version_of(data))
         if self._warm is None or self._warm.made_from != made_from:
             plan = read_preparation(preparation)
-            rows, held_out = set_apart(plan.recipe, read_rows(plan.recipe, data, labelled=True), data, split_key)
+            rows, held_out = set_apart(plan.recipe, self._load(plan.recipe, data), data, split_key)
+            self._loaded = None
             self._warm = _Warm(made_from, plan, *to_train_on(plan, rows), held_out)
         return self._warm
+
+    def _load(self, recipe: Recipe, data: Path) -> Rows:
+        """Read the rows unless they are cached: a program's `load_data` may take minutes."""
+        key = (recipe, _version_of(data))
+        if self._loaded is None or self._loaded[0] != key:
+            self._loaded = None  # free the old rows first
+            self._loaded = (key, read_rows(recipe, data, labelled=True))
+        return self._loaded[1]
+
+
+def _version_of(data: Path) -> _FileVersion:
+    try:
+        facts = data.stat()
+    except OSError as error:
+        raise LearnerError(f"{data} cannot be read: {error.strerror}.") from error
+    return str(data), facts.st_size, facts.st_mtime_ns
 
 
 def _split_key(header: dict[str, Any]) -> bytes:

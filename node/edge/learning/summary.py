@@ -11,13 +11,15 @@ from node.edge.learning.heldout import set_apart
 from node.edge.learning.ranges import outside_recipe
 from node.edge.learning.recipe import Numeric, Recipe, parse_recipe
 from node.edge.learning.statistics import CATEGORY_ROWS_MIN
-from node.edge.learning.table import Floats
+from node.edge.learning.table import Floats, Rows
 
 
-def summarise(recipe: bytes, data: Path, split_key: bytes = b"") -> tuple[dict[str, Any], list[bytes]]:
-    """The answer to `statistics`, header and parts. Raises `LearnerError`."""
+def summarise(
+    recipe: bytes, data: Path, split_key: bytes = b"", loaded: Rows | None = None
+) -> tuple[dict[str, Any], list[bytes]]:
+    """The answer to `statistics`, header and parts. `loaded` saves reading `data` again. Raises `LearnerError`."""
     declared = parse_recipe(recipe)
-    read = read_rows(declared, data, labelled=True)
+    read = read_rows(declared, data, labelled=True) if loaded is None else loaded
     rows, _ = set_apart(declared, read, data, split_key)
     assert rows.labels is not None, "labelled rows have labels"
     notes = list(read.notes)
