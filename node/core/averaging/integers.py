@@ -11,6 +11,8 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.normalization import NormLayer
+from node.core.averaging.moments import MAGNITUDE_MAX, Moments
 from node.ledger.contracts.training.types import EXPONENT_MAX, EXPONENT_MIN, LEAF_VALUES
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
 
@@ -55,6 +57,7 @@ def encode_update(
     leaf: int = LEAF_VALUES,
     *,
     no_longer: bool = False,
+    pooled: Sequence[NormLayer] = (),
 ) -> Encoded:
     """new - base in steps of 2^(exponent - 21), rounded half to even, clipped to 22 bits.
 
@@ -62,17 +65,31 @@ def encode_update(
 
     `no_longer` rounds towards zero instead: steps as large as an update could else make it twice as long.
 
+    The statistics of `pooled` layers are sent as moments, after the model's values; their own positions are zero.
+
     Raises `RuleError` for vectors of different length and for values that are not finite.
     """
     if base.shape != new.shape or base.ndim != 1:
         raise RuleError(f"an update of {new.size} values does not fit a model of {base.size}")
-    values = np.zeros(-(-base.size // width) * width, dtype=np.int32)
+    moments = Moments(pooled)
+    length = base.size + moments.length
+    values = np.zeros(-(-length // width) * width, dtype=np.int32)
+    if pooled:
+        if not moments.fit(new):
+            raise RuleError(
+                f"a BatchNorm mean or standard deviation exceeds {MAGNITUDE_MAX:.1e}: "
+                "scale the inputs or lower the learning rate"
+            )
+        values[base.size : length] = moments.encode(new)
     # A multiplication by a power of two is exact here and many times faster than ldexp.
     scale = math.ldexp(1.0, VALUE_BITS - 1 - exponent)
     peak, clipped = 0.0, 0
     for start in range(0, base.size, BLOCK_VALUES):
         block = slice(start, min(start + BLOCK_VALUES, base.size))
         steps = np.subtract(new[block], base[block], dtype=np.float64)
+        if pooled:
+            low, high = np.searchsorted(moments.positions, (block.start, block.stop))
+            steps[moments.positions[low:high] - start] = 0.0
         # A value that is no number makes both of these none.
         lowest, highest = float(steps.min()), float(steps.max())
         if not math.isfinite(highest - lowest):
@@ -132,13 +149,23 @@ def combine(inputs: Sequence[Int32s], weights: Sequence[int]) -> Int32s:
 
 
 def apply_sum(
-    base: Float32s, total: Int32s, exponent: int, weight: int, width: int = LEAF_VALUES, leaf: int = LEAF_VALUES
+    base: Float32s,
+    total: Int32s,
+    exponent: int,
+    weight: int,
+    width: int = LEAF_VALUES,
+    leaf: int = LEAF_VALUES,
+    *,
+    pooled: Sequence[NormLayer] = (),
 ) -> Float32s:
     """The new model: base + float32(float64(total) x 2^(exponent - 21) / weight), value by value.
 
-    `total` is in leaves with room for `leaf` values, and `width` in each. Raises `RuleError` for what is not finite.
+    `total` is in leaves with room for `leaf` values, and `width` in each. The statistics of `pooled` layers are
+    computed from the moments at its end. Raises `RuleError` for what is not finite.
     """
-    if total.size != -(-base.size // width) * leaf:
+    moments = Moments(pooled)
+    length = base.size + moments.length
+    if total.size != -(-length // width) * leaf:
         raise RuleError(f"a sum of {total.size} values does not fit a model of {base.size}")
     if width < leaf:
         total = total.reshape(-1, leaf)[:, :width].reshape(-1)
@@ -149,6 +176,8 @@ def apply_sum(
         mean = total[block] * step
         mean /= float(weight)
         np.add(base[block], mean.astype(np.float32), out=new[block])
+    if pooled:
+        moments.pool(total[base.size : length], weight, new)
     if not np.isfinite(new).all():
         raise RuleError("the new model has values that are not finite")
     return new

@@ -7,11 +7,13 @@ file carries. Computing features from rows is left to `features`, first paramete
 import itertools
 import math
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Annotated, Final, Literal, Self
 
 from pydantic import Field, ValidationError, model_validator
 
 from node.base.errors import faults_in_words
+from node.base.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
 from node.base.ports import LearnerError
 from node.edge.learning.recipe import (
     PARAMETERS_MAX,
@@ -27,6 +29,8 @@ from node.edge.learning.recipe import (
 from node.edge.learning.statistics import Scaling, categories_of
 
 PREPARATION_BYTES_MAX: Final = 4 * 1024 * 1024
+POOLED_CHANNELS_MAX: Final = 2**20
+"""Of all BatchNorm layers together; ResNet-50 has 26,560."""
 
 
 Shapes = tuple[tuple[str, tuple[int, ...]], ...]
@@ -158,6 +162,25 @@ def all_categories(recipe: Recipe) -> dict[str, tuple[str, ...]]:
 def width_of(recipe: Recipe) -> int:
     """Features per row where every declared category has one."""
     return Preparation.model_construct(recipe=recipe, categories=all_categories(recipe)).width
+
+
+@lru_cache(maxsize=4)
+def pooled_layers(preparation: bytes) -> tuple[NormLayer, ...]:
+    """The layers whose running statistics the job pools. Raises `LearnerError`."""
+    plan = read_preparation(preparation)
+    if plan.recipe.start is None or plan.recipe.start.version == 1:
+        return ()
+    lengths = {tensor.name: tensor.length for tensor in plan.layout}
+    offsets = dict(zip(lengths, itertools.accumulate(lengths.values(), initial=0), strict=False))
+    layers = []
+    for name, channels in lengths.items():
+        prefix = name.removesuffix(f"running_var{VARIANCE_SUFFIX}")
+        mean = f"{prefix}running_mean{BUFFER_SUFFIX}"
+        if prefix != name and lengths.get(mean) == channels:
+            layers.append(NormLayer(offsets[mean], offsets[name], channels))
+    if sum(layer.channels for layer in layers) > POOLED_CHANNELS_MAX:
+        raise LearnerError(f"The model's BatchNorm layers have more than {POOLED_CHANNELS_MAX:,} channels: use fewer.")
+    return tuple(layers)
 
 
 def write_preparation(preparation: Preparation) -> bytes:

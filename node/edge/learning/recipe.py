@@ -168,9 +168,14 @@ class Start(Part):
     values: int = Field(ge=1, le=PARAMETERS_MAX)
     """How many float32 values it has."""
     frozen: Sha256 | None = None
-    """Of the parameters that are not trained, which every participant must have alike."""
+    """Of the tensors that are not trained, which every participant must have alike."""
+    version: Literal[1, 2] = 1
+    """The rules for a program's state. With 2, BatchNorm statistics are pooled and unsaved state is rejected; with 1,
+    they are averaged and it is discarded. Members that lack version 2 cannot approve such a job."""
+    rounds: int = Field(default=0, ge=0, lt=2**31)
+    """Training rounds that led to these parameters in earlier jobs; schedules continue from there."""
 
-    added = ("frozen",)
+    added = ("frozen", "version", "rounds")
 
 
 class Training(Part):

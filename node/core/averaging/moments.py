@@ -1,0 +1,102 @@
+"""Pools the running statistics of BatchNorm layers, from weighted sums of their first and second moments.
+
+    mean = sum(w m) / W        variance = sum(w (v + m^2)) / W - mean^2
+
+So the variance includes the spread between the members' means. Only sums are needed, never one member's values. The
+subtraction cancels most digits when a mean is large, so moments don't use the update's scale: they are wide fixed-point
+integers, cut into limbs that are summed like any other value of an update. Pooling is exact and gives the same bits on
+every machine.
+"""
+
+import math
+from collections.abc import Sequence
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.base.normalization import STATISTICS_SCALE, NormLayer
+
+LIMB_BITS: Final = 21
+MEAN_LIMBS: Final = 3
+SQUARE_LIMBS: Final = 6
+VALUES_PER_CHANNEL: Final = MEAN_LIMBS + SQUARE_LIMBS
+FRACTION_BITS: Final = 28
+"""Means are multiples of 2^-28, and second moments of 2^-56. One such step is also the floor on the variance."""
+MAGNITUDE_MAX: Final = 2.0**34
+"""The largest mean and standard deviation that the limbs hold."""
+_LN_2: Final = 0.6931471805599453
+_LOG_TERMS: Final = 18
+
+
+class Moments:
+    """The running statistics in one model's flat vector."""
+
+    def __init__(self, layers: Sequence[NormLayer] = ()) -> None:
+        self._means = np.array([layer.mean + at for layer in layers for at in range(layer.channels)], np.intp)
+        self._variances = np.array([layer.variance + at for layer in layers for at in range(layer.channels)], np.intp)
+        self.positions = np.sort(np.concatenate([self._means, self._variances]))
+        """Where the statistics are in the model."""
+        self.length = added_values(layers)
+
+    def fit(self, model: NDArray[np.float32]) -> bool:
+        """Whether the model's statistics are finite and within the range of the encoding."""
+        means, log_variances = self._read(model)
+        return bool((np.abs(means) < MAGNITUDE_MAX).all() and (log_variances < 2 * math.log(MAGNITUDE_MAX)).all())
+
+    def encode(self, model: NDArray[np.float32]) -> NDArray[np.int32]:
+        """The limbs of one member's moments. They must `fit`."""
+        means, log_variances = self._read(model)
+        first = _integers(np.ldexp(means, FRACTION_BITS))
+        second = _integers(np.ldexp(np.exp(log_variances), 2 * FRACTION_BITS)) + first * first
+        return np.concatenate([*_split(first, MEAN_LIMBS), *_split(second, SQUARE_LIMBS)]).astype(np.int32)
+
+    def pool(self, sums: NDArray[np.int32], weight: int, model: NDArray[np.float32]) -> None:
+        """Write the pooled statistics into `model`. They are finite whatever the members contributed to `sums`."""
+        limbs = sums.astype(object).reshape(VALUES_PER_CHANNEL, self._means.size)
+        first, second = _join(limbs[:MEAN_LIMBS]), _join(limbs[MEAN_LIMBS:])
+        scaled_variances = np.maximum(second * weight - first * first, weight**2)
+        # Python rounds the quotient of two integers correctly.
+        self._write(model, first / (weight << FRACTION_BITS), scaled_variances / (weight**2 << 2 * FRACTION_BITS))
+
+    def _read(self, model: NDArray[np.float32]) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
+        means, log_variances = model[self._means].astype(np.float64), model[self._variances].astype(np.float64)
+        return means * STATISTICS_SCALE, log_variances * STATISTICS_SCALE
+
+    def _write(self, model: NDArray[np.float32], means: NDArray[Any], variances: NDArray[Any]) -> None:
+        model[self._means] = means.astype(np.float64) / STATISTICS_SCALE
+        model[self._variances] = _log(variances.astype(np.float64)) / STATISTICS_SCALE
+
+
+def added_values(layers: Sequence[NormLayer]) -> int:
+    """How many values the moments add to an update."""
+    return VALUES_PER_CHANNEL * sum(layer.channels for layer in layers)
+
+
+def _integers(values: NDArray[np.float64]) -> NDArray[Any]:
+    """The nearest integers, of unlimited width."""
+    return np.array([round(value) for value in values.tolist()], dtype=object)
+
+
+def _split(numbers: NDArray[Any], count: int) -> list[NDArray[Any]]:
+    """Limbs, least significant first; the last one has the sign."""
+    low = [(numbers >> LIMB_BITS * at) & ((1 << LIMB_BITS) - 1) for at in range(count - 1)]
+    return [*low, numbers >> LIMB_BITS * (count - 1)]
+
+
+def _join(limbs: NDArray[Any]) -> Any:
+    return sum(limb << LIMB_BITS * at for at, limb in enumerate(limbs))
+
+
+def _log(values: NDArray[np.float64]) -> NDArray[np.float64]:
+    """The natural logarithm, from operations that IEEE 754 defines exactly: `np.log` differs between CPUs.
+
+    ln x = 2 (z + z^3/3 + z^5/5 + ...) with z = (x - 1) / (x + 1) (Abramowitz and Stegun 4.1.27).
+    """
+    fractions, exponents = np.frexp(values)
+    z = (2 * fractions - 1) / (2 * fractions + 1)
+    series = np.zeros_like(z)
+    for term in reversed(range(_LOG_TERMS)):
+        series = series * z * z + 1 / (2 * term + 1)
+    logarithms: NDArray[np.float64] = 2 * z * series + (exponents - 1) * _LN_2
+    return logarithms
