@@ -16,7 +16,7 @@ from node.base.types import (
     Transaction,
     chain_id,
 )
-from node.ledger import system
+from node.ledger import protocol, system
 from node.ledger.apply import Executed, Position, build_block, execute_block, members_at_head
 from node.ledger.certificates import verify_final
 from node.ledger.contracts import membership
@@ -98,6 +98,7 @@ class ChainHead:
 
     def _take_over_members(self) -> None:
         self._adopted = membership.cel_version_at(self._entries, Height(self.height + 1))
+        self.protocol = protocol.in_force(self._state)
         self.members: MemberSet = members_at_head(self._state)
         self.changes_wait = membership.has_queue(self._entries)
         epoch = membership.epoch(self._entries)

@@ -201,7 +201,7 @@ class ReplicaBase(ABC):
     @property
     def why_silent(self) -> str | None:
         """Why this member does not sign now, for its operator; None if it does."""
-        return self._permit.why_silent(self.height, self._head.members)
+        return self._permit.why_silent(self.height, self._head.members, self.tips)
 
     @property
     def recovery_refusal(self) -> str | None:
@@ -219,13 +219,18 @@ class ReplicaBase(ABC):
 
     @property
     def is_halted(self) -> bool:
-        """Whether no block may follow the last one here: the operator's halt, or another CEL than the chain's."""
+        """Whether no block may follow the last one here: the operator's halt, or rules that this software lacks."""
         return self._permit.is_halted(self._head.height) or self.why_unfit is not None
+
+    @property
+    def protocol(self) -> int:
+        """The ledger's protocol version for the next block."""
+        return self._head.protocol
 
     @property
     def why_unfit(self) -> str | None:
         """Why this member does not vote though nobody halted it, for its operator."""
-        return self._permit.why_unfit(self._head.cel_version)
+        return self._permit.why_unfit(self._head.cel_version, self._head.protocol)
 
     def _tell_consensus(self, item: consensus.Input) -> None:
         self._queue.append(partial(self._step_consensus, item))

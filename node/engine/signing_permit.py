@@ -10,6 +10,7 @@ from functools import partial
 from node.base.ports import Silence, Verifier
 from node.base.types import Digest, Height, Instant, MemberSet, OrgId, Tip
 from node.core import consensus
+from node.ledger.protocol import LATEST
 
 
 class SigningPermit:
@@ -51,8 +52,13 @@ class SigningPermit:
         """Whether the operator's halt forbids a block after this height."""
         return self.halt_at is not None and head >= self.halt_at
 
-    def why_unfit(self, cel_version: str) -> str | None:
-        """Why this member cannot execute blocks with this version of CEL; None if it can."""
+    def why_unfit(self, cel_version: str, protocol: int) -> str | None:
+        """Why this member cannot execute blocks with these versions of CEL and of the protocol; None if it can."""
+        if protocol > LATEST:
+            return (
+                f"the network uses protocol version {protocol}, but this version of Lepton supports up to {LATEST}: "
+                "install a newer Lepton and start the daemon again"
+            )
         if cel_version == self._cel_version:
             return None
         return (
@@ -97,14 +103,31 @@ class SigningPermit:
             return f"this member is at height {head}, and {org} says {tips[org].height}: wait until it has caught up"
         return None
 
-    def why_silent(self, head: Height, members: MemberSet) -> str | None:
+    def why_silent(self, head: Height, members: MemberSet, tips: Mapping[OrgId, Tip]) -> str | None:
         """Why this member does not sign now and what ends that, for the operator; None if it may sign."""
         if not self.is_silent(Height(head + 1)):
             return None
-        stands = len(members.orgs) - 1 < members.quorum
-        stuck = "; the chain cannot go on without this member: lepton recover" if stands else ""
+        stuck = self._recovery_advice(head, members, tips)
         if self.silence is not None:
             return f"the vote log was lost, and below height {self.silence.until} this member may have signed{stuck}"
         answered = 0 if self._recovery is None else self._recovery.answered
         needed = members.quorum - 1
         return f"the vote log {self._lost}: {answered} of {needed} other members have said how far they are{stuck}"
+
+    def _recovery_advice(self, head: Height, members: MemberSet, tips: Mapping[OrgId, Tip]) -> str:
+        """Suggest `lepton recover`, which risks a double vote, only if the chain is known to wait for this member.
+
+        A restored member replays old heights, at which the network may have had fewer members than it has now.
+        """
+        others = [org for org in members.orgs if org != self._org]
+        if len(others) >= members.quorum or any(tip.height > head for tip in tips.values()):
+            return ""
+        if not others:
+            # There is nobody to ask whether the ledger is current.
+            return (
+                f"; at height {head} the ledger lists no other member. If others joined later, stop the daemon and "
+                "import a newer ledger (lepton chain import); use lepton recover only if nobody did"
+            )
+        if all(org in tips for org in others):
+            return "; the chain cannot go on without this member: lepton recover"
+        return ""
