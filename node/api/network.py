@@ -17,6 +17,7 @@ from node.app.versions import installed_cel_version
 from node.base.codec import decode
 from node.base.types import Digest, Height, Parameters, PublicKey, is_cel_version
 from node.edge.storage import read_card
+from node.ledger import protocol
 from node.ledger.contracts import membership
 from node.operator import Outcome
 
@@ -80,6 +81,8 @@ class Network:
     async def support(self, motion: str) -> Vote:
         """Vote for a motion of another member, named by its id or the first digits of it."""
         found = await self.motion(motion)
+        if found["kind"] == "upgrade":
+            return await self.upgrade(found["about"]["protocol"])
         return await self._vote(decode(membership.Support, bytes.fromhex(found["support"])).motion)
 
     async def withdraw(self, motion: str) -> Outcome:
@@ -126,13 +129,28 @@ class Network:
             )
         return await self._vote(membership.Adopt(cel_version, Height(from_height)))
 
+    async def upgrade(self, version: int = protocol.LATEST) -> Vote:
+        """Vote to use a newer protocol version of the ledger, by default the latest that this Lepton supports.
+
+        It applies from the block after the deciding vote and cannot be undone.
+        """
+        if not protocol.FIRST <= version <= protocol.LATEST:
+            raise InvalidArgument(
+                f"this version of Lepton supports protocol versions {protocol.FIRST} to {protocol.LATEST}, not "
+                f"{version}; install a Lepton that supports it before you vote"
+            )
+        return await self._vote(membership.Upgrade(version))
+
     async def leave(self) -> Outcome:
         """Leave the network. To come back, this organisation must be admitted by the members again."""
         self._session.confirm(Question(words="Leave the network? Only its members can admit you again"))
         return await self._session.submit(membership.NAME, "leave", membership.Leave())
 
     async def _vote(self, motion: membership.Motion) -> Vote:
-        outcome = await self._session.submit(membership.NAME, "support", membership.Support(motion))
+        if isinstance(motion, membership.Upgrade):
+            outcome = await self._session.submit(membership.NAME, "upgrade", motion)
+        else:
+            outcome = await self._session.submit(membership.NAME, "support", membership.Support(motion))
         id_ = membership.motion_id(motion).hex()
         still = next((one for one in (await self.members())["motions"] if one["id"] == id_), None)
         return Vote(outcome, still)

@@ -62,6 +62,7 @@ class StatusReader:
             "head_digest": replica.head_digest.hex(),
             "head_time_ms": replica.head_time_ms,
             "state_root": replica.state_root.hex(),
+            "protocol": replica.protocol,
             "round": replica.round,
             "pending": replica.pending,
             "silent_until": replica.silent_until,

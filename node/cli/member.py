@@ -127,6 +127,7 @@ def _facts(status: Status, daemon: DaemonReading) -> list[tuple[str, str]]:
         ("height", f"{status['height']:,}, {age_s:,} s old"),
         ("head", status["head_digest"]),
         ("state root", status["state_root"]),
+        ("protocol", f"version {status['protocol']}"),
     ]
     at = daemon.agreement
     if at is not None:

@@ -14,6 +14,7 @@ from node.app.settings import Folder
 from node.cli.common import INTEGER_MAX, CommandError, Json, ask, console, print_json, print_table, publish, report
 from node.cli.join import hand_over
 from node.edge.storage import read_card, readable_card
+from node.ledger import protocol
 
 PASSED = "the motion has passed; it comes into force within two blocks"
 
@@ -26,7 +27,21 @@ MotionId = Annotated[
 
 def add_to(network: typer.Typer) -> None:
     """Add the commands to `lepton network`."""
-    for command in (apply, admit, suspend, remove, revoke, replace, adopt, support, withdraw, leave, members, motions):
+    for command in (
+        apply,
+        admit,
+        suspend,
+        remove,
+        revoke,
+        replace,
+        adopt,
+        upgrade,
+        support,
+        withdraw,
+        leave,
+        members,
+        motions,
+    ):
         network.command()(command)
 
 
@@ -141,6 +156,17 @@ def adopt(
     )
 
 
+def upgrade(context: typer.Context, json: Json = False) -> None:
+    """Vote to upgrade the ledger to the latest protocol version that this Lepton supports.
+
+    The new contract rules apply once more than two thirds of the members have voted. An upgrade cannot be undone.
+
+    Example: lepton --dir north network upgrade
+    """
+    passed = f"The motion has passed: the network now uses protocol version {protocol.LATEST}."
+    _vote(context, lambda member: member.network.upgrade(), as_json=json, passed=passed)
+
+
 def support(context: typer.Context, motion: MotionId, json: Json = False) -> None:
     """Vote for a motion of another member. Read it first: `lepton network motions --json`.
 
@@ -229,6 +255,8 @@ def _print_motions(found: Membership) -> None:
 def _what(motion: Motion) -> str:
     """A motion in a few words, with the key: anybody can make a card with another organisation's name."""
     about = motion["about"]
+    if "protocol" in about:
+        return f"upgrade to protocol version {about['protocol']}"
     key = about["card"]["organisation_key"] if "card" in about else about.get("key")
     return f"{motion['kind']} {motion['org'] or about['cel_version']}" + ("" if key is None else f", key {key[:16]}")
 

@@ -6,6 +6,7 @@
         InvalidBlock     a block whose header does not match the result of executing it
         ChainBroken      a stored chain that is wrong at some height
         OtherCel         a chain that needs another version of CEL than the installed one
+        NewerProtocol    a chain that needs a newer version of Lepton
         Unprovable       something that this member does not store (any more)
         Untrusted        a proof, snapshot or backup that does not follow from the genesis
 
@@ -64,6 +65,18 @@ class OtherCel(LedgerError):
             f"the chain holds below height {height}; there contracts are decided by CEL {decided_by}, and here "
             f"{installed} is installed, which may decide otherwise: nothing from there on is executed again unless "
             f"cel-expr-python {decided_by} is installed"
+        )
+        self.height = height
+
+
+class NewerProtocol(LedgerError):
+    """From some height on, the chain uses rules that this software lacks. This does not mean that it is wrong."""
+
+    def __init__(self, height: int, version: int, supported: int) -> None:
+        """`height` is the first such block."""
+        super().__init__(
+            f"from height {height} on, the network uses protocol version {version}, but this version of Lepton "
+            f"supports up to {supported}: install a newer Lepton"
         )
         self.height = height
 

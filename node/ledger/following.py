@@ -2,11 +2,11 @@
 
 from node.base.ports import StateReader, Verifier
 from node.base.types import CertifiedBlock, Digest, Height
-from node.ledger import apply, system
+from node.ledger import apply, protocol, system
 from node.ledger.certificates import verify_final
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
-from node.ledger.errors import ChainBroken, InvalidBlock, OtherCel
+from node.ledger.errors import ChainBroken, InvalidBlock, NewerProtocol, OtherCel
 
 
 def follow(
@@ -19,12 +19,15 @@ def follow(
 ) -> apply.Executed:
     """Execute the block that follows the reader's state. Raises `ChainBroken` if it is not valid.
 
-    `cel_version` is the installed version. Raises `OtherCel` if the block needs another one.
+    `cel_version` is the installed version. Raises `OtherCel` if the block needs another one, and `NewerProtocol` if it
+    needs a newer Lepton.
     """
     block, certificate = certified.block, certified.certificate
     height = system.head(reader).height + 1
     if block.header.height != height:
         raise ChainBroken(height, f"block {block.header.height} stands here")
+    if (version := protocol.in_force(reader)) > protocol.LATEST:
+        raise NewerProtocol(height, version, protocol.LATEST)
     adopted = membership.cel_version_at(view(reader, membership.NAME), Height(height))
     parameters = system.parameters(reader)
     decided_by = adopted or parameters.cel_version

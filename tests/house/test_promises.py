@@ -1,4 +1,4 @@
-"""Every command, option and Python name of a released version is still there."""
+"""Every command, option, Python name and JSON key of a released version is still there."""
 
 import inspect
 from importlib import import_module
@@ -26,6 +26,9 @@ def has_command(command, words):
 
 
 def has_name(module, name):
+    if name.endswith("]"):
+        shape, _, key = name.removesuffix("]").partition("[")
+        return key in getattr(getattr(import_module(module), shape, None), "__annotations__", ())
     path, _, parameter = name.removesuffix(")").partition("(")
     found = import_module(module)
     for part in path.split("."):

@@ -8,6 +8,7 @@ from node.base.crypto import digest
 from node.base.ports import Signer, Verifier
 from node.base.types import (
     ALL_PREPARED,
+    PROTOCOL_VERSION,
     Block,
     Card,
     CardBody,
@@ -49,6 +50,7 @@ class Founding:
         *,
         name: str = "test",
         parameters: Parameters | None = None,
+        protocol: int = PROTOCOL_VERSION,
         signer: Callable[[bytes], Signer] = HashSigner,
         verify: Verifier = verify_hash,
         tls_certificate: Callable[[OrgId], bytes] = lambda org: b"certificate of " + org.encode(),
@@ -62,7 +64,7 @@ class Founding:
         self.organisation_signers = {OrgId(org): signer(digest("organisation", org.encode())) for org in sorted(orgs)}
         self.node_signers = {OrgId(org): signer(digest("node", org.encode())) for org in sorted(orgs)}
         cards = tuple(self.card(org) for org in self.node_signers)
-        self.body = GenesisBody(name, GENESIS_TIME_MS, cards, parameters or Parameters())
+        self.body = GenesisBody(name, GENESIS_TIME_MS, cards, parameters or Parameters(), protocol)
         message = genesis_signing_bytes(self.body)
         self.genesis = Genesis(
             self.body, tuple(Signature(signer.sign(message)) for signer in self.organisation_signers.values())

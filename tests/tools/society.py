@@ -17,6 +17,7 @@ from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.ports import Signer
 from node.base.types import (
+    PROTOCOL_VERSION,
     Card,
     CardBody,
     Certificate,
@@ -41,7 +42,7 @@ from node.base.types import (
 from node.ledger.apply import Executed, Position, build_block, execute_block
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import View, view
-from node.ledger.contracts.membership import Motion, Ready, Standing, Support
+from node.ledger.contracts.membership import Motion, Ready, Standing, Support, Upgrade
 from node.ledger.genesis import genesis_writes
 from node.ledger.memory import MemoryState
 from node.ledger.system import quorums
@@ -53,8 +54,10 @@ from tests.tools.founding import GENESIS_TIME_MS, TLS_UNTIL_MS, Founding
 class Society:
     """Organisations with keys that follow from their names, on one chain that grows by a block per call."""
 
-    def __init__(self, orgs: Sequence[str], parameters: Parameters | None = None) -> None:
-        self.founding = Founding(orgs, parameters=parameters)
+    def __init__(
+        self, orgs: Sequence[str], parameters: Parameters | None = None, protocol: int = PROTOCOL_VERSION
+    ) -> None:
+        self.founding = Founding(orgs, parameters=parameters, protocol=protocol)
         self.state = MemoryState()
         self.state.apply(genesis_writes(self.founding.genesis))
         self.time_ms = GENESIS_TIME_MS
@@ -137,7 +140,8 @@ class Society:
     def pass_motion(self, motion: Motion) -> Receipt:
         """A quorum of the members in force supports the motion, in one block; the last one's receipt."""
         voters = self.members.orgs[: self.members.quorum]
-        executed = self.extend(*(self.sign(org, "support", Support(motion)) for org in voters))
+        method, payload = ("upgrade", motion) if isinstance(motion, Upgrade) else ("support", Support(motion))
+        executed = self.extend(*(self.sign(org, method, payload) for org in voters))
         return executed.receipts[-1]
 
     def join(self, org: str, sequence: int = 1) -> None:

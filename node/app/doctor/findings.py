@@ -8,6 +8,7 @@ from node.app.doctor.network import clocks, links, ports, renewal_of
 from node.app.doctor.quorum import OUTSIDE, quorum
 from node.app.doctor.snapshot import Snapshot
 from node.app.moments import DAY_MS
+from node.ledger.protocol import LATEST
 from node.programs.confinement import ADVICE
 
 FREE_BYTES_LOW = 2 << 30
@@ -27,7 +28,7 @@ _REVOKED_SAYS = {
 
 def examine(seen: Snapshot) -> list[Finding]:
     """All findings, grouped by area, the worst of each area first."""
-    areas = (folder, daemon, keys, disk, ports, clocks, links, quorum, waiting, programs, versions)
+    areas = (folder, daemon, keys, disk, ports, clocks, links, quorum, waiting, programs, protocol, versions)
     return [finding for area in areas for finding in sorted(area(seen), key=lambda found: -found.severity)]
 
 
@@ -243,6 +244,31 @@ def programs(seen: Snapshot) -> Iterator[Finding]:
     else:
         says = f"programs of other members can't be confined here: {seen.unconfined_because}"
         yield Finding("programs", Severity.NOTE, says, f"to train jobs that bring one, {ADVICE}")
+
+
+def protocol(seen: Snapshot) -> Iterator[Finding]:
+    """Whether an upgrade of the ledger's protocol version is pending."""
+    if seen.ledger is None:
+        return
+    current, votes = seen.ledger.protocol, seen.ledger.upgrade_votes
+    says = f"the network uses protocol version {current}"
+    install = "install a newer Lepton and restart the daemon"
+    if current > LATEST:
+        yield Finding("protocol", Severity.PROBLEM, f"{says}; this Lepton supports up to {LATEST}", install)
+    elif current < LATEST:
+        voters = votes.get(LATEST, ())
+        says += f"; an upgrade to version {LATEST} is pending (votes: {', '.join(voters) or 'none'})"
+        if seen.org in voters:
+            advice = "ask the other members to run: lepton network upgrade"
+        else:
+            advice = f"vote for it: {seen.lepton} network upgrade"
+        yield Finding("protocol", Severity.WARNING, says, advice)
+    else:
+        yield Finding("protocol", Severity.OK, says)
+    for version, voters in sorted(votes.items()):
+        if version > max(current, LATEST):
+            says = f"{', '.join(voters)} voted for protocol version {version}, which this Lepton does not support"
+            yield Finding("protocol", Severity.WARNING, says, f"before the motion passes, {install}")
 
 
 def versions(seen: Snapshot) -> Iterator[Finding]:

@@ -187,6 +187,12 @@ def _ledger(reader: SqliteReader, org: OrgId) -> LedgerReading:
         cel_coming=tuple(
             coming for coming in membership.cel_coming(members, head.height) if coming[1] != installed_cel_version()
         ),
+        protocol=members.protocol,
+        upgrade_votes={
+            found.motion.protocol: found.supporters
+            for _, found in membership.open_motions(members)
+            if isinstance(found.motion, membership.Upgrade) and found.until_ms >= head.time_ms
+        },
     )
 
 

@@ -2,6 +2,8 @@
 
 from dataclasses import dataclass, field
 
+from node.ledger.protocol import LATEST
+
 
 @dataclass(frozen=True, slots=True)
 class FolderReading:
@@ -62,6 +64,10 @@ class LedgerReading:
     """The last proof that this member signed contradicting messages: their height, and the block's time in ms."""
     cel_coming: tuple[tuple[int, str], ...] = ()
     """Versions of CEL that are needed from a future height on and are not installed here."""
+    protocol: int = LATEST
+    """The ledger's protocol version."""
+    upgrade_votes: dict[int, tuple[str, ...]] = field(default_factory=dict)
+    """The supporters of each open motion to upgrade it, by version."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,9 +2,9 @@
 
 from node.edge.transport.versions import Versions
 
-PROTOCOL_VERSIONS = Versions(10, 10)
-"""The supported versions of the protocol. Add a version for each change that older nodes cannot read, or that changes
-what is valid."""
+PROTOCOL_VERSIONS = Versions(11, 11)
+"""The supported versions of the wire protocol. Add a version for each change that older daemons cannot read or would
+compute differently. The ledger's rules have a version of their own: see `node.ledger.protocol`."""
 SOFTWARE_CHARACTERS_MAX = 32
 
 CONTROL_MESSAGE_BYTES_MAX = 2 << 20

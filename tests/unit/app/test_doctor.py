@@ -22,6 +22,7 @@ from node.app.moments import DAY_MS
 from node.app.settings import Folder, Settings, write_settings
 from node.base.types import OrgId
 from node.ledger.contracts.membership import Revoke, State, Suspend, card_of, certificates_of, fingerprint
+from node.ledger.protocol import LATEST
 from tests.tools.society import Society
 
 NOW_MS = 1_800_000_000_000
@@ -118,7 +119,19 @@ def test_a_healthy_member_has_only_good_news_from_every_area():
     findings = examine(HEALTHY)
 
     assert {found.severity for found in findings} == {Severity.OK}
-    areas = ["folder", "daemon", "keys", "disk", "ports", "clocks", "links", "quorum", "programs", "versions"]
+    areas = [
+        "folder",
+        "daemon",
+        "keys",
+        "disk",
+        "ports",
+        "clocks",
+        "links",
+        "quorum",
+        "programs",
+        "protocol",
+        "versions",
+    ]
     assert list(dict.fromkeys(found.area for found in findings)) == areas
 
 
@@ -254,6 +267,10 @@ TABLE = {
     "motions": (ledger(motions=2), "waiting", N, "2 open motions"),
     "transactions": (daemon(pending=1), "waiting", N, "1 transaction in"),
     "another CEL to come": (ledger(cel_coming=((250, "0.2.0"),)), "versions", W, "from height 250 on, contracts"),
+    "upgrade pending": (ledger(protocol=1), "protocol", W, "is pending (votes: none)"),
+    "upgrade voted for": (ledger(protocol=1, upgrade_votes={LATEST: ("ada",)}), "protocol", W, "(votes: ada)"),
+    "unknown upgrade": (ledger(upgrade_votes={99: ("bob",)}), "protocol", W, "bob voted for protocol version 99"),
+    "software too old": (ledger(protocol=99), "protocol", P, "uses protocol version 99"),
     "other version": (peers(bob={"software": "0.2.0"}), "versions", N, "bob 0.2.0"),
 }
 

@@ -1,0 +1,110 @@
+"""The protocol version: set by the genesis, raised by vote, and never applied to earlier blocks."""
+
+from dataclasses import replace
+
+import pytest
+
+from node.base.codec import DecodeError, decode, encode
+from node.base.types import CEL_VERSION, Genesis, GenesisBody, Signature
+from node.ledger import apply, protocol
+from node.ledger.contracts.contract import Contract, Frame, Method
+from node.ledger.contracts.membership import Leave, Motion, Upgrade
+from node.ledger.errors import InvalidGenesis, NewerProtocol
+from node.ledger.following import follow
+from node.ledger.genesis import genesis_writes, verify_genesis
+from node.ledger.memory import MemoryState
+from node.ledger.overlay import Overlay
+from node.testing.signing import verify_hash
+from tests.tools.founding import Founding
+from tests.tools.society import Society
+
+ORGS = ["ada", "bob", "cid", "dot"]
+
+
+def replay(society):
+    state, parent = MemoryState(), society.founding.chain
+    state.apply(genesis_writes(society.founding.genesis))
+    for certified in society.certified:
+        state.apply(follow(state, society.founding.chain, parent, certified, verify_hash, CEL_VERSION).writes)
+        parent = certified.block.digest
+    return state
+
+
+def test_a_new_network_starts_at_the_latest_version():
+    assert protocol.in_force(Society(ORGS).state) == protocol.LATEST
+
+
+def test_a_genesis_of_version_1_has_the_released_encoding():
+    body = Founding(protocol=1).body
+    cards = len(body.cards).to_bytes(4, "big") + b"".join(map(encode, body.cards))
+
+    assert encode(body) == encode(body.name) + encode(body.time_ms) + cards + encode(body.parameters)
+
+
+@pytest.mark.parametrize("version", [1, 2, 7])
+def test_the_genesis_carries_its_version(version):
+    genesis = Founding(protocol=version).genesis
+
+    assert decode(Genesis, encode(genesis)).body.protocol == version
+    assert replace(genesis.body, protocol=version + 1).digest != genesis.body.digest
+
+
+def test_version_1_has_only_one_encoding():
+    with pytest.raises(DecodeError):
+        decode(GenesisBody, b"\xff" + encode(1) + encode(Founding(protocol=1).body))
+
+
+@pytest.mark.parametrize("version", [0, protocol.LATEST + 1])
+def test_a_genesis_with_an_unsupported_version_is_rejected(version):
+    with pytest.raises(InvalidGenesis, match=f"protocol version {version}"):
+        verify_genesis(Founding(protocol=version).genesis, verify_hash)
+
+
+def test_an_upgrade_needs_a_quorum_and_the_chain_still_replays():
+    society = Society(ORGS, protocol=1)
+
+    for org in ORGS[:2]:
+        assert society.call(org, "upgrade", Upgrade(2)).accepted
+    before = protocol.in_force(society.state)
+    assert society.call("cid", "upgrade", Upgrade(2)).accepted
+
+    assert (before, protocol.in_force(society.state)) == (1, 2)
+    assert replay(society).values == society.state.values
+
+
+@pytest.mark.parametrize("version", [-1, 1, 2])
+def test_there_is_no_downgrade(version):
+    assert Society(ORGS, protocol=2).call("ada", "upgrade", Upgrade(version)).code == "not-newer"
+
+
+def test_a_lower_upgrade_in_the_same_block_does_not_undo_a_higher_one():
+    society = Society(ORGS, protocol=1)
+
+    society.extend(*(society.sign(org, "upgrade", Upgrade(version)) for version in (3, 2) for org in ORGS[:3]))
+
+    assert protocol.in_force(society.state) == 3
+
+
+def test_support_refuses_an_upgrade_as_released_versions_did():
+    assert Society(ORGS, protocol=1).call("ada", "support", encode(Upgrade(2), Motion)).code == "bad-payload"
+
+
+@pytest.mark.parametrize(("version", "code"), [(1, "unknown-method"), (2, "ok")])
+def test_a_new_method_is_unknown_before_its_version(version, code):
+    society = Society(ORGS, protocol=version)
+    at = society.position()
+    frame = Frame(at.chain, at.height, at.time_ms, at.members, at.members, at.parameters, verify_hash)
+    contracts = {"new": Contract("new", {"call": Method(Leave, lambda context, call: None, since=2)})}
+    transaction = replace(society.sign("ada", "call", Leave(), contract="new"), signature=Signature(bytes(64)))
+
+    assert apply.run_transaction(Overlay(society.state), contracts, frame, transaction).code == code
+
+
+def test_blocks_of_an_unsupported_version_are_not_executed():
+    society = Society(ORGS)
+    society.pass_motion(Upgrade(protocol.LATEST + 1))
+    replay(society)
+    society.blocks(1)
+
+    with pytest.raises(NewerProtocol, match=r"from height 2 on.*install a newer Lepton"):
+        replay(society)
