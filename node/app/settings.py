@@ -110,7 +110,7 @@ class Learning(_Strict):
     """`[learning]`: the processes that train this member's models."""
 
     memory_mb: Annotated[int, Field(ge=500)] | None = None
-    """The most private memory of each process; its libraries take about 300."""
+    """The memory limit of each job's processes together; their libraries take about 300."""
     device: Literal["auto", "cpu", "cuda", "mps"] = "auto"
     """What large models are trained on: `auto` takes a GPU that PyTorch can use, else the processor."""
     threads: Annotated[int, Field(ge=1)] | None = None
