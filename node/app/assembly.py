@@ -32,7 +32,7 @@ from node.app.vaults import vault_of, write_private
 from node.app.versions import installed_cel_version
 from node.base.crypto import verify
 from node.base.ports import BulkServer, Clock, OnLink, OnMessage, Transport, Writes
-from node.base.types import Card, Digest, Genesis, Height, OrgId, Statement, chain_id
+from node.base.types import Card, Digest, Genesis, Height, OrgId, Statement, TrainingProgress, chain_id
 from node.edge.storage import (
     FileSealer,
     FileVoteLog,
@@ -53,6 +53,7 @@ from node.engine.loop import Engine
 from node.engine.reaching import Reaching
 from node.engine.replica import Replica
 from node.engine.submitter import Submitter
+from node.engine.supervisor import Supervisor
 from node.engine.sync import SnapshotSync, Terms
 from node.engine.tasks import Leaving, TaskEngine
 from node.engine.tasks import Parts as TaskParts
@@ -148,6 +149,7 @@ class MemberNode:
         self._unfit: str | None = None
         self._log = log.bind(org=self.org)
         self._stack = AsyncExitStack()
+        self.supervisor = Supervisor(lambda part, error: self._log.error("unexpected error", part=part, exc_info=error))
 
     async def open(self) -> None:
         """Open the files, create all parts and start the transport. On an error, closes everything and raises it."""
@@ -162,7 +164,7 @@ class MemberNode:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.engine.run())
             for capability in self.capabilities:
-                group.create_task(capability.run())
+                group.create_task(self.supervisor.run(capability))
 
     async def close(self) -> None:
         """Close all parts."""
@@ -222,7 +224,7 @@ class MemberNode:
             self.transport,
             clock,
             on_commit=self._committed,
-            on_heard=lambda peer, heard: self.training.on_heard(peer, heard),
+            on_heard=self._heard,
             on_fault=FaultLog(self._log_fault, time.monotonic).note,
             on_cut=lambda cut: self._log.warning("peer cut off", peer=cut.peer, seconds=cut.seconds, reason=cut.reason),
             on_evidence=self._caught,
@@ -355,6 +357,7 @@ class MemberNode:
             transport=self.transport,
             capabilities=self.capabilities,
             members=members.orgs,
+            failures=self.supervisor.failures,
         )
         self.backend = Backend(
             self._folder,
@@ -400,6 +403,10 @@ class MemberNode:
     def _link_changed(self, peer: OrgId, up: bool) -> None:
         self.engine.link_changed(peer, up)
 
+    def _heard(self, peer: OrgId, heard: TrainingProgress) -> None:
+        with self.supervisor.containing(self.training):
+            self.training.on_heard(peer, heard)
+
     def _log_fault(self, peer: OrgId, reason: str, left_out: int) -> None:
         self._log.warning("peer fault", peer=peer, reason=reason, left_out=left_out)
 
@@ -427,7 +434,8 @@ class MemberNode:
             self._recheck()
         self._say_if_unfit()
         for capability in self.capabilities:
-            capability.on_block(height, writes)
+            with self.supervisor.containing(capability):
+                capability.on_block(height, writes)
         self.exchange.changed()
 
     def _recheck(self) -> None:

@@ -5,7 +5,7 @@ import dataclasses
 import hashlib
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
 import node
@@ -15,6 +15,8 @@ from node.edge.telemetry import open_files, resident_mb
 from node.edge.transport import LinkHealth, TransportHealth
 from node.engine.capability import Capability
 from node.engine.loop import Engine
+
+FAILURE_CHARACTERS_MAX = 300
 
 
 class Linked(Protocol):
@@ -39,8 +41,9 @@ class StatusReader:
         transport: Linked,
         capabilities: Sequence[Capability],
         members: Callable[[], tuple[OrgId, ...]],
+        failures: Mapping[str, Exception],
     ) -> None:
-        """`members` returns all organisations that may connect."""
+        """`members` returns all organisations that may connect; `failures` is `Supervisor.failures`."""
         self._org = org
         self._network = network
         self._chain = chain
@@ -49,6 +52,7 @@ class StatusReader:
         self._transport = transport
         self._capabilities = capabilities
         self._members = members
+        self._failures = failures
         self._started_s = time.monotonic()
 
     def read(self) -> dict[str, Any]:
@@ -71,6 +75,7 @@ class StatusReader:
             "halted": replica.is_halted,
             "unfit_because": replica.why_unfit,
             **{name: value for capability in self._capabilities for name, value in capability.status().items()},
+            "failures": {part: repr(error)[:FAILURE_CHARACTERS_MAX] for part, error in self._failures.items()},
             "peers": self._peers(health),
             "agreement": self._agreement(),
             "refused": dict(health.refused),

@@ -17,7 +17,10 @@ class Capability:
     """Does nothing by itself: a capability overrides what it needs."""
 
     async def run(self) -> None:
-        """Work until cancelled. Raises `OSError` if the disk fails, which ends the daemon."""
+        """Work until cancelled. Raises `OSError` if the disk fails, which ends the daemon.
+
+        After any other error it is called again: see `node.engine.supervisor`.
+        """
         await asyncio.Event().wait()
 
     def on_block(self, height: Height, writes: Writes | None) -> None:

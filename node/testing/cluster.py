@@ -200,12 +200,14 @@ class Cluster:
         return member
 
     async def until(self, holds: Callable[[], bool], timeout_s: float = WAIT_S) -> None:
-        """Wait until `holds()` is true. Raises `TimeoutError`, or the error with which a member ended."""
+        """Wait until `holds()` is true. Raises `TimeoutError`, or a member's unexpected error."""
         async with asyncio.timeout(timeout_s):
             while not holds():
                 for member in self.running:
                     if member.work is not None and member.work.done():
                         await member.work
+                    for error in member.up.supervisor.failures.values():
+                        raise error
                 await asyncio.sleep(POLL_S)
 
     async def until_height(self, height: int, timeout_s: float = WAIT_S) -> None:

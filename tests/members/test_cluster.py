@@ -14,6 +14,7 @@ from node.base.types import (
     Transactions,
     transaction_signing_bytes,
 )
+from node.engine.capability import Capability
 from node.engine.loop import SubmissionRefused
 from node.ledger.contracts.sharing import Register
 from node.testing.cluster import WAIT_S, Cluster
@@ -127,3 +128,18 @@ async def test_hundreds_that_wait_at_the_others_are_included_beside_what_is_sign
 def _is_registered(cluster: Cluster, name: str) -> bool:
     state = cluster["m4"].up.store.state
     return state.get(f"sharing/data/{name}".encode()) is not None
+
+
+async def test_consensus_outlasts_a_capability_that_fails_at_every_block():
+    class Broken(Capability):
+        def on_block(self, height, writes):
+            raise IndexError("a bug")
+
+    async with Cluster(members=1, network="memory") as cluster:
+        member = cluster["m1"]
+        member.up.capabilities.append(Broken())
+
+        records = [await member.submit("sharing", "register", register(name)) for name in ("one", "two")]
+
+        assert [record.receipt.accepted for record in records] == [True, True]
+        assert member.up.backend.status()["failures"] == {"Broken": "IndexError('a bug')"}

@@ -70,6 +70,9 @@ def daemon(seen: Snapshot) -> Iterator[Finding]:
             yield Finding("daemon", Severity.WARNING, says, advice)
         else:
             yield Finding("daemon", Severity.OK, says)
+        for part, error in seen.daemon.failures.items():
+            advice = "report it as a bug, with the traceback from the log, and restart the daemon"
+            yield Finding("daemon", Severity.PROBLEM, f"unexpected error in {part}: {error}", advice)
     elif seen.daemon_failure is not None:
         advice = (
             "wait some seconds if it was just started; else read the end of its log; if it is suspended (SIGSTOP), "
@@ -241,6 +244,10 @@ def programs(seen: Snapshot) -> Iterator[Finding]:
     """Whether this machine can put walls around other people's programs."""
     if seen.unconfined_because is None:
         yield Finding("programs", Severity.OK, "programs of other members would run confined, by bubblewrap")
+    elif seen.allows_unconfined:
+        says = f"other members' programs run without a sandbox and can read your keys: {seen.unconfined_because}"
+        advice = "install bubblewrap, or remove `unconfined = true` from node.toml"
+        yield Finding("programs", Severity.WARNING, says, advice)
     else:
         says = f"programs of other members can't be confined here: {seen.unconfined_because}"
         yield Finding("programs", Severity.NOTE, says, f"to train jobs that bring one, {ADVICE}")

@@ -78,6 +78,7 @@ async def gather(root: Path) -> Snapshot:
         own_ports=tuple(ports[address] for address in addresses),
         listen_port=ports[listen],
         unconfined_because=await asyncio.to_thread(why_not),
+        allows_unconfined=settings.learning.unconfined,
         lepton=f"lepton --dir {shlex.quote(str(root))}",
     )
 
@@ -312,6 +313,7 @@ def daemon_reading(status: dict[str, Any]) -> DaemonReading:
         halted=bool(status.get("halted")),
         unfit_because=status.get("unfit_because"),
         reached_by={peer: tuple(found) for peer, found in status.get("reached_by", {}).items()},
+        failures=status.get("failures", {}),
     )
 
 

@@ -151,6 +151,8 @@ class DaemonReading:
     unfit_because: str | None = None
     reached_by: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """At which of this member's addresses each peer that tried found it."""
+    failures: dict[str, str] = field(default_factory=dict)
+    """The last unexpected error of each part of the daemon."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,5 +176,7 @@ class Snapshot:
     """The address in `listen`; open if something answers there."""
     unconfined_because: str | None = None
     """Why this machine can't confine other people's programs; None if it can."""
+    allows_unconfined: bool = False
+    """Whether `unconfined = true` lets them run without the sandbox in that case."""
     lepton: str = "lepton"
     """The beginning of a command for this member, for use in advice."""

@@ -271,6 +271,13 @@ TABLE = {
     "upgrade voted for": (ledger(protocol=1, upgrade_votes={LATEST: ("ada",)}), "protocol", W, "(votes: ada)"),
     "unknown upgrade": (ledger(upgrade_votes={99: ("bob",)}), "protocol", W, "bob voted for protocol version 99"),
     "software too old": (ledger(protocol=99), "protocol", P, "uses protocol version 99"),
+    "no sandbox": (
+        replace(HEALTHY, unconfined_because="no bubblewrap", allows_unconfined=True),
+        "programs",
+        W,
+        "without a sandbox",
+    ),
+    "bug": (daemon(failures={"TaskEngine": "IndexError()"}), "daemon", P, "unexpected error in TaskEngine"),
     "other version": (peers(bob={"software": "0.2.0"}), "versions", N, "bob 0.2.0"),
 }
 
