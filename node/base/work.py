@@ -19,6 +19,8 @@ FILES_BYTES_MAX: Final = 64 << 20
 FILES_MAX: Final = 100
 """Files that one item may write."""
 FILE_NAME_BYTES_MAX: Final = 200
+SEEDS: Final = 1 << 32
+"""numpy accepts seeds of 32 bits."""
 
 Function = Literal["run", "split", "combine"]
 
@@ -57,8 +59,8 @@ class WorkRange:
     """Items of one task that this member runs.
 
     `run` is called for each item. `split` and `combine` run in the same way, where the owner needs them, as a range of
-    one item: `(None,)` gives the list of items, and `([value, ...],)` the combined value. A program without `combine`
-    gives the values back as they are.
+    one item: `(None,)` gives the list of items, and `([value, ...],)` the combined value. With `data`, `combine` reads
+    the list of values from that JSON file instead. A program without `combine` gives the values back as they are.
     """
 
     program: WorkProgram
@@ -83,6 +85,14 @@ class WorkRange:
     """What all ranges of the pool may take together. None: all that the engine has."""
     is_urgent: bool = False
     """Whether it gets the next free place, before the ranges that wait."""
+    seed: int | None = None
+    """Seeds `random`, numpy and torch before the first item; later items count up from it. None: no seeding."""
+    is_repeat: bool = False
+    """Whether the items are repetitions of one item: they share a seed, and run in turn in a new process."""
+
+    def seed_of(self, index: int) -> int | None:
+        """The seed of the item at this place in `items`."""
+        return None if self.seed is None else (self.seed + (0 if self.is_repeat else index)) % SEEDS
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Final
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
+from pydantic import AfterValidator, BaseModel, ConfigDict, FailFast, ValidationError
 
 from node.base.documents import read_json
 from node.base.environment import child_environment
@@ -48,8 +48,8 @@ class _Answer(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
     failure: str | None
-    files: list[FileName]
-    parts: list[int]
+    files: Annotated[list[FileName], FailFast()]
+    parts: Annotated[list[int], FailFast()]
 
 
 class Worker:
@@ -71,6 +71,8 @@ class Worker:
             "CUDA_VISIBLE_DEVICES": ",".join(map(str, gpus)),
             # Arrow's own pool reserves a gigabyte at once, which a limit on memory would count.
             "ARROW_DEFAULT_MEMORY_POOL": "system",
+            # The order of a set of strings must be the same wherever an item runs.
+            "PYTHONHASHSEED": "0",
         }
         walls, scratch = Confined(list(command("node.edge.compute.child"))), None
         files = {name: f"{FILES}/{name}" for name in work.files}
@@ -93,6 +95,8 @@ class Worker:
             raise WorkError(f"The program's process cannot be started: {error}") from error
         finally:
             walls.close()
+        limit = work.needs.memory_bytes
+        process.watch_memory(limit, f"It took more memory than the {limit >> 20} MiB that it may.")
         worker = cls(process, work, scratch)
         header = {"function": work.function, "memory_bytes": work.needs.memory_bytes, "data": data, "files": files}
         config = json.dumps(dict(work.config)).encode()
@@ -114,9 +118,8 @@ class Worker:
 
     async def run(self, index: int, item: Any, work: WorkRange) -> ItemResult:
         """Run an item of a range. If it fails by more than an error in the program, the process has ended."""
-        return await self._ask(
-            {"function": work.function}, [json.dumps(item).encode()], work.item_timeout_s, index, work.out
-        )
+        header = {"function": work.function, "seed": work.seed_of(index)}
+        return await self._ask(header, [json.dumps(item).encode()], work.item_timeout_s, index, work.out)
 
     def stop(self, why: str) -> None:
         """End it in the middle of its item, which fails for this reason."""
