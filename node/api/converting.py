@@ -96,6 +96,8 @@ def _converted(
         if run.refused:
             raise NotConverted(source.name, run.refused, run.shown)
     progress(source.size_bytes, source.size_bytes)
+    for note in writer.notes:
+        session.say(note)
     checked = Checked(str(out), schema, columns, run.fitting.result()) if schema else None
     return Converted(before, after, run.rows, checked)
 

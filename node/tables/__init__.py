@@ -10,16 +10,19 @@ from node.tables.drafting import DraftColumn, draft_columns
 from node.tables.errors import TableError
 from node.tables.fitting import Fit, Fitting, Misfit, range_words
 from node.tables.layout import GAPS, is_gap
-from node.tables.matching import with_categories
+from node.tables.matching import category_patterns, literal, padded, with_categories
+from node.tables.notation import DATABASE_GAPS, GAP_TEXTS
 from node.tables.raw import Batch
 from node.tables.read_as import parse_read_as
 from node.tables.reading import Rows, column_names, open_rows
 from node.tables.sources import TableSource, file_source
 from node.tables.typed import as_python, as_text, plain, typed, with_types
-from node.tables.writing import open_writer
+from node.tables.writing import open_writer, with_output_types
 
 __all__ = [
+    "DATABASE_GAPS",
     "GAPS",
+    "GAP_TEXTS",
     "Batch",
     "Conversions",
     "Converter",
@@ -32,18 +35,22 @@ __all__ = [
     "TableSource",
     "as_python",
     "as_text",
+    "category_patterns",
     "cause_of",
     "column_names",
     "draft_columns",
     "file_source",
     "is_gap",
+    "literal",
     "open_rows",
     "open_writer",
+    "padded",
     "parse_read_as",
     "plain",
     "range_words",
     "read_conversions",
     "typed",
     "with_categories",
+    "with_output_types",
     "with_types",
 ]

@@ -10,6 +10,7 @@ from pyarrow import csv
 from node.tables.ahead import one_ahead
 from node.tables.encoding import find_encoding, text_pieces
 from node.tables.errors import TableError
+from node.tables.formulas import unescape_formula, unescape_formulas
 from node.tables.layout import (
     find_layout,
     find_separator,
@@ -44,15 +45,16 @@ def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
     if read_as.separator is None:
         require_one_column(layout.names, source.name)
     skipped_bytes = ends[layout.rows_at - 1]
+    names = tuple(map(unescape_formula, layout.names))
 
     def batches() -> Iterator[Batch]:
         pieces = text_pieces(source, encoding)
         if is_old_mac:
             pieces = ((piece.replace(b"\r", b"\n"), read) for piece, read in pieces)
-        return one_ahead(_batches(source.name, whole_rows(pieces, source.name), layout.names, separator, skipped_bytes))
+        return one_ahead(_batches(source.name, whole_rows(pieces, source.name), names, separator, skipped_bytes))
 
     return RawTable(
-        layout.names,
+        names,
         batches,
         (*_form(source.name, separator, encoding), *layout.notes),
         is_sheet=True,
@@ -147,4 +149,6 @@ def _parsed(
             ) from error
         raise TableError(f"{name}, after row {last}: {str(error).splitlines()[0]}") from error
     (batch,) = table.combine_chunks().to_batches() or [pa.RecordBatch.from_pylist([], schema=table.schema)]
-    return batch
+    if b"'" not in rows:
+        return batch
+    return pa.RecordBatch.from_arrays([unescape_formulas(column) for column in batch.columns], names=names)

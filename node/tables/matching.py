@@ -12,6 +12,15 @@ from typing import Any
 
 import pyarrow as pa
 
+from node.tables.tidying import BLANKS
+
+_SPACE = r"[\t-\r\x1c-\x1f\x85\pZ]"
+"""What `str.split` splits at."""
+_PADDING = _SPACE[:-1] + "".join(rf"\x{{{ord(blank):x}}}" for blank in BLANKS) + "]*"
+_FULL_WIDTH = 0xFEE0
+"""The distance from a printable ASCII character to its full-width form."""
+_FORMULA_SIGNS = ("=", "+", "-", "@")
+
 
 def match_names(wanted: Sequence[str], found: Sequence[str]) -> dict[str, str]:
     """The wanted spelling of each name in `found` that matches one in `wanted`."""
@@ -33,8 +42,60 @@ def with_categories(cells: Any, categories: Sequence[str]) -> Any:
     return pa.array([spelled.get(text, text) for text in there], pa.string()).take(packed.indices)
 
 
+def category_patterns(categories: Sequence[str]) -> list[str]:
+    """For each category, an RE2 pattern of the raw cells that are read as it: for matching outside of Python.
+
+    Of Unicode's compatibility forms it covers the category's own, and full-width ASCII.
+    """
+    spellings = Counter(map(_folded, categories))
+    patterns = []
+    for category in categories:
+        folded = _folded(category)
+        # No cell is exactly equal to a category with blanks around it: the reader removes them.
+        forms = ["".join(map(_composed_or_not, category))] if category == category.strip(BLANKS) else []
+        if spellings[folded] == 1:
+            apostrophes = "'*" if folded.startswith(_FORMULA_SIGNS) else ""
+            own = " ".join(category.split())
+            texts = [folded] if own.casefold() == folded else [folded, own]
+            forms += [f"(?i:{apostrophes}{_any_spelling(text)})" for text in texts]
+        patterns.append(padded("|".join(forms)))
+    return patterns
+
+
+def padded(pattern: str) -> str:
+    """An RE2 pattern that also allows the blanks that the reader removes around a cell."""
+    return f"{_PADDING}(?:{pattern}){_PADDING}"
+
+
+def literal(text: str) -> str:
+    """An RE2 pattern of exactly this text."""
+    return "".join(one if one.isascii() and one.isalnum() else rf"\x{{{ord(one):x}}}" for one in text)
+
+
+def _any_spelling(text: str) -> str:
+    parts = []
+    for part in re.findall("ss|.", text, re.DOTALL):
+        if part == " ":
+            parts.append(f"{_SPACE}+")
+        elif part == "ss":
+            # Case folding turns ß into ss, but RE2 only folds one character into one.
+            parts.append(f"(?:{_any_spelling('s') * 2}|ß)")
+        elif "!" <= part <= "~":
+            parts.append(f"[{literal(part + chr(ord(part) + _FULL_WIDTH))}]")
+        else:
+            parts.append(_composed_or_not(part))
+    return "".join(parts)
+
+
+def _composed_or_not(character: str) -> str:
+    decomposed = unicodedata.normalize("NFD", character)
+    return literal(character) if decomposed == character else f"(?:{literal(character)}|{literal(decomposed)})"
+
+
 def _folded(text: str) -> str:
-    return " ".join(unicodedata.normalize("NFKC", text).casefold().split())
+    folded = " ".join(unicodedata.normalize("NFKC", text).casefold().split())
+    # A model may know a category with the apostrophe that escapes a formula, which the CSV reader removes.
+    return folded.lstrip("'") if folded.lstrip("'").startswith(_FORMULA_SIGNS) else folded
 
 
 def _matched(

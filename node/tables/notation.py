@@ -85,10 +85,12 @@ _FEW = 100
 """So many cells are enough to decide that a column is text."""
 _ODD_MAX = 20
 """Texts among numbers or dates that are kept in order to explain them."""
-_GAP_TEXTS = pa.array(
+GAP_TEXTS: Final = tuple(
     sorted({text for gap in GAPS for text in (gap, gap.upper(), gap.title())} | {"NaN", "NaT", "k.A.", "k. A.", "N/a"})
 )
-_DATABASE_GAPS = frozenset({"NULL", "\\N", "#NULL!", "<NA>"})
+"""Texts that mean "missing" among numbers and dates, and then may mean it in the file's text columns, too."""
+_GAP_TEXTS = pa.array(GAP_TEXTS)
+DATABASE_GAPS: Final = frozenset({"NULL", "\\N", "#NULL!", "<NA>"})
 """Databases and statistics programs write these in text columns, too."""
 
 
@@ -144,7 +146,7 @@ class Survey:
         proven = {
             gap for name, column in self._columns.items() if not column.is_mostly_text for gap in found[name].gaps
         }
-        certain = {*_DATABASE_GAPS, *gaps, *(gap for gap in proven if not gap.isalpha())}
+        certain = {*DATABASE_GAPS, *gaps, *(gap for gap in proven if not gap.isalpha())}
         for name, column in self._columns.items():
             if name in texts:
                 found[name] = Notation(is_untidy=found[name].is_untidy, gaps=found[name].gaps)

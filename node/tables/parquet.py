@@ -1,6 +1,8 @@
-"""Reads Parquet files, whose columns have types."""
+"""Reads Parquet files, whose columns have types. Each is returned in one Arrow type, whichever program wrote it."""
 
 from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -9,6 +11,7 @@ from pyarrow import parquet
 from node.tables.errors import TableError
 from node.tables.raw import BATCH_CELLS, Batch, RawTable
 from node.tables.sources import TableSource
+from node.tables.typed import normalized
 
 _BUFFER_BYTES = 1 << 20
 _INDEX = "__index_level_0__"
@@ -17,32 +20,56 @@ _INDEX = "__index_level_0__"
 
 def read_parquet(source: TableSource) -> RawTable:
     """The table in the file. Raises `TableError`."""
+    with _opened(source) as table:
+        names = tuple(table.schema_arrow.names)
+    index = _INDEX if _INDEX in names else None
+    notes = (f"the column {_INDEX} only counts the rows for pandas: it is skipped",) if index else ()
+    return RawTable(names, lambda: _batches(source, names), notes, counter=index)
+
+
+@contextmanager
+def _opened(source: TableSource) -> Iterator[Any]:
     with source.open() as file:
         try:
-            found = parquet.read_schema(pa.PythonFile(file, mode="r"))
+            table = parquet.ParquetFile(
+                pa.PythonFile(file, mode="r"),
+                # These two keep the library from loading whole columns or row groups into memory.
+                buffer_size=_BUFFER_BYTES,
+                pre_buffer=False,
+                # Spark's timestamps: in nanoseconds, the default, years outside 1677 to 2262 overflow silently.
+                coerce_int96_timestamp_unit="us",
+                page_checksum_verification=True,
+            )
         except (pa.ArrowException, OSError, UnicodeDecodeError) as error:
             raise TableError(f"{source.name} is no Parquet file: {_line(error)}") from error
+        with table:
+            yield table
 
-    def batches() -> Iterator[Batch]:
-        first = 1
-        # These options keep the library from loading whole columns or row groups into memory.
-        with (
-            source.open() as file,
-            parquet.ParquetFile(pa.PythonFile(file, mode="r"), buffer_size=_BUFFER_BYTES, pre_buffer=False) as table,
-        ):
-            rows_in_all = max(1, table.metadata.num_rows)
-            size = max(1, min(1 << 14, BATCH_CELLS // max(1, len(found.names))))
-            try:
-                for cells in table.iter_batches(batch_size=size, use_threads=False):
-                    rows = np.arange(first, first + cells.num_rows, dtype=np.int64)
-                    first += cells.num_rows
-                    yield Batch(rows, cells, (), source.size_bytes * (first - 1) // rows_in_all)
-            except (pa.ArrowException, UnicodeDecodeError) as error:
-                raise TableError(f"{source.name}, after row {first - 1}: {_line(error)}") from error
 
-    index = _INDEX if _INDEX in found.names else None
-    notes = (f"the column {_INDEX} only counts the rows for pandas: it is skipped",) if index else ()
-    return RawTable(tuple(found.names), batches, notes, counter=index)
+def _batches(source: TableSource, names: tuple[str, ...]) -> Iterator[Batch]:
+    size = max(1, min(1 << 14, BATCH_CELLS // max(1, len(names))))
+    count = 0
+    with _opened(source) as table:
+        total = table.metadata.num_rows
+        try:
+            for cells in table.iter_batches(batch_size=size, use_threads=False):
+                # The library does not check that text is UTF-8.
+                cells.validate(full=True)
+                rows = np.arange(count + 1, count + 1 + cells.num_rows, dtype=np.int64)
+                cells = pa.RecordBatch.from_arrays([normalized(column) for column in cells.columns], names=names)
+                count += cells.num_rows
+                yield Batch(rows, cells, (), source.size_bytes * count // max(1, total))
+        except (pa.ArrowException, OSError, UnicodeDecodeError) as error:
+            # The library reports a damaged page as an OSError without a number; one with a number is the disk's.
+            if isinstance(error, OSError) and error.errno is not None:
+                raise
+            raise _damaged(source, count, _line(error)) from error
+    if count != total:
+        raise _damaged(source, count, f"its footer declares {total} rows")
+
+
+def _damaged(source: TableSource, row: int, reason: str) -> TableError:
+    return TableError(f"{source.name} is damaged after row {row} ({reason}): copy or export it again")
 
 
 def _line(error: Exception) -> str:

@@ -6,6 +6,7 @@ cell, null and NaN are missing. `notation` has already rewritten decimal commas 
 
 from collections.abc import Mapping
 from typing import Any, Final
+from uuid import UUID
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -63,14 +64,28 @@ _NUMBER: Final = r"^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,3})?$"
 _CLOCK = r"([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9](\.[0-9]{1,6})?)?"
 _ZONE = r"(Z|[+-][0-9]{2}:[0-9]{2})"
 _TIME: Final = f"^[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}[T ]{_CLOCK}{_ZONE}?$"
+_IDENTIFIER: Final = r"^([0-9]+[eE][0-9]+|0[0-9]+|-?[0-9]{16,}(\.[0-9]*)?|\+[0-9]{7,})$"
+"""Parses as a number but would not survive as a float: codes such as 12E3 and 007, long keys, phone numbers."""
+
+
+def normalized(cells: Any) -> Any:
+    """The same values in one of Arrow's equivalent types: `string`, `binary`, and no dictionary or extension type."""
+    if pa.types.is_dictionary(cells.type):
+        cells = cells.dictionary_decode()
+    if cells.type == pa.uuid():
+        return pa.array([raw and str(UUID(bytes=raw)) for raw in cells.storage.to_pylist()], pa.string())
+    if isinstance(cells.type, pa.BaseExtensionType):
+        cells = cells.storage
+    if pa.types.is_large_string(cells.type) or pa.types.is_string_view(cells.type):
+        return cells.cast(pa.string())
+    if pa.types.is_large_binary(cells.type) or pa.types.is_binary_view(cells.type):
+        return cells.cast(pa.binary())
+    return cells
 
 
 def plain(cells: Any) -> Any:
-    """The cells with dictionary encoding removed, one type for text, and null for NaN."""
-    if pa.types.is_dictionary(cells.type):
-        cells = cells.dictionary_decode()
-    if pa.types.is_large_string(cells.type) or pa.types.is_string_view(cells.type):
-        return cells.cast(pa.string())
+    """`normalized` cells with one type for floats, and null for NaN."""
+    cells = normalized(cells)
     if pa.types.is_null(cells.type):
         return cells.cast(pa.string())
     if pa.types.is_float16(cells.type) or pa.types.is_float32(cells.type):
@@ -114,6 +129,24 @@ def with_types(table: Any, types: Mapping[str, str]) -> Any:
     return pa.table(columns, names=table.column_names)
 
 
+def with_lossless_types(table: Any, types: Mapping[str, str], *, has_zones: bool) -> Any:
+    """Like `with_types`, for a table that is written: a column stays text if the conversion would change a value.
+
+    Times without a zone get none. Times with a zone stay text unless the format `has_zones`.
+    """
+    converted = with_types(table, types)
+    columns = []
+    for before, after in zip(table.columns, converted.columns, strict=True):
+        if before.type != after.type and pa.types.is_floating(after.type) and _any_match(before, _IDENTIFIER):
+            columns.append(before)
+        elif before.type != after.type and pa.types.is_timestamp(after.type):
+            zoned = after if has_zones else before
+            columns.append(zoned if _any_match(before, f"{_ZONE}$") else after.cast(pa.timestamp("us")))
+        else:
+            columns.append(after)
+    return pa.table(columns, names=table.column_names)
+
+
 def as_python(cells: Any) -> list[Any]:
     """The cells as Python values; as texts if Python has no such time (nanoseconds, or years after 9999)."""
     try:
@@ -121,6 +154,10 @@ def as_python(cells: Any) -> list[Any]:
     except (ValueError, OverflowError):
         values = cells.cast(pa.string()).to_pylist()
     return values
+
+
+def _any_match(cells: Any, pattern: str) -> bool:
+    return bool(pc.any(pc.match_substring_regex(cells, pattern)).as_py())
 
 
 def _none(cells: Any) -> Any:

@@ -12,6 +12,7 @@ from openpyxl import load_workbook
 from openpyxl.utils.exceptions import InvalidFileException
 
 from node.tables.errors import TableError
+from node.tables.excel import unescape_text
 from node.tables.layout import SAMPLE_ROWS, find_layout
 from node.tables.raw import BATCH_CELLS, Batch, BrokenRows, RawTable, text_batch
 from node.tables.read_as import ReadAs
@@ -107,6 +108,8 @@ def _text(value: Any) -> str | None:
     match value:
         case None | "":
             return None
+        case str():
+            return unescape_text(value)
         case bool():
             return "true" if value else "false"
         case datetime.datetime() if value.time() == datetime.time():

@@ -1,13 +1,13 @@
 """Writes tables to a new file: CSV, Parquet, JSON lines or an Excel workbook, by the ending of its name.
 
 The file appears under its name only when all of it is written and synced; after a failure there is none. Only its owner
-can read it, since it holds rows.
+can read it, since it holds rows. Spreadsheets do not evaluate any of its text as a formula.
 """
 
 import io
 import json
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, BinaryIO, Protocol
@@ -15,22 +15,27 @@ from typing import Any, BinaryIO, Protocol
 import pyarrow as pa
 import pyarrow.compute as pc
 from openpyxl import Workbook
-from openpyxl.cell import WriteOnlyCell
-from openpyxl.cell.cell import ILLEGAL_CHARACTERS_RE
 from pyarrow import csv, parquet
 
 from node.base.drafts import draft_of
 from node.base.kinds import TABLE_KINDS
 from node.tables.errors import TableError
-from node.tables.typed import as_python
+from node.tables.excel import excel_cell
+from node.tables.formulas import escape_formulas
+from node.tables.typed import as_python, normalized, with_lossless_types
 
 SHEET_ROWS_MAX = 1 << 20
 """Excel's limit."""
-_STRUCTURAL = '[,\t"\r\n]'
+_STRUCTURAL = '[,;\t"\r\n]'
 
 
 class TableWriter(Protocol):
     """Writes batches that all have the same columns."""
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """What the user should know about the cells written so far."""
+        return ()
 
     def write(self, cells: Any) -> None:
         """Append a `pyarrow.RecordBatch`."""
@@ -42,15 +47,18 @@ class TableWriter(Protocol):
 
 
 @contextmanager
-def open_writer(path: Path) -> Iterator[TableWriter]:
-    """Write to `path`, which must not exist. Raises `TableError`, `OSError`."""
+def open_writer(path: Path, *, escape: bool = True) -> Iterator[TableWriter]:
+    """Write to `path`, which must not exist. Raises `TableError`, `OSError`.
+
+    `escape=False` leaves formulas in a CSV file as they are: for a program's input, which no spreadsheet opens.
+    """
     kind = TABLE_KINDS.get(path.suffix.lower())
     if kind is None:
         raise TableError(f"{path} is no name for a table: it must end in {', '.join(TABLE_KINDS)}")
     if path.exists():
         raise TableError(f"{path} exists already and is not overwritten: choose another name")
     with draft_of(path) as file:
-        writer = _writer(path, kind, file)
+        writer = _writer(path, kind, file, escape=escape)
         try:
             yield writer
         finally:
@@ -60,11 +68,27 @@ def open_writer(path: Path) -> Iterator[TableWriter]:
         os.fsync(file.fileno())
 
 
-class _CsvWriter:
-    def __init__(self, file: BinaryIO, separator: str) -> None:
+def with_output_types(table: Any, types: Mapping[str, str], path: Path) -> Any:
+    """Convert the text columns of a `pyarrow.Table` to `Rows.types`, where the format of `path` keeps their values."""
+    kind = TABLE_KINDS.get(path.suffix.lower())
+    return table if kind == "csv" else with_lossless_types(table, types, has_zones=kind != "xlsx")
+
+
+class _CsvWriter(TableWriter):
+    def __init__(self, file: BinaryIO, separator: str, *, escape: bool) -> None:
         self._file = file
         self._separator = separator
+        self._escape = escape
+        self._escaped = 0
         self._begun = False
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        note = (
+            f"Put an apostrophe before {self._escaped:,} {'cell' if self._escaped == 1 else 'cells'} that a "
+            "spreadsheet would evaluate as a formula. Lepton removes it when reading; .xlsx and .parquet need none."
+        )
+        return (note,) if self._escaped else ()
 
     def write(self, cells: Any) -> None:
         if not self._begun:
@@ -80,7 +104,17 @@ class _CsvWriter:
     def finish(self) -> None:
         pass
 
+    def _column(self, cells: Any) -> Any:
+        cells = normalized(cells)
+        if pa.types.is_binary(cells.type) or pa.types.is_fixed_size_binary(cells.type):
+            cells = cells.cast(pa.string())
+        if self._escape and pa.types.is_string(cells.type):
+            cells, count = escape_formulas(cells)
+            self._escaped += count
+        return cells
+
     def _write(self, cells: Any) -> None:
+        cells = pa.RecordBatch.from_arrays([self._column(column) for column in cells.columns], names=cells.schema.names)
         # The library quotes every text or none, so quote only if some text needs it.
         texts = [column for column in cells.columns if pa.types.is_string(column.type)]
         quoted = any(pc.any(pc.match_substring_regex(column, _STRUCTURAL)).as_py() for column in texts)
@@ -97,14 +131,14 @@ class _CsvWriter:
         self._file.write(out.getbuffer())
 
 
-class _ParquetWriter:
+class _ParquetWriter(TableWriter):
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
         self._writer: Any = None
 
     def write(self, cells: Any) -> None:
         if self._writer is None:
-            self._writer = parquet.ParquetWriter(self._file, cells.schema, compression="zstd")
+            self._writer = parquet.ParquetWriter(self._file, cells.schema, compression="zstd", write_page_checksum=True)
         self._writer.write_batch(cells)
 
     def finish(self) -> None:
@@ -112,7 +146,7 @@ class _ParquetWriter:
             self._writer.close()
 
 
-class _JsonLinesWriter:
+class _JsonLinesWriter(TableWriter):
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
 
@@ -125,7 +159,7 @@ class _JsonLinesWriter:
         pass
 
 
-class _WorkbookWriter:
+class _WorkbookWriter(TableWriter):
     """Writes an Excel sheet. The library keeps the rows in a temporary file until `finish`."""
 
     def __init__(self, file: BinaryIO) -> None:
@@ -137,7 +171,7 @@ class _WorkbookWriter:
     def write(self, cells: Any) -> None:
         if not self._rows:
             self._append(cells.schema.names)
-        for row in zip(*map(as_python, cells.columns), strict=True):
+        for row in zip(*(as_python(normalized(column)) for column in cells.columns), strict=True):
             self._append(row)
 
     def finish(self) -> None:
@@ -147,19 +181,13 @@ class _WorkbookWriter:
         self._rows += 1
         if self._rows > SHEET_ROWS_MAX:
             raise TableError(f"a sheet has room for {SHEET_ROWS_MAX} rows: write a CSV or Parquet file")
-        self._sheet.append([self._text(value) if isinstance(value, str) else value for value in row])
-
-    def _text(self, value: str) -> Any:
-        cell = WriteOnlyCell(self._sheet, ILLEGAL_CHARACTERS_RE.sub("\N{REPLACEMENT CHARACTER}", value))
-        # Else a text that begins with = would become a formula.
-        cell.data_type = "s"
-        return cell
+        self._sheet.append([excel_cell(self._sheet, value) for value in row])
 
 
-def _writer(path: Path, kind: str, file: BinaryIO) -> TableWriter:
+def _writer(path: Path, kind: str, file: BinaryIO, *, escape: bool) -> TableWriter:
     match kind:
         case "csv":
-            return _CsvWriter(file, "\t" if path.suffix.lower() in (".tsv", ".tab") else ",")
+            return _CsvWriter(file, "\t" if path.suffix.lower() in (".tsv", ".tab") else ",", escape=escape)
         case "parquet":
             return _ParquetWriter(file)
         case "xlsx":
