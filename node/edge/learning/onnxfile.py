@@ -3,9 +3,12 @@
 The graph takes one input for each column, of shape (rows, 1): numbers as double, categories as text, yes and no as 1
 and 0 in double. A gap is NaN, or an empty text. Where a program reads its data itself, the one input `examples` takes
 what its `load_data` gives. This needs the packages of the extra `onnx`.
+
+Cells are interpreted as `table.read_rows` does it, and a run fails on a value which that function rejects.
 """
 
 import math
+import re
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,14 +18,17 @@ from onnx import TensorProto, compose, helper, numpy_helper
 
 from node.edge.learning.modelfile import finite_parameters, open_model
 from node.edge.learning.preparation import Preparation, read_preparation
-from node.edge.learning.recipe import Boolean, Categorical, Numeric, Program
+from node.edge.learning.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Program
 from node.edge.learning.tracing import trace
+from node.tables import DATABASE_GAPS, GAP_TEXTS, category_patterns, literal, padded
 
-OPSET: Final = 18
-ML_OPSET: Final = 3
+OPSET: Final = 20
+"""The first one with RegexFullMatch."""
 IR_VERSION: Final = 10
 """Of 2024, and what PyTorch writes."""
 EXAMPLES: Final = "examples"
+_MISSING, _AMBIGUOUS, _UNKNOWN = -1, -2, -3
+"""Codes of text cells that are none of the categories, which count from 0."""
 
 
 def write_onnx(file: bytes, data: Path | None = None) -> bytes:
@@ -34,7 +40,7 @@ def write_onnx(file: bytes, data: Path | None = None) -> bytes:
     plan = read_preparation(preparation)
     graph = _Graph()
     columns = [part for column in plan.recipe.columns for part in graph.column(plan, column)]
-    features = graph.add("Concat", columns, axis=1) if columns else None
+    features = graph.checked(graph.add("Concat", columns, axis=1)) if columns else None
     if isinstance(plan.recipe.model, Program):
         answers = graph.program(trace(plan, parameters, data, OPSET), features)
     else:
@@ -43,7 +49,7 @@ def write_onnx(file: bytes, data: Path | None = None) -> bytes:
     output = graph.answer(plan, answers)
     model = helper.make_model(
         helper.make_graph(graph.nodes, "lepton", graph.inputs, [output], graph.constants),
-        opset_imports=[helper.make_opsetid("", OPSET), helper.make_opsetid("ai.onnx.ml", ML_OPSET)],
+        opset_imports=[helper.make_opsetid("", OPSET)],
         ir_version=IR_VERSION,
         producer_name="lepton",
     )
@@ -61,12 +67,12 @@ class _Graph:
         self.nodes: list[Any] = []
         self.inputs: list[Any] = []
         self.constants: list[Any] = []
+        self._checks: list[str] = []
 
     def add(self, kind: str, inputs: list[str], **attributes: Any) -> str:
         """One node with one output."""
-        domain = "ai.onnx.ml" if kind == "OneHotEncoder" else ""
         name = f"lepton/{kind}_{len(self.nodes)}"
-        self.nodes.append(helper.make_node(kind, inputs, [name], name=name, domain=domain, **attributes))
+        self.nodes.append(helper.make_node(kind, inputs, [name], name=name, **attributes))
         return name
 
     def constant(self, value: Any, kind: Any = np.float64) -> str:
@@ -74,6 +80,19 @@ class _Graph:
         name = f"lepton/constant_{len(self.constants)}"
         self.constants.append(numpy_helper.from_array(np.asarray(value, kind), name))
         return name
+
+    def checked(self, features: str) -> str:
+        """The same features, made to depend on every check so that no runtime prunes one."""
+        return self.add("Sum", [features, *self._checks])
+
+    def _reject(self, is_invalid: str, reason: str) -> None:
+        """Fail the run if any row is invalid.
+
+        ONNX has no assertion, but an index out of bounds is an error, and the runtime's message names the node.
+        """
+        index = self.add("Cast", [is_invalid], to=TensorProto.INT64)
+        self._checks.append(self.add("Gather", [self.constant([0], np.float32), index]))
+        self.nodes[-1].name = reason
 
     def column(self, plan: Preparation, column: Numeric | Categorical | Boolean) -> list[str]:
         """The features of a column, as `features.features_of` has them."""
@@ -92,6 +111,11 @@ class _Graph:
         gaps = self.add("IsNaN", [column.name])
         for mark in _numbers_among(column.missing):
             gaps = self.add("Or", [gaps, self.add("Equal", [column.name, self.constant(mark)])])
+        is_huge = self.add("Greater", [self.add("Abs", [column.name]), self.constant(VALUE_MAX)])
+        self._reject(
+            self.add("And", [is_huge, self.add("Not", [gaps])]),
+            f"Column {column.name}: a number is infinite or beyond {VALUE_MAX:g}. Pass NaN for a missing value.",
+        )
         values = column.name
         if column.transform == "signed_log":
             logarithm = self.add("Log", [self.add("Add", [self.add("Abs", [values]), self.constant(1)])])
@@ -103,15 +127,29 @@ class _Graph:
         return [self._float(self.add("Where", [gaps, self.constant(0), values]))], self._float(gaps)
 
     def _categorical(self, plan: Preparation, column: Categorical) -> tuple[list[str], str]:
-        kept = plan.categories[column.name]
-        gaps = self.add("ReduceSum", [self._one_hot(column.name, ("", *column.missing)), self.constant([1], np.int64)])
-        return [self._one_hot(column.name, kept)] if kept else [], gaps
+        patterns, codes = zip(*_patterns_of(column), strict=True)
+        matches = [self.add("RegexFullMatch", [column.name], pattern=pattern) for pattern in patterns]
+        first = self.add("ArgMax", [self._float(self.add("Concat", matches, axis=1))], axis=1)
+        code = self.add("Gather", [self.constant(codes, np.int64), first])
 
-    def _one_hot(self, name: str, texts: tuple[str, ...]) -> str:
-        encoded = self.add("OneHotEncoder", [name], cats_strings=list(texts), zeros=1)
-        return self.add("Reshape", [encoded, self.constant([-1, len(texts)], np.int64)])
+        def equals(*wanted: int) -> str:
+            return self.add("Equal", [code, self.constant(wanted, np.int64)])
+
+        if column.unknown == "refuse":
+            self._reject(equals(_UNKNOWN), f"Column {column.name}: a category is unknown to the model.")
+        if column.unknown == "refuse" or column.indicate_missing:
+            # Whether these are missing values or unknown categories depends on a file's other columns.
+            self._reject(
+                equals(_AMBIGUOUS),
+                f"Column {column.name}: a text such as NA, nan or ? is ambiguous. Pass '' for a missing value.",
+            )
+        kept = [column.categories.index(category) for category in plan.categories[column.name]]
+        return [self._float(equals(*kept))] if kept else [], self._float(equals(_MISSING))
 
     def _boolean(self, plan: Preparation, column: Boolean) -> tuple[list[str], str]:
+        zero, one = (self.add("Equal", [column.name, self.constant(number)]) for number in (0, 1))
+        is_valid = self.add("Or", [self.add("Or", [zero, one]), self.add("IsNaN", [column.name])])
+        self._reject(self.add("Not", [is_valid]), f"Column {column.name}: a value is not 1, 0 or NaN.")
         feature = self.constant(0)
         for category, number, value in (("true", 1, 1.0), ("false", 0, -1.0)):
             if category in plan.categories[column.name]:
@@ -174,6 +212,26 @@ class _Graph:
 
     def _float(self, name: str) -> str:
         return self.add("Cast", [name], to=TensorProto.FLOAT)
+
+
+def _patterns_of(column: Categorical) -> list[tuple[str, int]]:
+    """(RE2 pattern, code) in the order in which `table.read_rows` tries them. The last one matches the rest."""
+    known = [*column.categories, *column.missing]
+    codes = [*range(len(column.categories)), *(_MISSING for _ in column.missing)]
+    declared = {text.casefold() for text in known}
+    certain, possible = (
+        [literal(text) for text in sorted(texts) if text.casefold() not in declared]
+        for texts in (DATABASE_GAPS, GAP_TEXTS)
+    )
+    # Beside missing values pandas writes the category 12 as 12.0.
+    whole = [(text, code) for text, code in zip(known, codes, strict=True) if re.fullmatch("-?[0-9]+", text)]
+    return [
+        (padded("|".join(["", *certain])), _MISSING),
+        *zip(category_patterns(known), codes, strict=True),
+        *((padded(rf"{text}\.0+"), code) for text, code in whole),
+        (padded("|".join(possible)), _AMBIGUOUS),
+        ("(?s:.*)", _UNKNOWN),
+    ]
 
 
 def _numbers_among(marks: tuple[float | str, ...]) -> list[float]:
