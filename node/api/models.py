@@ -3,7 +3,7 @@
 import hashlib
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -40,13 +40,15 @@ class Predictions:
     answers: list[Any]
     """One for each row: the probability of 1, each class's probability by its name, or a number."""
     columns: dict[str, list[Any]]
-    """The answers as columns that may stand beside the rows."""
+    """The answers as columns that may stand beside the rows. `LABEL_probability_CLASS` is one class's probability."""
+    meanings: dict[str, str] = field(default_factory=dict)
+    """What each of `columns` means."""
 
-    def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> None:
-        """Write the rows of `data` with the predictions to a .csv, .xlsx or .parquet file."""
+    def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
+        """Write the rows of `data` with the predictions to a .csv, .xlsx or .parquet file. Returns notes about it."""
         from node.edge.learning.predict import write_beside
 
-        write_beside(self.columns, Path(data), Path(out), read_as)
+        return write_beside(self.columns, Path(data), Path(out), read_as)
 
 
 class Models:
@@ -75,7 +77,7 @@ class Models:
         """
         # They load torch, which neither the daemon nor other calls may.
         from node.edge.learning import apart
-        from node.edge.learning.predict import columns_of
+        from node.edge.learning.predict import columns_of, meanings_of
         from node.edge.learning.predict import predict as answers_of
 
         path, _ = await self._file_of(model)
@@ -86,7 +88,7 @@ class Models:
             if program_in(open_model(content)[0]) is not None:
                 answer = partial(apart.predict, own_learner(self._session.folder))
             found = answer(content, Path(data), self._session.say, accepted=accept_range, read_as=read_as)
-            return Predictions(found, columns_of(found, content))
+            return Predictions(found, columns_of(found, content), meanings_of(content))
 
         return await aside(predicted)
 

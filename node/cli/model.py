@@ -6,8 +6,9 @@ from typing import Annotated
 
 import typer
 
+from node.api.models import Predictions
 from node.api.shapes import ModelVersion
-from node.cli.common import CommandError, Json, ask, console, print_json, print_table, say_more, write_out
+from node.cli.common import CommandError, Json, ask, console, legible, print_json, print_table, say, say_more, write_out
 from node.cli.figures import number
 from node.cli.table import ReadingChoices
 
@@ -27,6 +28,9 @@ AcceptedRanges = Annotated[
 ]
 
 SHOWN_ROWS = 10
+SHOWN_COLUMNS = 5
+"""More do not fit a terminal, and a model may have hundreds of classes."""
+EXPLAINED_COLUMNS = 12
 
 
 @commands.command()
@@ -45,6 +49,8 @@ def predict(
 ) -> None:
     """One prediction per row, in the rows' order: a probability, the likeliest class, or a number.
 
+    Each class gets a column with its probability, such as churn_probability_Yes. Use that one to rank rows.
+
     Example: lepton --dir cleveland model predict 3f9a --data patients.csv
 
     Example: lepton model predict --model model.safetensors --data patients.csv --out predicted.xlsx
@@ -57,15 +63,13 @@ def predict(
         write_out(json, jsonlib.dumps(found.answers) + "\n", private=True)
         console.print(f"{len(found.answers)} predictions written to {json}")
     if out is not None:
-        found.write(data, out, read_as=choice)
-        console.print(f"{len(found.answers)} rows written to {out}, with {' and '.join(found.columns)}", soft_wrap=True)
+        for note in found.write(data, out, read_as=choice):
+            say(note)
+        console.print(f"{len(found.answers)} rows written to {out}, with these columns added:", soft_wrap=True)
+        _print_meanings(found)
     if json is None and out is None:
-        shown = [
-            [f"{cell:.4f}" if isinstance(cell, float) else cell for cell in cells] for cells in found.columns.values()
-        ]
-        rows = [(number, *cells) for number, cells in enumerate(zip(*shown, strict=True), 1)][:SHOWN_ROWS]
-        title = f"{len(rows)} of {len(found.answers)} rows; --out FILE writes all"
-        print_table(title, ["row", *found.columns], rows)
+        _print_first_rows(found)
+        _print_meanings(found)
 
 
 @commands.command(name="list")
@@ -147,8 +151,9 @@ def export(
     """Write a model with its preparation as ONNX, for programs that know nothing of Lepton.
 
     The file has one input for each column, of shape (rows, 1): numbers as double, categories as text, yes and no as 1
-    and 0 in double. A gap is NaN, or an empty text. It answers what `lepton model predict` does. A program with
-    load_data has one input instead, `examples`, which takes what that function gives.
+    and 0 in double. A missing value is NaN, or an empty text. As in `lepton model predict`, case and extra spaces in
+    categories are ignored, and an invalid value is an error. The file does not check whole columns for a wrong unit.
+    A program with load_data has one input instead, `examples`, which takes what that function gives.
 
     Example: lepton model export --model model.safetensors --out model.onnx
     """
@@ -180,6 +185,25 @@ def remove(context: typer.Context, version: VersionArgument, json: Json = False)
         print_json({"path": path})
         return
     console.print(f"deleted: {path}", soft_wrap=True, markup=False)
+
+
+def _print_first_rows(predictions: Predictions) -> None:
+    names = list(predictions.columns)[:SHOWN_COLUMNS]
+    shown = [
+        [f"{cell:.4f}" if isinstance(cell, float) else cell for cell in predictions.columns[name][:SHOWN_ROWS]]
+        for name in names
+    ]
+    rows = [(number, *cells) for number, cells in enumerate(zip(*shown, strict=True), 1)]
+    columns = f", {len(names)} of {len(predictions.columns)} columns" if len(names) < len(predictions.columns) else ""
+    title = f"{len(rows)} of {len(predictions.answers)} rows{columns}; --out FILE writes all"
+    print_table(title, ["row", *map(legible, names)], rows)
+
+
+def _print_meanings(predictions: Predictions) -> None:
+    lines = [f"  {name}: {meaning}" for name, meaning in predictions.meanings.items()]
+    if len(lines) > EXPLAINED_COLUMNS + 1:
+        lines[EXPLAINED_COLUMNS:] = [f"  and likewise for {len(lines) - EXPLAINED_COLUMNS} more classes"]
+    console.print(legible("\n".join(lines)), soft_wrap=True, markup=False)
 
 
 _VERSION_COLUMNS = ["training round", "together", "here", "contributors", "digest", "file"]

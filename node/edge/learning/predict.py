@@ -1,6 +1,8 @@
 """What a model file answers for raw rows, and how good that is, anywhere the file and the rows are."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
@@ -17,11 +19,19 @@ from node.edge.learning.ranges import outside_model
 from node.edge.learning.recipe import Numeric, Program
 from node.edge.learning.refusing import require_ranges
 from node.edge.learning.table import Floats, Rows, as_written
-from node.tables import TableError, file_source, open_rows, open_writer, parse_read_as, with_types
+from node.tables import TableError, file_source, open_rows, open_writer, parse_read_as, with_output_types
 
 PIECE_ROWS_MAX = 65_536
 PIECE_VALUES_MAX = 1 << 26
 """float32 values of one layer, for the rows that are scored at a time: 256 MiB."""
+
+
+@dataclass(frozen=True, slots=True)
+class _OutputColumn:
+    name: str
+    meaning: str
+    value: Callable[[Any], Any]
+    """Computes the cell from one answer of `predict`."""
 
 
 def _ignore(note: str) -> None:
@@ -53,22 +63,24 @@ def predict(
 
 
 def columns_of(found: Sequence[Any], file: bytes) -> dict[str, list[Any]]:
-    """What `predict` found as columns to stand beside the rows, by names that tell what they are."""
-    recipe = _open(file)[0].recipe
-    if recipe.classes:
-        likely = [max(answer, key=answer.get) for answer in found]
-        probabilities = [answer[name] for answer, name in zip(found, likely, strict=True)]
-        return {f"{recipe.label_name}_predicted": likely, f"{recipe.label_name}_probability": probabilities}
-    is_truth = isinstance(recipe.label, str)
-    return {f"{recipe.label_name}_{'probability' if is_truth else 'predicted'}": list(found)}
+    """What `predict` found as columns to stand beside the rows. `meanings_of` explains them."""
+    return {column.name: list(map(column.value, found)) for column in _output_columns(file)}
 
 
-def write_beside(columns: Mapping[str, Sequence[Any]], data: Path, out: Path, read_as: Sequence[str]) -> None:
-    """Write the rows of `data` to a new file with further columns. Raises `TableError`, `OSError`."""
+def meanings_of(file: bytes) -> dict[str, str]:
+    """What each column of `columns_of` means, by its name."""
+    return {column.name: column.meaning for column in _output_columns(file)}
+
+
+def write_beside(
+    columns: Mapping[str, Sequence[Any]], data: Path, out: Path, read_as: Sequence[str]
+) -> tuple[str, ...]:
+    """Write the rows of `data` to a new file with further columns, and return notes for the user.
+
+    Raises `TableError`, `OSError`.
+    """
     rows = open_rows(file_source(data), read_as=parse_read_as(read_as))
-    table = pyarrow.Table.from_batches([batch.cells for batch in rows.batches])
-    if out.suffix.lower() not in (".csv", ".tsv", ".tab", ".txt"):
-        table = with_types(table, rows.types)
+    table = with_output_types(pyarrow.Table.from_batches([batch.cells for batch in rows.batches]), rows.types, out)
     for name, cells in columns.items():
         if name in rows.names:
             raise TableError(f"{data} has a column {name} already, which the new one would hide: rename it")
@@ -76,6 +88,7 @@ def write_beside(columns: Mapping[str, Sequence[Any]], data: Path, out: Path, re
     with open_writer(out) as writer:
         for batch in table.to_batches():
             writer.write(batch)
+    return writer.notes
 
 
 def score(file: bytes, data: Path) -> tuple[list[int], list[float]]:
@@ -103,6 +116,32 @@ def judge_rows(plan: Preparation, parameters: bytes, tables: Sequence[Rows]) -> 
 def _open(file: bytes) -> tuple[Preparation, bytes]:
     preparation, parameters = open_model(file)
     return read_preparation(preparation), parameters
+
+
+def _output_columns(file: bytes) -> list[_OutputColumn]:
+    recipe = _open(file)[0].recipe
+    label = recipe.label_name
+
+    def of_class(name: str, value: Callable[[Any], float]) -> _OutputColumn:
+        return _OutputColumn(f"{label}_probability_{name}", f"the probability that {label} is {name}", value)
+
+    if isinstance(recipe.label, Numeric):
+        return [_OutputColumn(f"{label}_predicted", f"the predicted value of {label}", float)]
+    if not recipe.classes:
+        return [
+            _OutputColumn(f"{label}_probability", f"the probability that {label} is 1", float),
+            of_class("0", lambda answer: 1 - answer),
+            of_class("1", float),
+        ]
+    return [
+        _OutputColumn(f"{label}_predicted", "the most likely class", lambda answer: max(answer, key=answer.get)),
+        _OutputColumn(
+            f"{label}_probability",
+            "the probability of the predicted class, whichever that is; to rank rows, use the column of one class",
+            lambda answer: max(answer.values()),
+        ),
+        *(of_class(name, itemgetter(name)) for name in recipe.classes),
+    ]
 
 
 def _labelled(plan: Preparation, parameters: bytes, rows: Rows) -> tuple[Floats, Predictions]:

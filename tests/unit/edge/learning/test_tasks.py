@@ -60,7 +60,11 @@ def test_classes_are_learnt_as_by_a_known_library(tmp_path):
     assert found.accuracy >= known.score(scaler.transform(wines.data[held]), wines.target[held]) - 0.03
     answers = predict(model, tmp_path / "held.csv")
     assert all(set(answer) == set(CULTIVARS) and sum(answer.values()) == pytest.approx(1) for answer in answers)
-    assert list(columns_of(answers, model)) == ["cultivar_predicted", "cultivar_probability"]
+    assert list(columns_of(answers, model)) == [
+        "cultivar_predicted",
+        "cultivar_probability",
+        *(f"cultivar_probability_{name}" for name in CULTIVARS),
+    ]
 
 
 def test_numbers_are_learnt_as_by_a_known_library(tmp_path):
