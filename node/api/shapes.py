@@ -24,6 +24,10 @@ class Status(TypedDict):
     head_digest: str
     head_time_ms: int
     state_root: str
+    protocol: int
+    """The ledger's protocol version."""
+    failures: dict[str, str]
+    """The last unexpected error of each part of the daemon that had one, such as training."""
     round: int
     pending: int
     """Transactions that wait for a block."""
@@ -199,12 +203,34 @@ class DataSet(TypedDict):
     authorized: list[str]
     revoked: list[str]
     shares: list[dict[str, str]]
+    access: dict[str, dict[str, int]]
+    """For each member, how many of its requests were ever granted (`grants`), and its `fetches`."""
+
+
+class DataGrant(TypedDict):
+    """A granted request for a data set, or an authorization."""
+
+    id: str
+    data: str
+    recipient: str
+    operation: str
+    """`any` for an authorization."""
+    purpose: str
+    state: str
+    """granted, lapsed, revoked or cancelled."""
+    releases_rows: bool
+    """Whether it allows fetching the data set and its key."""
+    sealed_versions: list[int]
+    """The versions whose keys were released."""
+    fetches: int
 
 
 class ListedDataSet(DataSet):
     """A registered data set, and what this member has of it if it is another's."""
 
     here: list["Arrival"]
+    grants: list[DataGrant]
+    """Those that this member gave or received."""
 
 
 class Arrival(TypedDict):
