@@ -25,7 +25,7 @@ from node.edge.learning.answers import Done
 from node.edge.learning.recipe import DEVICE_VARIABLE, FILES_VARIABLE, THREADS_VARIABLE, Program, program_in, start_in
 from node.edge.learning.shipped import is_shipped
 from node.programs.background import command as in_background
-from node.programs.confinement import FILES, Confined, ConfinementError, confine
+from node.programs.confinement import FILES, Confined, ConfinementError, confine, uses_sandbox
 from node.programs.framing import FrameError, cut_body
 from node.programs.process import GONE, ChildProcess
 
@@ -57,8 +57,8 @@ class ProcessLearner:
     ) -> None:
         """`split_key` is this member's secret, from which follows which of its rows are held out.
 
-        `memory_mb` limits each process's private memory, of which its libraries take about 300. `files` is the folder
-        with what programs need besides data; `unconfined` runs programs as Lepton's own code, and only those
+        `memory_mb` limits each job's processes together; their libraries take about 300. `files` is the folder
+        with what programs need besides data; `unconfined` lets programs run where there is no sandbox, and only those
         that it `allows` run at all. `device` and `threads` are what large models are trained on. `command` stands in
         for the process in tests.
         """
@@ -67,6 +67,7 @@ class ProcessLearner:
         self._files = files
         self._unconfined = unconfined
         self._allows = allows
+        self._memory_mb = memory_mb
         self._hardware = {DEVICE_VARIABLE: device, THREADS_VARIABLE: str(threads)}
         limit = () if memory_mb is None else (str(memory_mb),)
         self._command = tuple(command or in_background("node.edge.learning.child", *limit))
@@ -173,7 +174,7 @@ class ProcessLearner:
         if job not in self._processes:
             start = await self._start_of(parts[0])
             # Another request of the job may have come meanwhile.
-            self._processes.setdefault(job, _Process(start))
+            self._processes.setdefault(job, _Process(start, self._memory_mb))
         # Taken out and put back, the processes stand in the order of their last use.
         process = self._processes.pop(job)
         self._processes[job] = process
@@ -187,7 +188,7 @@ class ProcessLearner:
         if not self._allows(program):
             raise LearnerError(f"The operator of this member has not allowed the program {program.digest}.")
         files = await asyncio.to_thread(self._files_of, program)
-        is_confined = not self._unconfined and not is_shipped(program)
+        is_confined = not is_shipped(program) and await asyncio.to_thread(uses_sandbox, unconfined=self._unconfined)
         return _Start(self._command, self._hardware, files, self._files or Path("/"), is_confined)
 
     def _files_of(self, program: Program) -> Mapping[str, Path]:
@@ -233,8 +234,9 @@ class _Start:
 class _Process:
     """One job's process: started at the first request, started again at the next one after it died."""
 
-    def __init__(self, start: _Start) -> None:
+    def __init__(self, start: _Start, memory_mb: int | None) -> None:
         self._how = start
+        self._memory_mb = memory_mb
         self._data: Path | None = None
         """What a confined process was given to read."""
         self._data_inside = ""
@@ -318,6 +320,12 @@ class _Process:
             raise LearnerError(f"The learning process cannot be started: {error.strerror}.") from error
         finally:
             walls.close()
+        if self._memory_mb is not None:
+            self._running.watch_memory(
+                self._memory_mb << 20,
+                f"The learning process was ended because it used more than {self._memory_mb} MiB of memory. "
+                "Raise `memory_mb` in [learning] of node.toml, or use a smaller model or batch.",
+            )
         return self._running
 
     async def _kill(self) -> None:
