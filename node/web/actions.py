@@ -67,6 +67,7 @@ class Actions:
         fields = await _fields(request)
         seen, back = dict(fields).get(SEEN, ""), _local(dict(fields).get(BACK, "/"))
         remarks: list[str] = []
+        finished_uploads = [value for name, value in fields if name.endswith(UPLOAD)]
 
         def confirm(question: Question) -> None:
             if digest_of(question) != seen:
@@ -78,6 +79,8 @@ class Actions:
             async with Member(self._folder, confirm=confirm, say=remarks.append) as member:
                 outcome = await _call(member, request.path_params["action"], self._arguments(fields))
         except Unconfirmed as asked:
+            # The confirmation names them again.
+            finished_uploads.clear()
             kept = [field for field in fields if field[0] != SEEN]
             facts = {"question": asked.question, "fields": [*kept, (SEEN, digest_of(asked.question))], "back": back}
             return self._pages.answer(request, "question.html", asked.question.words, {**facts, "remarks": remarks})
@@ -85,7 +88,8 @@ class Actions:
             return self._pages.answer(
                 request, "outcome.html", "Nothing was done", {"why": str(error), "remarks": remarks, "back": back}, 422
             )
-        self._uploads.remove(value for name, value in fields if name.endswith(UPLOAD))
+        finally:
+            self._uploads.remove(finished_uploads)
         self._pages.forget()
         if isinstance(outcome, Outcome):
             remarks += outcome.notes

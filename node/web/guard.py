@@ -6,6 +6,7 @@
 - What changes something must come from a page of the same address (`Origin`).
 """
 
+import re
 from collections.abc import Callable
 from ipaddress import ip_address
 from urllib.parse import urlsplit
@@ -31,6 +32,7 @@ LANDING = (
 )
 OPEN = ("/enter", "/static/")
 """Paths that need no token."""
+_HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?")
 
 
 class Guard:
@@ -60,9 +62,13 @@ class Guard:
 
     def _refusal(self, request: Request) -> Response | None:
         host = request.headers.get("host", "")
-        if not _is_own(host, self._entrance.address):
+        try:
+            name, origin = _host_name(host), urlsplit(request.headers.get("origin", "")).netloc
+        except ValueError:
+            return self._notice(request, 400, "The request's Host or Origin header is malformed.")
+        if not _is_own(name, self._entrance.address):
             return self._notice(request, 421, "Open the dashboard by the address that lepton web prints.")
-        if request.method not in ("GET", "HEAD") and urlsplit(request.headers.get("origin", "")).netloc != host:
+        if request.method not in ("GET", "HEAD") and origin != host:
             return self._notice(request, 403, "A page of another address sent this, so nothing was done.")
         # Not `request.url`, which older versions of starlette put together from the caller's `Host` header.
         is_open = request.scope["path"].startswith(OPEN)
@@ -84,9 +90,15 @@ class Guard:
         return response
 
 
-def _is_own(host: str, address: str) -> bool:
-    """Whether a `Host` header names this machine: an address, `localhost`, or what the settings listen on."""
-    name = urlsplit(f"//{host}").hostname or ""
+def _host_name(host: str) -> str:
+    """The name or address in a `Host` header. Raises `ValueError` if the header is malformed."""
+    if not _HOST.fullmatch(host):
+        raise ValueError(f"not a host with an optional port: {host!r}")
+    return urlsplit(f"//{host}").hostname or ""
+
+
+def _is_own(name: str, address: str) -> bool:
+    """Whether a host name means this machine: an address, `localhost`, or what the settings listen on."""
     try:
         ip_address(name)
     except ValueError:

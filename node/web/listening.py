@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from contextlib import suppress
 from importlib import import_module
 from ipaddress import ip_address
 
@@ -11,6 +12,7 @@ from node.app.entrance import Entrance, publish
 from node.app.settings import Folder, Settings
 from node.engine.capability import Capability
 from node.operator import OperatorBackend
+from node.web.staging import remove_abandoned
 
 log = structlog.get_logger()
 
@@ -28,6 +30,9 @@ class Dashboard(Capability):
     async def run(self) -> None:
         """Answer browsers until cancelled."""
         self._folder.web.unlink(missing_ok=True)
+        # Without a usable temporary directory there is nothing to clean up.
+        with suppress(OSError):
+            await asyncio.to_thread(remove_abandoned)
         if not self._settings.enabled:
             return
         listen = self._settings.listen or ANY_PORT
@@ -38,7 +43,7 @@ class Dashboard(Capability):
                 await _first_browser(listener)
                 # In a thread, because it takes a third of a second, in which this member must go on voting.
                 server = await asyncio.to_thread(import_module, "node.web.server")
-                await server.serve(listener, self._folder, entrance, self._backend)
+                await server.serve(listener, self._folder, entrance, self._backend, self._settings.upload_bytes)
         except OSError as error:
             log.warning("no dashboard until the next start", listen=listen, why=str(error))
         finally:

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
 import structlog
 from jinja2 import Environment, PackageLoader, StrictUndefined
@@ -149,7 +149,7 @@ class Pages:
             title=part.title,
             main=Markup(part.main),
             is_live=part.is_live,
-            path=request.url.path,
+            path=request.scope["path"],
             place=_place(request),
             is_in=status != 401,
         )
@@ -163,14 +163,15 @@ class Pages:
         return self.notice(request, error.status_code, "There is no such page.")
 
     def _broken(self, request: Request, error: Exception) -> Response:
-        log.error("a page failed", path=request.url.path, exc_info=error)
+        log.error("a page failed", path=request.scope["path"], exc_info=error)
         return self.notice(request, 500, "This page failed. The daemon's log says why.")
 
 
 def _place(request: Request) -> str:
     """The page's path and query, as links to it have them."""
     query = urlencode([pair for pair in request.query_params.multi_items() if pair[0] not in ("live", "language")])
-    return request.url.path + (f"?{query}" if query else "")
+    # Not `request.url`, which parses the `Host` header: this also renders the refusal of a malformed one.
+    return quote(request.scope["path"]) + (f"?{query}" if query else "")
 
 
 def _chosen(request: Request, language: str) -> Response:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import uvicorn
 from starlette.applications import Starlette
+from starlette.convertors import IntegerConvertor, register_url_convertor
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
@@ -26,6 +27,15 @@ STATIC = Path(__file__).with_name("static")
 CONNECTIONS_MAX = 256
 
 
+class _Number(IntegerConvertor):
+    """A number in a path that fits into 64 bits."""
+
+    regex = "[0-9]{1,18}"
+
+
+register_url_convertor("number", _Number())
+
+
 def application(member: Member, org: str, folder: Path, entrance: Entrance, uploads: Uploads) -> Guard:
     """The dashboard of `member`, the organisation `org` with this folder."""
     pages = Pages(member, org)
@@ -34,7 +44,7 @@ def application(member: Member, org: str, folder: Path, entrance: Entrance, uplo
             Route("/", pages.shown(now.now)),
             Route("/jobs", pages.shown(jobs.every)),
             Route("/jobs/{job}", pages.shown(jobs.one)),
-            Route("/jobs/{job}/models/{training_round:int}", files.model),
+            Route("/jobs/{job}/models/{training_round:number}", files.model),
             Route("/data", pages.shown(data.data)),
             Route("/requests/{request}", pages.shown(data.request)),
             Route("/agreements/{agreement}", pages.shown(data.agreement)),
@@ -42,7 +52,7 @@ def application(member: Member, org: str, folder: Path, entrance: Entrance, uplo
             Route("/members", pages.shown(members.members)),
             Route("/history", pages.shown(history.blocks)),
             Route("/history/search", files.found),
-            Route("/history/blocks/{height:int}", pages.shown(history.block)),
+            Route("/history/blocks/{height:number}", pages.shown(history.block)),
             Route("/history/transactions/{transaction}", pages.shown(history.transaction)),
             Route("/history/transactions/{transaction}/proof.json", files.proof),
             Route("/history/audit", pages.shown(history.audit)),
@@ -57,9 +67,11 @@ def application(member: Member, org: str, folder: Path, entrance: Entrance, uplo
     return Guard(app, entrance, pages.notice)
 
 
-async def serve(listener: socket.socket, folder: Folder, entrance: Entrance, backend: OperatorBackend) -> None:
+async def serve(
+    listener: socket.socket, folder: Folder, entrance: Entrance, backend: OperatorBackend, upload_bytes_max: int
+) -> None:
     """Answer browsers until cancelled."""
-    uploads = Uploads()
+    uploads = Uploads(upload_bytes_max)
     try:
         async with Member(folder.root, connect=lambda root: InsideClient(root, backend)) as member:
             org = read_settings(folder.root).org

@@ -5,6 +5,7 @@ import html
 import json
 import re
 import socket
+import tempfile
 from contextlib import asynccontextmanager, suppress
 from http.client import HTTPConnection
 from urllib.parse import urlencode, urlsplit
@@ -12,7 +13,7 @@ from urllib.parse import urlencode, urlsplit
 import pytest
 
 from node.app.entrance import Entrance, entrance_of
-from node.app.settings import Settings, SettingsError, Web, write_settings
+from node.app.settings import Folder, Settings, SettingsError, Web, write_settings
 from node.base.codec import encode
 from node.base.types import OrgId
 from node.ledger.contracts.agreements import Operation, Terms
@@ -22,7 +23,8 @@ from node.ledger.contracts.training import JobTerms
 from node.local.plan import read_scenario
 from node.operator import OperatorServer
 from node.testing.cluster import Cluster
-from node.web import Dashboard
+from node.web import Dashboard, uploads
+from node.web.staging import StagingDirectory
 
 EVIL = "<script>alert(1)</script>"
 HOUR_MS = 3_600_000
@@ -55,11 +57,11 @@ class Browser:
 
 
 @asynccontextmanager
-async def served():
+async def served(**web):
     """One of two members, its dashboard's entrance, and a browser that is signed in."""
     async with Cluster(members=2, network="memory") as cluster:
         member = cluster["m1"]
-        settings = Settings(org="m1", listen=member.listen)
+        settings = Settings(org="m1", listen=member.listen, web=Web(**web))
         write_settings(member.folder.root, settings)
         operator = OperatorServer(member.up.backend, member.folder.root)
         await operator.start()
@@ -204,3 +206,110 @@ async def test_a_task_is_stopped_and_a_program_allowed_by_their_buttons():
             assert action in (await browser.open(page))[2]
             assert (await browser.open(action, fields))[0] == 303
             assert action not in (await browser.open(page))[2]
+
+
+async def test_malformed_headers_and_paths_are_client_errors():
+    hosts = ("[", "]", "[::1", "[x]", "[:::::]", "[::1]x", "localhost:x", "a@localhost", "localhost/x", "\xff", "")
+    harmless = ("Cookie", "Accept-Language", "Range", "If-Range", "If-Modified-Since", "If-None-Match", "Referer")
+    values = ("[", '=;";\\', "\xff", "bytes=9-1,x", "bytes=" + "9" * 5_000 + "-", "Mon, 99 Jan 99999999999 :")
+    paths = ("/static/%00", "/enter?token=%ff.%ff", "//[", "/jobs/%ff", "/history/blocks/" + "9" * 5_000)
+    async with served() as (_, _, browser):
+        for host in hosts:
+            assert (await browser.open("/", Host=host))[0] == 400, host
+        assert (await browser.open("/do/jobs.stop", {}, Origin="http://["))[0] == 400
+        assert (await browser.open("/", Host="[::1]:8080"))[0] == 200
+        for name in harmless:
+            for value in values:
+                for page in ("/members", "/static/icon.svg"):
+                    assert (await browser.open(page, **{name: value}))[0] < 500, (page, name, value[:40])
+        for path in paths:
+            assert 400 <= (await browser.open(path))[0] < 500, path[:40]
+
+
+@pytest.fixture
+def staged(tmp_path, monkeypatch):
+    """Lists what uploads left in a temporary directory of this test."""
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    return lambda pattern="": sorted(tmp_path.glob(f"lepton-uploads-*{pattern}"))
+
+
+@asynccontextmanager
+async def uploading(browser, header, body, name="rows.csv"):
+    """Send an upload, or its beginning. Yields the connection's reader."""
+    host, port = browser.address.split(":")
+    reader, writer = await asyncio.open_connection(host, port)
+    cookies = "; ".join(f"{key}={value}" for key, value in browser.cookies.items())
+    lines = (f"POST /uploads/{name} HTTP/1.1", f"Host: {browser.address}", f"Origin: http://{browser.address}")
+    writer.write("\r\n".join((*lines, f"Cookie: {cookies}", "Connection: close", header, "", "")).encode() + body)
+    try:
+        yield reader
+    finally:
+        writer.close()
+        await writer.wait_closed()
+
+
+async def upload(browser, header, body, name="rows.csv"):
+    """The status and text of the answer."""
+    async with uploading(browser, header, body, name) as reader:
+        head, _, text = (await reader.read()).decode().partition("\r\n\r\n")
+    return int(head.split()[1]), text
+
+
+async def eventually(holds):
+    async with asyncio.timeout(30):
+        while not holds():  # noqa: ASYNC110 files
+            await asyncio.sleep(0.01)
+
+
+async def test_an_upload_is_limited_in_size_whether_or_not_it_declares_its_length(staged):
+    async with served(upload_bytes=10) as (_, _, browser):
+        declared = await upload(browser, "Content-Length: 11", b"")
+        chunked = await upload(browser, "Transfer-Encoding: chunked", b"6\r\nabcdef\r\n5\r\nghijk\r\n")
+        names = [await upload(browser, "Content-Length: 0", b"", name) for name in ("%2e%2e", "a%00", "x" * 300)]
+
+        assert declared == chunked
+        assert declared[0] == 413
+        assert "upload_bytes" in declared[1]
+        assert [status for status, _ in names] == [400] * 3
+        assert staged() == []
+
+        assert (await upload(browser, "Content-Length: 10", b"0123456789"))[0] == 200
+        assert [path.read_bytes() for path in staged("/rows.csv")] == [b"0123456789"]
+    assert staged() == []
+
+
+async def test_an_upload_is_deleted_when_it_is_aborted_stalls_fails_or_is_never_confirmed(staged, monkeypatch):
+    async with served() as (_, _, browser):
+        async with uploading(browser, "Content-Length: 100", b"abc"):
+            await eventually(lambda: staged("/rows.csv"))
+        await eventually(lambda: not staged())
+
+        _, token = await upload(browser, "Content-Length: 3", b"abc")
+        fields = {"path@": token, "name": "No Name", "label": "x", "purpose": "x"}
+        assert (await browser.open("/do/data.add", fields))[0] == 422
+        assert staged() == []
+
+        monkeypatch.setattr(uploads, "KEPT_S", 0.01)
+        assert (await upload(browser, "Content-Length: 3", b"abc"))[0] == 200
+        await eventually(lambda: not staged())
+
+        monkeypatch.setattr(uploads, "IDLE_S", 0.01)
+        assert (await upload(browser, "Content-Length: 100", b"abc"))[0] == 408
+        assert staged() == []
+
+
+async def test_startup_deletes_the_uploads_of_a_killed_daemon_and_nothing_else(staged, tmp_path):
+    abandoned, other = tmp_path / "lepton-uploads-old" / "x", tmp_path / "other"
+    for folder in (abandoned, other):
+        folder.mkdir(parents=True)
+        (folder / "rows.csv").write_text("a\n1\n")
+    link = tmp_path / "lepton-uploads-link"
+    link.symlink_to(other)
+    in_use = StagingDirectory()
+    settings = Settings(org="m1", listen="127.0.0.1:0", web=Web(enabled=False))
+
+    await Dashboard(Folder(tmp_path), settings, None).run()
+
+    assert staged() == sorted([link, in_use.path])
+    assert (other / "rows.csv").exists()
+    in_use.remove()

@@ -100,12 +100,25 @@ async function send(event) {
   if (!files.length) return;
   event.preventDefault();
   for (const input of files) {
-    const [file] = input.files;
-    const answer = await fetch(`/uploads/${encodeURIComponent(file.name)}`, { method: "POST", body: file });
-    const token = Object.assign(document.createElement("input"), { type: "hidden", name: input.name, value: await answer.text() });
-    input.replaceWith(token);
+    try {
+      const value = await upload(input.files[0]);
+      input.replaceWith(Object.assign(document.createElement("input"), { type: "hidden", name: input.name, value }));
+    } catch (error) {
+      input.setCustomValidity(error.message);
+      input.reportValidity();
+      input.addEventListener("change", () => input.setCustomValidity(""), { once: true });
+      setTimeout(() => { button.disabled = false; });
+      return;
+    }
   }
   form.submit();
+}
+
+async function upload(file) {
+  const answer = await fetch(`/uploads/${encodeURIComponent(file.name)}`, { method: "POST", body: file });
+  const text = await answer.text();
+  if (answer.ok) return text;
+  throw new Error(answer.headers.get("Content-Type")?.startsWith("text/plain") ? text : answer.statusText);
 }
 
 const stale = document.getElementById("stale");
