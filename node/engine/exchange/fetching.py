@@ -210,7 +210,10 @@ class Fetcher:
             telling.cancel()
             for task in run.tasks.values():
                 task.cancel()
-            await asyncio.gather(telling, *run.tasks.values(), return_exceptions=True)
+            ending = asyncio.gather(telling, *run.tasks.values(), return_exceptions=True)
+            # A cancelled task's traceback refers to `run`. That cycle would keep the piece until a full collection.
+            run.tasks.clear()
+            await ending
 
     async def _next_inputs(self, run: "_Run") -> list[Input]:
         machine = run.machine

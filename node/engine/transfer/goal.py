@@ -1,6 +1,7 @@
 """A version of a data set that is fetched chunk by chunk into a place on disk."""
 
 import asyncio
+import weakref
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import ParamSpec, TypeVar
@@ -25,7 +26,8 @@ class Goal:
         self.digests = digests
         self.missing: Sequence[int] = ()
         """See `Piece`."""
-        self.search = Search(self, holders)
+        # A weak reference, because a cycle would keep the digests until a full garbage collection.
+        self.search = Search(weakref.proxy(self), holders)
         self._claim = claim
         self._place = place
         self._came: set[int] = set()
