@@ -231,11 +231,19 @@ class Data:
 
     # Last, as `list` means this method below it.
     async def list(self) -> list[ListedDataSet]:
-        """The own data sets and the newest of the network."""
+        """The own data sets and the newest of the network, with their grants and fetches."""
         client = self._session.client
         found = await client.read("sharing", owner=self._session.settings.org)
         arrivals = await client.arrivals()
-        listed = [{**data, "here": [one for one in arrivals if one["data"] == data["data"]]} for data in found]
+        grants = await client.read("grants", org=self._session.settings.org)
+        listed = [
+            {
+                **data,
+                "here": [one for one in arrivals if one["data"] == data["data"]],
+                "grants": [one for one in grants if one["data"] == data["data"]],
+            }
+            for data in found
+        ]
         return cast("list[ListedDataSet]", listed)
 
 

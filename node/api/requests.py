@@ -49,13 +49,17 @@ class Requests:
         return await session.submit("access", "request", asked)
 
     async def grant(self, request: str) -> Outcome:
-        """Grant a request for a data set of this member. Its daemon then encrypts the key for the requester."""
-        id_ = await self._confirmed(request, "grant this")
+        """Grant a request for a data set of this member.
+
+        Both `download` and `train` hand over the rows: the requester can fetch the data set and its key.
+        """
+        found = await self.get(request)
+        id_ = self._confirmed(found, "grant this", ("effect", grant_effect(found)))
         return await self._session.submit("access", "grant", access.Grant(id_))
 
     async def refuse(self, request: str, why: str) -> Outcome:
         """Refuse a request for a data set of this member. All members can read `why`."""
-        id_ = await self._confirmed(request, f"refuse this: {why}")
+        id_ = self._confirmed(await self.get(request), f"refuse this: {why}")
         return await self._session.submit("access", "refuse", access.Refuse(id_, why))
 
     async def revoke(self, request: str, why: str) -> Outcome:
@@ -66,10 +70,19 @@ class Requests:
         """Withdraw an own request, even if it was granted."""
         return await self._session.submit("access", "cancel", access.Cancel(await self._id(request)))
 
-    async def _confirmed(self, request: str, doing: str) -> Digest:
-        found = await self.get(request)
-        self._session.confirm(Question((*((name, found[name]) for name in _SHOWN), ("you", doing))))  # type: ignore[literal-required]
+    def _confirmed(self, found: Request, doing: str, *notes: tuple[str, str]) -> Digest:
+        self._session.confirm(Question((*((name, found[name]) for name in _SHOWN), ("you", doing), *notes)))  # type: ignore[literal-required]
         return Digest(bytes.fromhex(found["id"]))
 
     async def _id(self, request: str) -> Digest:
         return Digest(bytes.fromhex((await self.get(request))["id"]))
+
+
+def grant_effect(request: Request) -> str:
+    """What the requester gets if the request is granted."""
+    if parse_operation(request["operation"]) in access.ROW_OPERATIONS:
+        return (
+            f"Both download and train hand over the rows: {request['requester']} can fetch the whole data set and its "
+            "key. Revoking the grant does not take them back."
+        )
+    return f"The rows stay here: {request['requester']} cannot fetch them. Only download and train hand over the rows."

@@ -29,7 +29,10 @@ class Sharing:
     async def authorize(self, name: str, to: str) -> Outcome:
         """Let another organisation fetch an own data set for any use, without a request."""
         call = Authorize(self._session.full_name(name), parse_org(to))
-        self._session.confirm(Question((("data", call.data), ("may be received by", call.recipient))))
+        effect = f"This hands over the rows: {to} can fetch the whole data set and its key, for any use."
+        self._session.confirm(
+            Question((("data", call.data), ("may be received by", call.recipient), ("effect", effect)))
+        )
         return await self._session.submit("sharing", "authorize", call)
 
     async def unauthorize(self, name: str, to: str) -> Outcome:

@@ -95,10 +95,15 @@ class Transfers:
             found = access.basis(self._state, id_)
             if found is None or found.data != data:
                 raise OperatorRefusal(f"{id_.hex()} is not a request or authorisation for {data}")
+            if not access.releases_rows(found):
+                raise _not_fetchable(found)
             return found
-        standing = [basis for basis in bases_of(self._state, self._org, data) if self._stands(basis)]
+        valid = [basis for basis in bases_of(self._state, self._org, data) if self._stands(basis)]
+        standing = [basis for basis in valid if access.releases_rows(basis)]
         if not standing:
             waiting = self._waiting(data)
+            if valid and waiting is None:
+                raise _not_fetchable(valid[0])
             raise OperatorRefusal(
                 f"{self._org} has no valid permission to fetch {data}; "
                 + (
@@ -116,6 +121,14 @@ class Transfers:
 
     def _stands(self, basis: Basis) -> bool:
         return access.refusal_of_basis(self._state, basis.id, time_ms=head(self._state).time_ms) is None
+
+
+def _not_fetchable(found: Basis) -> OperatorRefusal:
+    assert found.operation is not None, "an authorization releases rows"
+    return OperatorRefusal(
+        f"a grant for {found.operation.name.lower()} does not allow fetching {found.data}: only download and train do. "
+        f"Ask its owner: lepton data request {found.data} --operation download --purpose ..."
+    )
 
 
 def bases_of(state: StateReader, org: OrgId, data: str) -> list[Basis]:

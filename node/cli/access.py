@@ -6,7 +6,8 @@ from typing import Annotated
 
 import typer
 
-from node.api.shapes import Request
+from node.api.requests import grant_effect
+from node.api.shapes import DataGrant, ListedDataSet, Request
 from node.cli.common import Json, Yes, ask, console, print_json, print_table, publish, say_more
 
 NO_RECALL = "No member serves the data on this permission any more. What was already received cannot be taken back."
@@ -74,13 +75,17 @@ def requests(
 
 
 def grant(context: typer.Context, request: RequestId, yes: Yes = False, json: Json = False) -> None:
-    """Grant a request for your data set. Your daemon then encrypts the newest version's key for the requester.
+    """Grant a request for your data set.
+
+    Both download and train hand over the rows: the requester can fetch the whole data set and its key. With any other
+    operation the rows stay with you.
 
     Example: lepton --dir cleveland data grant 7c01
     """
     publish(context.obj, lambda member: member.requests.grant(request), yes=yes, json=json)
     if not json:
-        console.print("Your daemon now encrypts the key for the requester, who gets the data with: lepton data fetch")
+        granted = ask(context.obj, lambda member: member.requests.get(request))
+        console.print(grant_effect(granted), markup=False, soft_wrap=True)
 
 
 def refuse(context: typer.Context, request: RequestId, why: Why, yes: Yes = False, json: Json = False) -> None:
@@ -158,6 +163,29 @@ def show_requests(found: Sequence[Request]) -> None:
     for one in found:
         if why := _why(one):
             console.print(f"{one['id'][:8]} is {why}", markup=False, highlight=False, soft_wrap=True)
+
+
+def show_grants(data_sets: Sequence[ListedDataSet]) -> None:
+    """Print the grants that this member gave or received, and the totals of all members."""
+    grants = [_listed_grant(one) for data in data_sets for one in data["grants"]]
+    if grants:
+        print_table("grants", ["data", "id", "recipient", "operation", "state", "rows", "fetches"], grants)
+    totals = [
+        (data["data"], org, counts["grants"], counts["fetches"])
+        for data in data_sets
+        for org, counts in data["access"].items()
+    ]
+    if totals:
+        print_table("grants and fetches by member", ["data", "member", "granted requests", "fetches"], totals)
+
+
+def _listed_grant(found: DataGrant) -> tuple[object, ...]:
+    if found["sealed_versions"]:
+        rows = f"key released: version {', '.join(map(str, found['sealed_versions']))}"
+    else:
+        rows = "key not released" if found["releases_rows"] else "stay with the owner"
+    shown = (found["data"], found["id"][:8], found["recipient"], found["operation"], found["state"])
+    return (*shown, rows, found["fetches"])
 
 
 def _listed(found: Request) -> tuple[object, ...]:

@@ -192,7 +192,7 @@ def remove(
 
 @commands.command(name="list")
 def list_data(context: typer.Context, json: Json = False) -> None:
-    """Your data sets and the newest of the network, who may have them, who was given them, and which others' are here.
+    """Your data sets and the newest of the network, their grants and fetches, and which others' data sets are here.
 
     Example: lepton --dir cleveland data list --json
     """
@@ -206,6 +206,7 @@ def list_data(context: typer.Context, json: Json = False) -> None:
         [_listed(data) for data in found],
     )
     say_more(found, "lepton data request OWNER/NAME")
+    access.show_grants(found)
     show_arrivals(ask(context.obj, lambda member: member.sharing.arrivals()))
 
 

@@ -35,6 +35,8 @@ def fetch(
 ) -> None:
     """Fetch another member's data set into your vault, where it is stored encrypted.
 
+    This needs a grant for download or train, or an authorisation.
+
     The daemon downloads it from any member that has a copy, and resumes after interruptions. You can stop this command
     at any time, and give it again to see the progress. If the permission ends, the download stops at once.
 

@@ -5,6 +5,7 @@ import asyncio
 from starlette.requests import Request
 
 from node.api import Member
+from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
 from node.web.pages import Shown
 
@@ -24,6 +25,7 @@ async def data(member: Member, request: Request) -> Shown:
             "org": org,
             "own": [one for one in sets if one["owner"] == org],
             "others": [one for one in sets if one["owner"] != org],
+            "grants": [grant for one in sets for grant in one["grants"]],
             "requests": requests,
             "agreements": agreements,
             "operations": OPERATIONS,
@@ -35,7 +37,10 @@ async def data(member: Member, request: Request) -> Shown:
 async def request(member: Member, request: Request) -> Shown:
     """The page `/requests/ID`."""
     found, status = await asyncio.gather(member.requests.get(request.path_params["request"]), member.status())
-    return Shown("request.html", found["data"], {"request": found, "org": status["org"]})
+    releases_rows = Operation[found["operation"].upper()] in ROW_OPERATIONS
+    return Shown(
+        "request.html", found["data"], {"request": found, "org": status["org"], "releases_rows": releases_rows}
+    )
 
 
 async def agreement(member: Member, request: Request) -> Shown:

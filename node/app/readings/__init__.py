@@ -11,6 +11,7 @@ from typing import Any
 from node.app.readings.access import read_access
 from node.app.readings.agreements import read_agreements
 from node.app.readings.contracts import read_contract, read_contracts
+from node.app.readings.grants import read_grants
 from node.app.readings.ids import read_ids
 from node.app.readings.membership import read_membership
 from node.app.readings.schemas import read_schema, read_schemas
@@ -27,6 +28,7 @@ READINGS: Mapping[str, Reading] = {
     "agreements": read_agreements,
     "contract": read_contract,
     "contracts": read_contracts,
+    "grants": read_grants,
     "ids": read_ids,
     "membership": read_membership,
     "schema": read_schema,

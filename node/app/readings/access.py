@@ -29,7 +29,7 @@ def read_access(state: StateReader, request: str = "", org: str = "", data: str 
     if request:
         ids = {only_one(state, "request", request, "lepton data requests")}
     else:
-        ids = set(_newest(entries, org, data))
+        ids = set(newest_requests(entries, org, data))
     found = ((id_, store.request(entries, id_)) for id_ in ids)
     chosen = [
         (id_, one)
@@ -43,7 +43,7 @@ def read_access(state: StateReader, request: str = "", org: str = "", data: str 
     return [_request(state, entries, id_, found) for id_, found in newest]
 
 
-def _newest(entries: View, org: str, data: str) -> Iterator[Digest]:
+def newest_requests(entries: View, org: str, data: str) -> Iterator[Digest]:
     """Candidates for the list, which still have to be filtered."""
     if place := data or org:
         yield from islice(store.open_requests(entries, place), LOOKED_MAX)

@@ -6,7 +6,7 @@ from typing import Any
 
 from node.base.codec import decode
 from node.base.ports import StateReader
-from node.ledger.contracts import replicas, sharing
+from node.ledger.contracts import access, replicas, sharing
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.sharing import DataSet, Grant
 from node.operator import LISTED_MAX
@@ -78,4 +78,7 @@ def _data_set(state: StateReader, entries: View, name: str, data: DataSet, versi
         "authorized": sorted(org for org, grant in grants.items() if grant.in_force),
         "revoked": sorted(org for org, grant in grants.items() if not grant.in_force),
         "shares": [{"recipient": recipient, "commitment": digest} for recipient, digest in shares],
+        "access": {
+            org: asdict(counts) for org, counts in access.store.counts_by_member(view(state, access.NAME), name).items()
+        },
     }

@@ -17,6 +17,7 @@ from node.edge.vault import ChunkPlace, Copies, Copy, Vault, Version, VersionDam
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.edge.vault.records import RECORD_BYTES_MAX, from_bytes
 from node.engine.exchange import RELAYS_MAX, Fetcher, Liars
+from node.engine.transfer.failures import isolated
 from node.engine.transfer.fetching import ask_digests, holders
 from node.engine.transfer.goal import Goal, to_the_end
 from node.engine.transfer.library import Library
@@ -56,6 +57,8 @@ class CopyKeeper:
         self._library = library
         self._submit = submit
         self._bytes_max = bytes_max
+        self._undeletable: set[tuple[str, int]] = set()
+        """Released copies whose deletion failed; it is tried again after a restart."""
 
     def wanted(self) -> list[tuple[str, int]]:
         """The versions that the ledger asks this member to keep."""
@@ -68,8 +71,11 @@ class CopyKeeper:
         """
         wanted, held = self.wanted(), set(self._copies.all())
         for key in {*held, *self._copies.all_in_part()}.difference(wanted):
-            if key not in under_way:
-                await self._forget(*key)
+            if key not in under_way and key not in self._undeletable:
+                self._undeletable.add(key)
+                with isolated(f"deleting the copy of version {key[1]} of {key[0]}"):
+                    await self._forget(*key)
+                    self._undeletable.remove(key)
         taken = Counter[OrgId]()
         # What an owner has leased comes on top of its part.
         for _, lease in resources.lent(view(self._state, resources.NAME), self._org):
@@ -82,11 +88,15 @@ class CopyKeeper:
             if key in held:
                 await self._say_held(*key)
             elif why := self._why_not_kept(key, taken):
-                await self._submit(replicas.NAME, "drop", encode(Drop(*key, why)))
+                await self.decline(*key, why)
             else:
                 taken[_owner(key[0])] += self._bytes_of(*key)
                 lacking.append(key)
         return lacking
+
+    async def decline(self, data: str, number: int, why: str) -> None:
+        """Tell the owner that this member keeps no copy. The owner may ask again."""
+        await self._submit(replicas.NAME, "drop", encode(Drop(data, number, why)))
 
     def _why_not_kept(self, key: tuple[str, int], taken: Mapping[OrgId, int]) -> str:
         """Why there is no room for one more; empty where there is. `taken` is what each owner has.

@@ -1,6 +1,7 @@
 """The event loop of transfers: after each block it compares the ledger with the disk, and starts missing transfers.
 
 One task runs `TransferEngine.run`, and each transfer has a task of its own. So nothing else is needed after a restart.
+An unexpected error fails only the transfer in which it occurs.
 """
 
 import asyncio
@@ -17,6 +18,7 @@ from node.edge.vault.records import WriteFile
 from node.engine.capability import Capability
 from node.engine.exchange import Fetcher, Liars, Served
 from node.engine.transfer.copies import CopyKeeper, NoCopy, Restorer
+from node.engine.transfer.failures import isolated, log_failure
 from node.engine.transfer.fetching import FetchStatus, Stopped, VersionFetcher
 from node.engine.transfer.goal import Goal
 from node.engine.transfer.keys import Keys
@@ -213,18 +215,33 @@ class TransferEngine(Capability):
 
     async def _fetch(self, progress: FetchStatus) -> None:
         arrival = progress.arrival
+        what = f"version {arrival.version} of {arrival.data}"
         try:
-            await self._fetcher.run(progress)
-            self._log(f"version {arrival.version} of {arrival.data} is in the vault")
-        except (Stopped, VaultError) as stopped:
-            self._log(f"the transfer of version {arrival.version} of {arrival.data} is stopped: {stopped}")
-            await asyncio.to_thread(self._fetcher.discard, arrival, str(stopped))
+            why = await self._why_stopped(progress, what)
+            if why is None:
+                self._log(f"{what} is in the vault")
+                return
+            self._log(f"the transfer of {what} is stopped: {why}")
+            with isolated(f"deleting {what}"):
+                await asyncio.to_thread(self._fetcher.discard, arrival, why)
         except OSError as error:
-            self._log(f"the transfer of version {arrival.version} of {arrival.data} waits for the disk: {error}")
+            self._log(f"the transfer of {what} waits for the disk: {error}")
             progress.state, progress.doing = "waiting", f"the disk refuses: {error}"
             await asyncio.sleep(DISK_PAUSE_S)
         finally:
             del self._fetches[arrival.fetch]
+
+    async def _why_stopped(self, progress: FetchStatus, what: str) -> str | None:
+        """Run a fetch. Returns why it failed, or None if it is complete. Raises `OSError`."""
+        try:
+            await self._fetcher.run(progress)
+        except (Stopped, VaultError) as stopped:
+            return str(stopped)
+        except OSError:
+            raise
+        except Exception as error:
+            return log_failure(f"fetching {what}", error)
+        return None
 
     async def _key(self, basis: Digest, number: int) -> None:
         """Fetch a sealed key before the data set is needed."""
@@ -232,6 +249,9 @@ class TransferEngine(Capability):
             await self._keys.get(basis, number)
         except OSError as error:
             self._log(f"a key that was sealed to this member is not kept yet: {error}")
+        except Exception as error:
+            log_failure(f"the key of version {number} for grant {basis.hex()}", error)
+            self._keys.skip(basis, number)
         finally:
             del self._getting[basis, number]
 
@@ -248,6 +268,10 @@ class TransferEngine(Capability):
                 self._log(f"a copy of version {number} of {data} is kept here")
         except (Liars, NoCopy, VaultError, OSError) as error:
             self._log(f"no copy of version {number} of {data} yet: {error}")
+            await asyncio.sleep(DISK_PAUSE_S)
+        except Exception as error:
+            await self._keeper.decline(data, number, log_failure(f"copying version {number} of {data}", error))
+            # Until that is in a block, the ledger still asks for the copy.
             await asyncio.sleep(DISK_PAUSE_S)
         finally:
             work.cancel()

@@ -31,6 +31,7 @@ from node.edge.vault import (
 )
 from node.edge.vault.chunks import split_digests
 from node.engine.exchange import Fetcher, Liars
+from node.engine.transfer.failures import isolated
 from node.engine.transfer.goal import Goal, to_the_end
 from node.engine.transfer.keys import Keys, ask_envelope
 from node.engine.transfer.requests import Claim, DigestsRequest, EnvelopeRequest, Fetching
@@ -126,7 +127,8 @@ class VersionFetcher:
         """Finish deletions that were interrupted. Blocking. Raises `OSError`."""
         for arrival in self._arrivals.all():
             if arrival.stopped:
-                self.discard(arrival, arrival.stopped)
+                with isolated(f"deleting version {arrival.version} of {arrival.data}"):
+                    self.discard(arrival, arrival.stopped)
 
     async def _fetch(self, progress: FetchStatus) -> None:
         arrival = progress.arrival

@@ -62,6 +62,10 @@ class Keys:
             await asyncio.to_thread(self._envelopes.keep, basis_id, number, raw)
         self._here.add((basis_id, number))
 
+    def skip(self, basis_id: Digest, number: int) -> None:
+        """Stop getting this key in advance; a fetch still asks for it."""
+        self._here.add((basis_id, number))
+
     def kept(self, basis_id: Digest, number: int, envelope: Digest) -> bytes | None:
         """The envelope of this digest, if it is here. Blocking. Raises `OSError`."""
         raw = self._envelopes.get(basis_id, number)
@@ -74,7 +78,7 @@ class Keys:
     def _may_have(self, found: access.Basis, number: int) -> bool:
         """Whether the owner would give it: a basis stands, and who may have the chunks gets the key when it fetches."""
         time_ms = later_ms(self._state, self._clock.now().wall_ms)
-        if access.refusal_of_basis(self._state, found.id, time_ms=time_ms) is not None:
+        if access.refusal_of_release(self._state, found, time_ms=time_ms) is not None:
             return False
         return not replicas.may_have_chunks(self._state, found.data, number, self._org)
 

@@ -23,6 +23,7 @@ from node.base.types.envelopes import (
 )
 from node.edge.vault import Envelopes, Vault, VaultError, Version
 from node.engine.submitter import VALID_MS
+from node.engine.transfer.failures import isolated
 from node.engine.transfer.library import Library
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, Seal, store
@@ -73,7 +74,8 @@ class Sealing:
         for basis_id, number in due[:AT_ONCE_MAX]:
             # Wait until the transaction has expired: after that, it can no longer be included.
             self._told[basis_id, number] = now_ms + VALID_MS
-            await self._seal(basis_id, number)
+            with isolated(f"the key of version {number} for grant {basis_id.hex()}"):
+                await self._seal(basis_id, number)
 
     async def envelope(self, basis_id: Digest, number: int) -> bytes | None:
         """The envelope whose digest is on the ledger; None while there is none. Raises `OSError`."""
@@ -91,7 +93,7 @@ class Sealing:
     async def _seal(self, basis_id: Digest, number: int) -> None:
         time_ms = head(self._state).time_ms
         found = access.basis(self._state, basis_id)
-        if found is None or access.refusal_of_basis(self._state, basis_id, time_ms=time_ms) is not None:
+        if found is None or access.refusal_of_release(self._state, found, time_ms=time_ms) is not None:
             return
         key = self._data_key_of(found.recipient)
         registered = sharing.version(view(self._state, sharing.NAME), found.data, number)

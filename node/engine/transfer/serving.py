@@ -107,7 +107,7 @@ class Server:
         found = access.basis(self._state, asked.basis)
         if found is None or found.recipient != asker or data_owner(found.data) != self._org:
             return f"{self._org} has sealed nothing to {asker} on such a basis"
-        if (refusal := access.refusal_of_basis(self._state, found.id, time_ms=self._time_ms())) is not None:
+        if (refusal := access.refusal_of_release(self._state, found, time_ms=self._time_ms())) is not None:
             return refusal.reason
         if replicas.may_have_chunks(self._state, found.data, asked.version, asker):
             # With the key it would have the data without a fetch on the ledger.

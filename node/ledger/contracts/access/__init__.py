@@ -3,6 +3,9 @@
 Every use of data needs a basis, that is, a permission: a granted request, or an `authorize` of the contract `sharing`.
 A basis is valid until it is revoked, or the agreement that it names ends. All members can read all of this, for ever.
 
+Only `download`, `train` and `authorize` release the data set and its key. From protocol version 2 on, the contract
+refuses `fetch` and `seal` for other operations, and their grants make no key due.
+
 ===========================================  =======================================================
 key                                          value
 ===========================================  =======================================================
@@ -23,7 +26,7 @@ key                                          value
 Refusals: unknown-data, own-data, bad-purpose, bad-words, too-many, unknown-agreement, agreement-withdrawn,
 agreement-expired, agreement-not-signed, not-party, other-data, operation-outside, purpose-outside, unknown-request,
 not-owner, not-requester, not-member, wrong-state, bad-reason, unknown-basis, not-recipient, not-granted, refused,
-revoked, cancelled, unknown-version, already-sealed, not-due, error-by-rule.
+revoked, cancelled, unknown-version, already-sealed, not-due, not-fetchable, error-by-rule.
 """
 
 from node.base.types import Digest
@@ -31,9 +34,12 @@ from node.ledger.contracts import sharing
 from node.ledger.contracts.access.deciding import cancel, grant, refuse, request, revoke
 from node.ledger.contracts.access.serving import fetch, seal
 from node.ledger.contracts.access.standing import (
+    ROW_OPERATIONS,
     basis,
     owner_of,
     refusal_of_basis,
+    refusal_of_release,
+    releases_rows,
     why_not_served,
     why_not_usable,
 )
@@ -86,6 +92,7 @@ __all__ = [
     "ACCESS",
     "NAME",
     "OPEN_MAX",
+    "ROW_OPERATIONS",
     "AccessEvent",
     "Ask",
     "Basis",
@@ -103,6 +110,8 @@ __all__ = [
     "basis",
     "owner_of",
     "refusal_of_basis",
+    "refusal_of_release",
+    "releases_rows",
     "why_not_served",
     "why_not_usable",
 ]

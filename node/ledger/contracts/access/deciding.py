@@ -6,7 +6,7 @@ from node.base.types import Digest
 from node.ledger.contracts import agreements, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.access.ruling import ruling
-from node.ledger.contracts.access.standing import basis_of, owner_of, refusal_of_agreement
+from node.ledger.contracts.access.standing import basis_of, owner_of, refusal_of_agreement, releases_rows
 from node.ledger.contracts.access.types import (
     OPEN_MAX,
     WORDS_CHARACTERS_MAX,
@@ -97,15 +97,16 @@ _EVENTS = {
 def _settle(context: Context, id_: Digest, found: Request, state: State, why: str = "", rule_line: int = 0) -> None:
     """Store the request's new state.
 
-    After a grant, the owner's daemon has to encrypt the newest version's key. After any other decision, entries of keys
-    that are due or unfetched are deleted.
+    After a grant that releases rows, the owner's daemon has to encrypt the newest version's key. After any decision
+    other than a grant, entries of keys that are due or unfetched are deleted.
     """
     settled = replace(found, state=state, changed_ms=context.time_ms, why=why, rule_line=rule_line)
     context.store(store.request_key(id_), settled)
     if state is State.GRANTED:
         newest = sharing.data_set(context.other(sharing.NAME), found.data)
         assert newest is not None, "data sets are never unregistered"
-        context.put(store.due_key(found.data, id_, newest.number), b"")
+        if context.protocol < 2 or releases_rows(basis_of(id_, found)):
+            context.put(store.due_key(found.data, id_, newest.number), b"")
         store.add_counts(context, found.data, found.requester, grants=1)
     else:
         context.delete(store.open_key(id_, found))

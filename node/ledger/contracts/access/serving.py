@@ -3,7 +3,7 @@
 from node.base.types import Digest
 from node.ledger.contracts import sharing
 from node.ledger.contracts.access import store
-from node.ledger.contracts.access.standing import basis, owner_of, refusal_of_basis
+from node.ledger.contracts.access.standing import basis, owner_of, refusal_of_basis, refusal_of_release
 from node.ledger.contracts.access.types import Basis, Fetch, Fetched, Seal, Sealed
 from node.ledger.contracts.contract import Context, Rejected
 
@@ -51,7 +51,11 @@ def _known(context: Context, id_: Digest) -> Basis:
 
 
 def _require_standing(context: Context, found: Basis, version: int) -> None:
-    if refusal := refusal_of_basis(context.ledger, found.id, time_ms=context.time_ms):
+    if context.protocol >= 2:
+        refusal = refusal_of_release(context.ledger, found, time_ms=context.time_ms)
+    else:
+        refusal = refusal_of_basis(context.ledger, found.id, time_ms=context.time_ms)
+    if refusal:
         raise Rejected(*refusal)
     if sharing.version(context.other(sharing.NAME), found.data, version) is None:
         raise Rejected("unknown-version", "The data set has no version of this number.")

@@ -19,6 +19,14 @@ _REFUSALS = {
     State.CANCELLED: Refusal("cancelled", "The request was cancelled by who made it; request access anew."),
 }
 
+ROW_OPERATIONS = (Operation.DOWNLOAD, Operation.TRAIN)
+"""The operations that run on the recipient's machine. For all others the data set and its key stay with the owner."""
+
+
+def releases_rows(found: Basis) -> bool:
+    """Whether the basis lets its recipient have the data set and its key, as long as it is valid."""
+    return found.operation is None or found.operation in ROW_OPERATIONS
+
 
 def basis_of(id_: Digest, found: Request) -> Basis:
     """The request as a basis, whatever its state."""
@@ -44,6 +52,21 @@ def refusal_of_basis(ledger: Readable, id_: Digest, *, time_ms: int) -> Refusal 
     return refusal_of_agreement(ledger, found.agreement, time_ms=time_ms)
 
 
+def refusal_of_release(ledger: Readable, found: Basis, *, time_ms: int) -> Refusal | None:
+    """Why the recipient may not have the key or chunks on this basis now; None if it may.
+
+    Daemons apply this at every protocol version: at version 1 the contract records fetches for any operation.
+    """
+    refusal = refusal_of_basis(ledger, found.id, time_ms=time_ms)
+    if refusal is not None or releases_rows(found):
+        return refusal
+    assert found.operation is not None, "an authorization releases rows"
+    return Refusal(
+        "not-fetchable",
+        f"A grant for {found.operation.name.lower()} does not allow fetching the data set; request download or train.",
+    )
+
+
 def refusal_of_agreement(ledger: Readable, id_: Digest | None, *, time_ms: int) -> Refusal | None:
     """Why the agreement is not in force; None if it is, or if no agreement is named."""
     if id_ is None:
@@ -63,7 +86,9 @@ def why_not_served(ledger: Readable, fetch_id: Digest, peer: OrgId, *, time_ms: 
         return "No fetch of this id is on the ledger; fetch again once its block is final."
     if found.recipient != peer:
         return f"The fetch is {found.recipient}'s and serves nobody else."
-    refusal = refusal_of_basis(ledger, found.basis, time_ms=time_ms)
+    permission = basis(ledger, found.basis)
+    assert permission is not None, "a fetch is recorded only for a known basis"
+    refusal = refusal_of_release(ledger, permission, time_ms=time_ms)
     return None if refusal is None else refusal.reason
 
 

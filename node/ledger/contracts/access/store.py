@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from node.base.codec import encode
+from node.base.codec import decode, encode
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.access.types import AccessEvent, Basis, Counts, Fetched, Request, Sealed
 from node.ledger.contracts.contract import Context, View
@@ -30,6 +30,11 @@ def sealed(access: View, basis: Digest, version: int) -> Sealed | None:
 def sealed_versions(access: View, basis: Digest) -> list[int]:
     """The versions whose keys were encrypted for a basis, ascending."""
     return [int(key.rpartition("/")[2]) for key, _ in access.scan(f"sealed/{basis.hex()}/")]
+
+
+def sealed_bases(access: View) -> list[Digest]:
+    """The bases for which a key was ever encrypted, sorted."""
+    return sorted({Digest(bytes.fromhex(key.split("/")[1])) for key, _ in access.scan("sealed/")})
 
 
 def due(access: View, owner: OrgId) -> Iterator[tuple[Digest, int]]:
@@ -59,6 +64,11 @@ def fetches(access: View, basis: Digest) -> int:
 def counts(access: View, data: str, org: OrgId | None = None) -> Counts:
     """The number of grants and fetches of a data set, for one member or for all."""
     return access.load(Counts, _counts_key(data, org)) or Counts()
+
+
+def counts_by_member(access: View, data: str) -> dict[OrgId, Counts]:
+    """The number of grants and fetches of a data set, for each member that has any."""
+    return {OrgId(key.rpartition("/")[2]): decode(Counts, value) for key, value in access.scan(f"count/{data}/")}
 
 
 def open_count(access: View, data: str, org: OrgId) -> int:
