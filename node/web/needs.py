@@ -56,7 +56,11 @@ def needs(
     found += [
         Need(
             "{by} asks for your vote: {kind} {org}",
-            {"by": one["opener"], "kind": one["kind"], "org": one["org"] or one["about"].get("cel_version", "")},
+            {
+                "by": one["opener"],
+                "kind": one["kind"],
+                "org": one["org"] or one["about"].get("cel_version") or one["about"].get("protocol", ""),
+            },
             "/members#motions",
         )
         for one in network["motions"]
