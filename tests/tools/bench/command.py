@@ -17,11 +17,12 @@ from node.base.errors import EXPLAINED
 from node.local.command import clusters_folder
 from node.local.signals import until_signalled
 from tests.tools.bench.figures import Figure, as_json, machine
+from tests.tools.bench.growth import COUNT
 from tests.tools.bench.parts import PARTS, Place, chosen_parts, part_names
 
 
 def main(description: str) -> None:
-    """Parse the options and run; exit code 0 only when every part gave its figures."""
+    """Parse the options and run; exit code 0 only when every part that can run here gave its figures."""
     options = _options(description)
     try:
         sys.exit(uvloop.run(until_signalled(_run(options), "bench")))
@@ -42,20 +43,31 @@ def _options(description: str) -> argparse.Namespace:
         help="the part to measure (default: all but those that take very long)",
     )
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write the results to this JSON file")
-    return parser.parse_args()
+    parser.add_argument(
+        "--count", type=int, default=COUNT, help=f"training rounds, tasks and transfers in `memory` (default: {COUNT})"
+    )
+    options = parser.parse_args()
+    if options.count < 1:
+        parser.error(f"--count must be at least 1, not {options.count}")
+    return options
 
 
 async def _run(options: argparse.Namespace) -> int:
     console = Console()
     taken_on = machine()
     found: list[Figure] = []
+    skipped: dict[str, str] = {}
     for name in chosen_parts(options.part):
+        if (reason := PARTS[name].why_skipped()) is not None:
+            skipped[name] = reason
+            console.print(f"skipping {name}: {reason}", highlight=False, markup=False, soft_wrap=True)
+            continue
         console.print(f"measuring {name}: {', '.join(PARTS[name].figures)}", highlight=False)
         root = clusters_folder() / f"bench-{name}-{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
         root.mkdir(parents=True)
         try:
             async with asyncio.timeout(PARTS[name].seconds_max):
-                found += await PARTS[name].measure(Place(root))
+                found += await PARTS[name].measure(Place(root, options.count))
         except asyncio.CancelledError:
             shutil.rmtree(root)
             raise
@@ -63,7 +75,7 @@ async def _run(options: argparse.Namespace) -> int:
         shutil.rmtree(root)
     _show(console, found)
     if options.json is not None:
-        options.json.write_text(json.dumps(as_json(found, taken_on), indent=2) + "\n")
+        options.json.write_text(json.dumps({**as_json(found, taken_on), "skipped": skipped}, indent=2) + "\n")
     return 0
 
 

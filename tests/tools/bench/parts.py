@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.local.plan import read_scenario
+from node.programs.confinement import why_not
 from tests.tools.bench.averaging import measure_averaging
 from tests.tools.bench.busy import measure_busy
 from tests.tools.bench.catchup import measure_catch_up
@@ -12,6 +13,7 @@ from tests.tools.bench.compute import measure_compute, measure_plans
 from tests.tools.bench.consensus import measure_consensus
 from tests.tools.bench.daemon import measure_daemon
 from tests.tools.bench.figures import Figure
+from tests.tools.bench.growth import COUNT, measure_growth
 from tests.tools.bench.memory import measure_memory
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.scenarios import measure_scenarios
@@ -31,6 +33,8 @@ class Place:
 
     root: Path
     """A folder for the part alone, empty."""
+    count: int = COUNT
+    """How many training rounds, tasks or transfers the parts `memory-...` run."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +46,12 @@ class Part:
     seconds_max: float = 240
     on_request: bool = False
     """Takes so long that it runs only when it is named."""
+    needs_sandbox: bool = False
+
+    def why_skipped(self) -> str | None:
+        """Why this machine cannot measure the part; None if it can."""
+        reason = why_not() if self.needs_sandbox else None
+        return None if reason is None else f"its program runs in the sandbox, and {reason}"
 
 
 def part_names() -> tuple[str, ...]:
@@ -54,6 +64,15 @@ def chosen_parts(name: str | None) -> list[str]:
     if name is None:
         return [part for part in PARTS if not PARTS[part].on_request]
     return [part for part in PARTS if part == name or part.startswith(f"{name}-")]
+
+
+def _growth(workload: str) -> Part:
+    return Part(
+        (f"memory_growth_{workload}",),
+        lambda place: measure_growth(place.root, workload, place.count),
+        seconds_max=3_600,
+        on_request=True,
+    )
 
 
 PARTS: Mapping[str, Part] = {
@@ -73,6 +92,9 @@ PARTS: Mapping[str, Part] = {
     "consensus-state": Part(("block_cost_1m_over_1k",), lambda place: measure_state(place.root), seconds_max=600),
     "consensus-syncs": Part(("syncs_per_block",), lambda place: measure_syncs(place.root)),
     "memory": Part(("memory_growth",), lambda place: measure_memory(place.root), seconds_max=7_200, on_request=True),
+    "memory-rounds": _growth("rounds"),
+    "memory-tasks": _growth("tasks"),
+    "memory-transfers": _growth("transfers"),
     "catchup": Part(("catch_up_over_load", "catch_up_over_load_single"), lambda place: measure_catch_up(place.root)),
     "training": Part(("round_over_training",), lambda place: measure_training(place.root)),
     "training-cnn": Part(
@@ -83,6 +105,7 @@ PARTS: Mapping[str, Part] = {
         ("mlp_round_over_training",),
         lambda place: measure_training(place.root, "mlp_round_over_training", perceptron(), 5),
         seconds_max=600,
+        needs_sandbox=True,
     ),
     "scenarios": Part(
         ("together_over_pooled",), lambda place: measure_scenarios(place.root), seconds_max=7_200, on_request=True

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import math
+from argparse import Namespace
 
 import numpy as np
 import pytest
@@ -12,9 +13,11 @@ from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.ledger.contracts.training import Phase, TrainingRound
 from tests.tools.bench.averaging import BARE_ROUNDS, ROUNDS, VALUES
 from tests.tools.bench.bare import _chunks
+from tests.tools.bench.command import _run
 from tests.tools.bench.consensus import ORGS, TRANSACTION_BYTES, registration, transaction_bytes
 from tests.tools.bench.disk import copy_seconds, sync_seconds
 from tests.tools.bench.figures import Figure, as_json, machine, percentile, ratio
+from tests.tools.bench.growth import growth
 from tests.tools.bench.parts import PARTS, chosen_parts
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.syncs import count_syncs
@@ -97,6 +100,9 @@ def test_the_parts_give_the_figures_that_were_promised():
         "consensus-state": ("block_cost_1m_over_1k",),
         "consensus-syncs": ("syncs_per_block",),
         "memory": ("memory_growth",),
+        "memory-rounds": ("memory_growth_rounds",),
+        "memory-tasks": ("memory_growth_tasks",),
+        "memory-transfers": ("memory_growth_transfers",),
         "catchup": ("catch_up_over_load", "catch_up_over_load_single"),
         "training": ("round_over_training",),
         "training-cnn": ("cnn_round_over_training",),
@@ -122,10 +128,32 @@ def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
 
     assert chosen_parts("consensus") == own
     assert chosen_parts("consensus-state") == ["consensus-state"]
-    assert chosen_parts("memory") == ["memory"]
+    memory = ["memory", "memory-rounds", "memory-tasks", "memory-transfers"]
+    assert chosen_parts("memory") == memory
     assert chosen_parts(None) == [
-        name for name in PARTS if name not in ("memory", "scenarios", "gigabyte", "compute-plans", *chosen_parts("wan"))
+        name for name in PARTS if name not in (*memory, "scenarios", "gigabyte", "compute-plans", *chosen_parts("wan"))
     ]
+
+
+def test_growth_shows_memory_that_piles_up_and_is_collected_before_the_end():
+    idle = {"flat": 100.0, "leaking": 100.0}
+    peaks = {done: {"flat": 150.0, "leaking": 120.0 + 20 * (done % 50)} for done in range(101)}
+
+    figure = growth("growth", 100, peaks, idle, idle)
+
+    assert figure.value == 1100 / 300
+    assert (figure.raw["flat_early_peak_mb"], figure.raw["flat_peak_mb"]) == (150, 150)
+
+
+def test_without_bubblewrap_a_part_that_needs_it_is_skipped_with_the_reason(monkeypatch, tmp_path, capsys):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    options = Namespace(part="training-mlp", json=tmp_path / "figures.json", count=1)
+
+    assert asyncio.run(_run(options)) == 0
+
+    reason = "its program runs in the sandbox, and there is no bubblewrap"
+    assert f"skipping training-mlp: {reason}" in capsys.readouterr().out
+    assert json.loads(options.json.read_text())["skipped"] == {"training-mlp": reason}
 
 
 def test_syncs_are_those_of_votes_and_blocks_without_checkpoints():
