@@ -15,6 +15,7 @@ from node.cli.jobfile import print_trial, trial_as_json, trial_progress
 from node.cli.table import say_notes
 from node.edge.learning.recipe import Program
 from node.edge.learning.shipped import is_shipped, shipped
+from node.programs.confinement import describe_sandbox
 
 commands = typer.Typer(no_args_is_help=True, help="Train a PyTorch model of your own.")
 
@@ -157,6 +158,4 @@ def _walls(context: typer.Context, program: Program) -> str:
     if is_shipped(program) or TASK_PROGRAMS.name_of(program.digest):
         return "none: it comes with Lepton"
     folder = Folder(context.obj.dir)
-    if folder.settings.exists() and read_settings(folder.root).learning.unconfined:
-        return "none: node.toml says `unconfined = true`"
-    return "no network, no keys, no other data"
+    return describe_sandbox(unconfined=folder.settings.exists() and read_settings(folder.root).learning.unconfined)

@@ -16,18 +16,22 @@ TASK_PROGRAMS: Final = Catalog(
     {
         "search": [
             "f8140ab19b24fbe76d836a3e2e72fc9efeed77680bb1385fda944d26b780a84c",
+            "931af5a8b7b6813c7b043372c6dfe3c1d9398248b0a8a116b89e6384522e28e8",
         ],
         "validate": [
             "798089e03f3cf79f11f3af886e846a71cf608280a59d7518be80a2a402cabe5e",
+            "93d98194c37bc082e1d12dc7d3342cd5000b638ef7a2925a523552c3ba6449b9",
         ],
         "predict": [
             "1abf7c2263adc5555627faa3d1f609af141373dc5552b8498b17aaee00e5be66",
         ],
         "statistics": [
             "d2c1f68040b910f630bd496053a95ff26b0f1ca26425224ecce6c122f3e07b74",
+            "ad53ca2de0754f38950e3e1afb5db2dc51b2a4cc4e37d0a8fab6141d8ad19626",
         ],
         "check": [
             "a8044b9de7ebf2b8f7e8ac9b60836e73d2f2edff42dde014094ac5570af2dbb0",
+            "c92bb5e03e7009bd9d3b2e02fef32669bfce0da668e4daee85a076246e4a89ae",
         ],
     },
 )

@@ -5,9 +5,11 @@
     files = ["patients.toml"]           # the schema file
     config = { conversions = "..." }    # the text of a conversions file
 
-With `conversions` the new table is a result, too, if the old one came in `files`: of data sets only counts are told.
+With `conversions` the new table is a result, too, if the old one came in `files`. For a dataset, only rounded counts
+are returned and no file is written. A schema can aim the counts at one row, so the owner must approve this program.
 """
 
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -27,13 +29,15 @@ def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
     converter = Converter(conversions, rows.names, {column.name: column.type for column in columns})
     fitting, refused = Fitting(columns, converter.names, examples=0), 0
     out = Path(config["out"], f"{table.stem}-converted{table.suffix}")
-    with open_writer(out) as writer:
+    is_written = data is None and "conversions" in config
+    with open_writer(out) if is_written else nullcontext() as writer:
         for batch in rows.batches:
             converted = converter.convert(batch)
             refused += len(converted.refused)
             fitting.take(Batch(batch.rows, converted.cells, batch.broken, batch.read_bytes))
-            writer.write(converted.cells)
-    if "conversions" not in config or refused or data is not None:
+            if writer is not None:
+                writer.write(converted.cells)
+    if is_written and refused:
         out.unlink()
     fit = fitting.result()
     misfits = {

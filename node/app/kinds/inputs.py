@@ -45,10 +45,15 @@ def job_in(config: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
     file = file_in(config, ".toml", ".json")
     described = read_job_file(file)
     recipe: dict[str, Any] = described["recipe"]
-    # This runs unasked and without walls, so it must neither run a job's program nor open the files that it names.
-    if {"file", "source"} & recipe.get("model", {}).keys():
-        raise InputError("This task trains only Lepton's own models. For a program, write a task program of your own.")
+    require_no_program(recipe)
     return recipe, int(config.get("rounds", described["rounds"]))
+
+
+def require_no_program(recipe: Mapping[str, Any]) -> None:
+    """Built-in tasks run without a sandbox, so they must neither run a job's program nor open files that it names."""
+    model = recipe.get("model")
+    if isinstance(model, dict) and {"file", "source"} & model.keys():
+        raise InputError("This task trains only Lepton's own models. For a program, write a task program of your own.")
 
 
 def told(count: int) -> int:

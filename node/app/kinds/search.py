@@ -1,4 +1,4 @@
-"""Search for the settings with which a training job learns best. Each item is a trial: settings that Optuna proposes.
+"""Hyperparameter search for a training job. Each item is a trial with different settings.
 
     program = "search"
     files = ["job.toml", "rows.csv"]
@@ -11,22 +11,21 @@
     "training.learning_rate" = { least = 0.001, most = 0.3, log = true }
     "model.hidden" = [[16], [64, 32]]   # one of these
 
-With `data` in place of the table, every member tries all settings on its own rows.
+With `data` in place of the table, every member tries all settings on its own rows, after approving this program.
 
-Trials run side by side, so all are proposed before the first one ends. To go on from what a search has shown, run it
-again with its `result.json` among the files: Optuna then proposes settings near the best.
+Trials run in parallel, so all are proposed before the first one ends. To continue a search, run it again with its
+`result.json` among the files: the new trials are mostly near the best ones, and repeat none. A search has fewer trials
+than requested if no other settings are left.
 """
 
 import json
-from contextlib import suppress
 from functools import cache
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
-import optuna
-from optuna.distributions import BaseDistribution, CategoricalDistribution, FloatDistribution, IntDistribution
-
-from node.app.kinds.inputs import RESULTS, InputError, figures, job_in, table_in
+from node.app.kinds.inputs import RESULTS, InputError, figures, job_in, require_no_program, table_in
+from node.app.kinds.trials import key_of, propose
 from node.edge.learning.folds import judge_fold
 
 DEFAULT = {"training.learning_rate": {"least": 0.001, "most": 0.3, "log": True}}
@@ -36,38 +35,37 @@ TRIALS = 50
 
 def split(config: dict[str, Any]) -> list[dict[str, Any]]:
     """The trials: values by field."""
-    return _proposed(json.dumps(config, sort_keys=True), config.get("trials", TRIALS))
+    count = config.get("trials", TRIALS)
+    if not isinstance(count, int) or count < 1:
+        raise InputError(f"search: trials must be a positive integer, not {count!r}.")
+    return _trials(config, count)
+
+
+def _trials(config: dict[str, Any], count: int) -> list[dict[str, Any]]:
+    """Up to `count` trials; the first ones are the same however many there are."""
+    trials = _proposed(json.dumps([config.get("search", DEFAULT), _earlier(config)]), count)
+    if not trials:
+        raise InputError(f"search: {RESULTS} already has all possible settings: widen the ranges in [config.search].")
+    return trials
 
 
 @cache
-def _proposed(text: str, count: int) -> list[dict[str, Any]]:
-    """So many trials; the first ones are the same however many there are."""
-    config = json.loads(text)
-    ranges = config.get("search", DEFAULT)
-    space = {field: _distribution(field, described) for field, described in ranges.items()}
-    optuna.logging.set_verbosity(optuna.logging.WARNING)
-    study = optuna.create_study(direction="maximize", sampler=optuna.samplers.TPESampler(seed=0, constant_liar=True))
-    for known in _earlier(config):
-        # A trial outside of today's ranges says nothing of them.
-        with suppress(ValueError):
-            parameters = {field: _place(ranges[field], value) for field, value in known["settings"].items()}
-            study.add_trial(optuna.create_trial(params=parameters, distributions=space, value=known["score"]))
-    trials = [study.ask(space) for _ in range(count)]
-    return [{field: _value(ranges[field], chosen) for field, chosen in trial.params.items()} for trial in trials]
+def _proposed(ranges_and_earlier: str, count: int) -> list[dict[str, Any]]:
+    return list(islice(propose(*json.loads(ranges_and_earlier)), count))
 
 
 def _earlier(config: dict[str, Any]) -> list[dict[str, Any]]:
-    file = config["files"].get(RESULTS)
-    found: list[dict[str, Any]] = [] if file is None else json.loads(Path(file).read_bytes())["value"]["trials"]
-    return found
-
-
-def _value(described: Any, chosen: Any) -> Any:
-    return described[chosen] if isinstance(described, list) else chosen
-
-
-def _place(described: Any, value: Any) -> Any:
-    return described.index(value) if isinstance(described, list) else value
+    """The trials of the search that this one continues, and of those that it continued."""
+    if RESULTS not in config["files"]:
+        return []
+    try:
+        value = json.loads(Path(config["files"][RESULTS]).read_bytes())["value"]
+        trials = [*value["trials"], *value.get("unscored", []), *value.get("earlier", [])]
+        return [{"score": trial["score"], "settings": dict(trial["settings"])} for trial in trials]
+    except (KeyError, TypeError, ValueError) as error:
+        raise InputError(
+            f"search: {RESULTS} is not the result of a finished search: remove it from `files`."
+        ) from error
 
 
 def run(item: Any, data: str | None, config: dict[str, Any]) -> list[dict[str, Any]]:
@@ -76,7 +74,10 @@ def run(item: Any, data: str | None, config: dict[str, Any]) -> list[dict[str, A
         return [_tried(settings, data, config) for settings in split(config)]
     if isinstance(item, int):
         # Rounded up, so that few lists are made.
-        item = _proposed(json.dumps(config, sort_keys=True), 1 << item.bit_length())[item]
+        trials = _trials(config, 1 << item.bit_length())
+        if item >= len(trials):
+            raise InputError(f"search: only {len(trials)} different settings are left: remove `split`, or lower it.")
+        item = trials[item]
     return [_tried(item, None, config)]
 
 
@@ -89,27 +90,22 @@ def _tried(settings: dict[str, Any], data: str | None, config: dict[str, Any]) -
         for name in parents:
             part = part[name]
         part[last] = value
+    require_no_program(recipe)
     found = judge_fold(json.dumps(recipe).encode(), table_in(data, config), rounds, 0, FOLDS)
     return {"settings": settings, **figures(found, data)}
 
 
 def combine(results: list[list[dict[str, Any]]], config: dict[str, Any]) -> dict[str, Any]:
-    """All trials, the best first; of those that several members made, the mean counts."""
+    """The trials by their mean score over the members, the best first. The other lists are for a follow-up search."""
     scores: dict[str, list[float]] = {}
     for trial in [trial for trials in results for trial in trials]:
-        if trial["score"] is not None:
-            scores.setdefault(json.dumps(trial["settings"]), []).append(trial["score"])
-    trials = [{"score": sum(found) / len(found), "settings": json.loads(text)} for text, found in scores.items()]
-    return {"trials": sorted(trials, key=lambda trial: -trial["score"])}
-
-
-def _distribution(field: str, described: Any) -> BaseDistribution:
-    if isinstance(described, list):
-        return CategoricalDistribution(range(len(described)))
-    try:
-        least, most, log = described["least"], described["most"], described.get("log", False)
-        if isinstance(least, int) and isinstance(most, int):
-            return IntDistribution(least, most, log)
-        return FloatDistribution(least, most, log)
-    except (KeyError, TypeError, ValueError, AttributeError) as error:
-        raise InputError(f"search: {field} is a list of values, or {{ least = 1, most = 9, log = false }}.") from error
+        scores.setdefault(key_of(trial["settings"]), []).extend([] if trial["score"] is None else [trial["score"]])
+    trials = [{"score": sum(of) / len(of), "settings": json.loads(key)} for key, of in scores.items() if of]
+    others = {
+        "unscored": [{"score": None, "settings": json.loads(key)} for key, of in scores.items() if not of],
+        "earlier": _earlier(config),
+    }
+    return {
+        "trials": sorted(trials, key=lambda trial: -trial["score"]),
+        **{name: listed for name, listed in others.items() if listed},
+    }

@@ -5,7 +5,7 @@
     config = { columns = ["age", "sex"] }       # default: all
 
 Rows stay where they are. A member tells how many rows lie in each bin of a column, in steps of five, and no bin has
-fewer. Means and quantiles are computed from the bins of all members.
+fewer. Means and quantiles are computed from the bins of all members; infinities are counted apart.
 """
 
 import math
@@ -23,6 +23,9 @@ FINEST = 256
 HISTOGRAM_BINS = 20
 CATEGORIES_MAX = 100
 QUANTILES = (0.05, 0.25, 0.5, 0.75, 0.95)
+VALUE_MAX = 1e290
+"""Larger magnitudes count as this, so that sums over all rows don't overflow."""
+NUMBER = r"^[+-]?(inf|infinity|(0|[1-9][0-9]*)([.][0-9]*)?(e[+-]?[0-9]+)?)$"
 
 
 def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
@@ -47,28 +50,59 @@ def combine(results: list[dict[str, Any]], config: dict[str, Any]) -> dict[str, 
 
 def _column(cells: Any) -> dict[str, Any]:
     cells = plain(cells.combine_chunks())
-    found: dict[str, Any] = {"missing": told(cells.null_count)}
+    summary: dict[str, Any] = {"missing": told(cells.null_count)}
     cells = cells.drop_null()
-    if pa.types.is_floating(cells.type) or pa.types.is_integer(cells.type):
-        values = np.sort(cells.cast(pa.float64()).to_numpy(zero_copy_only=False))
-        return {**found, "bins": _bins(values, is_whole=pa.types.is_integer(cells.type))}
     if pa.types.is_string(cells.type) or pa.types.is_boolean(cells.type):
-        counts = sorted(pc.value_counts(cells.cast(pa.string())).to_pylist(), key=lambda one: -one["counts"])
-        common = [one for one in counts[:CATEGORIES_MAX] if one["counts"] >= COUNT_STEP]
-        return {**found, "categories": {one["values"]: told(one["counts"]) for one in common}}
-    return found
+        summary["categories"] = _categories(cells)
+    if _is_numeric(cells):
+        values = cells.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
+        finite = np.sort(values[np.isfinite(values)])
+        summary["infinite"] = told(len(values) - len(finite))
+        summary["bins"] = _bins(finite, is_whole=pa.types.is_integer(cells.type))
+    return summary
+
+
+def _is_numeric(cells: Any) -> bool:
+    if pa.types.is_string(cells.type):
+        # The reader keeps a column as text if it has an infinity, or an integer of 19 digits.
+        return bool(pc.all(pc.match_substring_regex(cells, NUMBER, ignore_case=True)).as_py())
+    return bool(pa.types.is_floating(cells.type) or pa.types.is_integer(cells.type) or pa.types.is_decimal(cells.type))
+
+
+def _categories(cells: Any) -> dict[str, int]:
+    """Sorted by rounded count and name, so that the order reveals neither exact counts nor which row comes first."""
+    counts = {one["values"]: told(one["counts"]) for one in pc.value_counts(cells.cast(pa.string())).to_pylist()}
+    common = sorted((name for name in counts if counts[name]), key=lambda name: (-counts[name], name))
+    return {name: counts[name] for name in common[:CATEGORIES_MAX]}
 
 
 def _bins(values: Any, *, is_whole: bool) -> list[list[float]]:
-    """(from, to, count) for each bin of these sorted values. A whole number lies in the middle of its bin."""
+    """(from, to, count) for each bin of these sorted, finite values. A whole number lies in the middle of its bin."""
     if len(values) < COUNT_STEP:
         return []
-    low, high = np.quantile(values, (0.05, 0.95))
-    width = 2.0 ** math.ceil(math.log2(max(high - low, 1.0 if is_whole else 2.0**-30)))
-    start = math.floor(low / width) * width
-    if is_whole:
-        return [[one - 0.5, end - 0.5, count] for one, end, count in _halved(values, start, start + 2 * width, 1.0)]
-    return _halved(values, start, start + 2 * width, width / FINEST)
+    values = np.clip(values, -VALUE_MAX, VALUE_MAX)
+    narrowest = 1.0 if is_whole else 2.0**-30
+    # The outermost rows must not affect any edge, or the bins would reveal the size of an outlier.
+    outer = max(COUNT_STEP - 1, len(values) // 20)
+    inner = values[outer:-outer]
+    if len(inner) < COUNT_STEP:
+        # Too few rows for a spread: report only the median's order of magnitude.
+        median = float(np.median(values))
+        width = max(_power_of_two(max(abs(median), narrowest)) / 2, narrowest)
+        start = math.floor(median / width) * width
+        bins = [[start, start + width, told(len(values))]]
+    else:
+        low, high = float(inner[0]), float(inner[-1])
+        # Narrower bins would have the same float as both edges.
+        resolution = 4 * math.ulp(max(abs(low), abs(high)))
+        width = _power_of_two(max(high - low, narrowest, resolution))
+        start = math.floor(low / width) * width
+        bins = _halved(values, start, start + 2 * width, max(1.0 if is_whole else width / FINEST, resolution))
+    return [[first - 0.5, end - 0.5, count] for first, end, count in bins] if is_whole else bins
+
+
+def _power_of_two(least: float) -> float:
+    return 2.0 ** math.ceil(math.log2(least))
 
 
 def _halved(values: Any, low: float, high: float, finest: float) -> list[list[float]]:
@@ -88,13 +122,15 @@ def _scaled(column: dict[str, Any], rows: int) -> dict[str, Any]:
     """One member's column with bins that add up to its values: the rounding of many small bins does not even out."""
     if not (bins := column.get("bins")):
         return column
-    factor = max(COUNT_STEP, rows - column["missing"]) / sum(count for _, _, count in bins)
+    factor = max(COUNT_STEP, rows - column["missing"] - column.get("infinite", 0)) / sum(count for _, _, count in bins)
     return {**column, "bins": [[low, high, count * factor] for low, high, count in bins]}
 
 
 def _together(parts: list[dict[str, Any]]) -> dict[str, Any]:
     """One column of all members."""
     found: dict[str, Any] = {"missing": sum(part.get("missing", 0) for part in parts)}
+    if any("infinite" in part for part in parts):
+        found["infinite"] = sum(part.get("infinite", 0) for part in parts)
     categories: dict[str, int] = {}
     for part in parts:
         for name, count in part.get("categories", {}).items():

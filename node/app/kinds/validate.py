@@ -4,7 +4,7 @@
     files = ["job.toml", "rows.csv"]
     config = { folds = 10 }             # default: 5
 
-With `data` in place of the table, every member does so with its own rows.
+With `data` in place of the table, every member does so with its own rows, after approving this program.
 """
 
 import json

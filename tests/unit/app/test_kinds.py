@@ -10,8 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.app.kinds import KINDS, check, is_shipped, predict, search, shipped, statistics, validate
+from node.app.kinds import KINDS, UNAPPROVED_ON_DATA, check, is_shipped, predict, search, shipped, statistics, validate
 from node.app.kinds.inputs import InputError
+from node.base.ports import LearnerError
 from node.base.work import WorkProgram
 from node.edge.learning.alone import train_alone
 from node.tables import file_source, open_rows, with_types
@@ -71,7 +72,7 @@ def test_a_search_compares_settings_and_goes_on_near_the_best(tmp_path):
     scores = [one["score"] for one in found["trials"]]
     assert scores == sorted(scores, reverse=True)
     assert scores[0] > scores[-1]
-    # Had a rate near 0.01 been the best by far, Optuna would look there.
+    # Had a rate near 0.01 been the best by far, a follow-up would look there.
     known = [
         {"settings": {**trial, "training.learning_rate": rate}, "score": -abs(math.log10(rate) + 2)}
         for trial in trials
@@ -132,3 +133,39 @@ def test_a_job_file_cannot_make_a_runner_open_files_of_its_machine(tmp_path):
 
     with pytest.raises(InputError, match="only Lepton's own models"):
         validate.run(0, None, config(tmp_path / "job.json", HOSPITALS[0]))
+
+
+@pytest.mark.parametrize("settings", [{}, {"conversions": ""}])
+def test_a_check_of_a_dataset_writes_no_rows_even_for_a_moment(tmp_path, settings):
+    schema = tmp_path / "schema.toml"
+    schema.write_text('name = "s"\n[[column]]\nname = "age"\ntype = "integer"\n')
+    # Nothing can be created below a regular file.
+    out = schema / "out"
+
+    found = check.run(None, str(HOSPITALS[0]), config(schema, out=str(out), **settings))
+
+    assert found["rows"] == 215
+
+
+@pytest.mark.parametrize("program", [validate, search])
+def test_a_recipe_can_ask_about_a_single_row_which_is_why_the_owner_must_approve(tmp_path, program):
+    job = json.loads((HEART / "job.json").read_text())
+    job["recipe"]["columns"] = [{"kind": "categorical", "name": "name", "categories": ["Ada"], "unknown": "refuse"}]
+    (tmp_path / "job.json").write_text(json.dumps(job))
+    given = config(tmp_path / "job.json", trials=1, folds=2, rounds=1)
+    rows = tmp_path / "rows.csv"
+    rows.write_text("name,disease\n" + "Ada,0\nAda,1\n" * 20)
+    assert program.run(None, str(rows), given)
+
+    rows.write_text(rows.read_text() + "Bob,1\n")
+
+    with pytest.raises(LearnerError):
+        program.run(None, str(rows), given)
+    assert program.__name__.rpartition(".")[2] not in UNAPPROVED_ON_DATA
+
+
+def test_the_settings_of_a_trial_cannot_bring_a_program():
+    trial = {"model": {"kind": "program", "source": "raise SystemExit"}}
+
+    with pytest.raises(InputError, match="only Lepton's own models"):
+        search.run(trial, None, config(HEART / "job.json", HOSPITALS[0]))
