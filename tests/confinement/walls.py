@@ -107,6 +107,13 @@ def test_it_takes_no_more_memory_than_it_may(data):
         tried(data, "import numpy; numpy.ones(1 << 28)", memory_mb=1000)
 
 
+def test_shared_memory_counts_towards_the_training_limit(data):
+    attack = "import mmap, time; kept = [mmap.mmap(-1, 400 << 20) for _ in range(3)]; time.sleep(10)"
+
+    with pytest.raises(LearnerError, match="used more than 1000 MiB of memory"):
+        tried(data, attack, memory_mb=1000)
+
+
 def test_it_sees_no_other_process_and_outlives_nobody(data):
     with pytest.raises(LearnerError, match="AssertionError: few"):
         tried(data, "import os; assert len([n for n in os.listdir('/proc') if n.isdigit()]) > 9, 'few'")
