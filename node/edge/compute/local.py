@@ -153,5 +153,6 @@ def _key(work: WorkRange, gpus: tuple[int, ...]) -> tuple[Any, ...]:
     return (
         *(work.program.source, work.function, json.dumps(dict(work.config), sort_keys=True), work.data),
         *(sorted(work.files.items()), work.needs, work.pool, gpus),
+        object() if work.is_repeat else None,
         *((facts.st_ino, facts.st_size, facts.st_mtime_ns) for facts in inputs),
     )

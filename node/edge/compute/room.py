@@ -74,7 +74,7 @@ class Room:
 
         try:
             async with asyncio.TaskGroup() as group:
-                for _ in range(min(fitting, len(left))):
+                for _ in range(min(1 if work.is_repeat else fitting, len(left))):
                     group.create_task(in_one_place())
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None

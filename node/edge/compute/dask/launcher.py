@@ -69,7 +69,7 @@ async def run_item(
     found: list[ItemResult] = []
     with tempfile.TemporaryDirectory(dir=machine.folder) as out:
         files = {name: place / "files" / name for name in inputs.files}
-        one = replace(work, items=[item], data=data, files=files, out=Path(out))
+        one = replace(work, items=[item], data=data, files=files, out=Path(out), seed=work.seed_of(index))
         running = asyncio.create_task(machine.engine.run_as(one, found.append, **policy))
         machine.running.setdefault(range_id, set()).add(running)
         machine.heard.setdefault(client, time.monotonic())
