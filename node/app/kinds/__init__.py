@@ -24,6 +24,7 @@ TASK_PROGRAMS: Final = Catalog(
         ],
         "predict": [
             "1abf7c2263adc5555627faa3d1f609af141373dc5552b8498b17aaee00e5be66",
+            "719a411e670e8e7317e70bd6d754078def0d571904bedeea3dabcdd7366e0ec9",
         ],
         "statistics": [
             "d2c1f68040b910f630bd496053a95ff26b0f1ca26425224ecce6c122f3e07b74",
@@ -31,7 +32,7 @@ TASK_PROGRAMS: Final = Catalog(
         ],
         "check": [
             "a8044b9de7ebf2b8f7e8ac9b60836e73d2f2edff42dde014094ac5570af2dbb0",
-            "c92bb5e03e7009bd9d3b2e02fef32669bfce0da668e4daee85a076246e4a89ae",
+            "4a4c23157718b074e05d2b149b50e874232a120b455790cbecb30c8fdc2d0b6c",
         ],
     },
 )

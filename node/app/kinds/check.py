@@ -50,4 +50,5 @@ def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
         "broken_rows": count(fit.broken_rows),
         "refused": count(refused),
         "misfits": misfits,
+        **({"notes": list(writer.notes)} if writer is not None and writer.notes and not refused else {}),
     }

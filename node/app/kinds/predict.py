@@ -21,5 +21,5 @@ def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
     notes: list[str] = []
     found = predict.predict(model, table, notes.append)
     out = Path(config["out"], f"{table.stem}-predicted{table.suffix}")
-    predict.write_beside(predict.columns_of(found, model), table, out, ())
-    return {"rows": len(found), "file": out.name, "notes": notes}
+    notes += predict.write_beside(predict.columns_of(found, model), table, out, ())
+    return {"rows": len(found), "file": out.name, "columns": predict.meanings_of(model), "notes": notes}

@@ -104,6 +104,8 @@ def test_predictions_stand_beside_the_rows(tmp_path):
     found = predict.run(None, None, config(model, HOSPITALS[1], out=str(tmp_path)))
 
     assert len(_column(tmp_path / found["file"], "disease_probability")) == found["rows"]
+    assert found["columns"]["disease_probability_1"] == "the probability that disease is 1"
+    assert len(_column(tmp_path / found["file"], "disease_probability_1")) == found["rows"]
     with pytest.raises(InputError, match="single rows"):
         predict.run(None, str(HOSPITALS[1]), config(model, out=str(tmp_path)))
 
@@ -169,3 +171,12 @@ def test_the_settings_of_a_trial_cannot_bring_a_program():
 
     with pytest.raises(InputError, match="only Lepton's own models"):
         search.run(trial, None, config(HEART / "job.json", HOSPITALS[0]))
+
+
+def test_a_conversion_reports_escaped_formulas(tmp_path):
+    (tmp_path / "schema.toml").write_text('name = "s"\n[[column]]\nname = "a"\ntype = "text"\n')
+    (tmp_path / "rows.csv").write_text("a\noak\n=1+1\n")
+
+    found = check.run(None, None, config(*tmp_path.iterdir(), out=str(tmp_path), conversions=""))
+
+    assert "formula" in found["notes"][0]
