@@ -40,7 +40,7 @@ def deal(table: pa.Table, label: str, parts: int, seed: int = 0) -> list[pa.Tabl
 
 def write_table(table: pa.Table, path: Path) -> None:
     """Write what `table.read_table` read, in the form that the suffix of `path` says."""
-    with open_writer(path) as writer:
+    with open_writer(path, escape=False) as writer:
         for batch in table.combine_chunks().to_batches() or [pa.RecordBatch.from_pylist([], schema=table.schema)]:
             writer.write(batch)
 

@@ -25,7 +25,7 @@ def build_model(config: dict[str, Any]) -> nn.Module:
 
 def load_data(path: str, config: dict[str, Any]) -> tuple[Any, Any]:
     """The images, from 0 for white to 1 for black, and the digits."""
-    table = pyarrow.parquet.read_table(path)
+    table = pyarrow.parquet.read_table(path, page_checksum_verification=True)
     # A cell has an image's 784 bytes, row by row.
     pixels = np.frombuffer(b"".join(table["pixels"].to_pylist()), np.uint8)
     return pixels.reshape(-1, 1, 28, 28).astype(np.float32) / 255, table["digit"].to_numpy()

@@ -4,6 +4,9 @@ Needs the packages transformers and pillow, and of microsoft/resnet-50 on Huggin
 model.safetensors, as the files that the job names resnet-50.json and resnet-50.safetensors. What the pretrained layers
 know stays as it is: only the last layer is trained, and travels. With `config = { stages = 1 }` the last stage before
 it is trained too.
+
+Images of more than 8 bits are scaled without rounding, so that `white` becomes 255. It is 65535 for integers and 1 for
+floating-point images; for 12-bit scans, set `config = { white = 4095 }`.
 """
 
 import io
@@ -12,7 +15,7 @@ from typing import Any
 
 import numpy as np
 import torch
-from PIL import Image
+from PIL import Image, ImageOps
 from safetensors.torch import load_file
 from torch import nn
 from transformers import ResNetConfig, ResNetForImageClassification
@@ -55,10 +58,27 @@ def load_data(path: str, config: dict[str, Any]) -> tuple[Any, Any]:
                 continue
             if folder not in config["classes"]:
                 raise ValueError(f"the folder {folder} is named as no class of the job")
-            image = Image.open(io.BytesIO(archive.read(name))).convert("RGB")
-            side = min(image.size)
-            left, top = (image.width - side) // 2, (image.height - side) // 2
-            square = image.crop((left, top, left + side, top + side)).resize((SIDE, SIDE))
-            images.append(np.asarray(square).transpose(2, 0, 1))
+            images.append(read_image(name, archive.read(name), config.get("white")))
             labels.append(config["classes"].index(folder))
     return np.stack(images), labels
+
+
+def read_image(name: str, content: bytes, white: float | None) -> Any:
+    """The upright image's central square, as (3, 224, 224) from 0 to 255."""
+    image = ImageOps.exif_transpose(Image.open(io.BytesIO(content)))
+    if not image.mode.startswith(("I", "F")):
+        return np.asarray(central_square(image.convert("RGB"))).transpose(2, 0, 1)
+    # convert("RGB") would clip these modes at 255.
+    white = white or (1 if image.mode == "F" else 65535)
+    values = np.asarray(image).astype(np.float32)
+    if not 0 <= values.min() <= values.max() <= white:
+        raise ValueError(f"{name} has values outside 0 to {white}: rescale it, or set `white` in the job's config")
+    gray = np.asarray(central_square(Image.fromarray(values * 255 / white))).clip(0, 255)
+    return np.stack([gray] * 3)
+
+
+def central_square(image: Image.Image) -> Image.Image:
+    """Cropped and resized to 224 by 224 pixels."""
+    side = min(image.size)
+    left, top = (image.width - side) // 2, (image.height - side) // 2
+    return image.crop((left, top, left + side, top + side)).resize((SIDE, SIDE))
