@@ -25,6 +25,11 @@ def summarise(
     notes = list(read.notes)
     if not isinstance(declared.label, Numeric):
         notes += _notes_on_classes(declared, rows.labels)
+    if _are_identical(rows):
+        notes.append(
+            f"all {rows.count} examples have identical inputs, so the model cannot learn to tell them apart: check "
+            + ("what load_data returns" if declared.reads_itself else "the job's columns")
+        )
     return (
         {
             "kind": "done",
@@ -34,6 +39,18 @@ def summarise(
             "outside": outside_recipe(declared, rows),
         },
         [statistics_of(declared, rows)],
+    )
+
+
+def _are_identical(rows: Rows) -> bool:
+    """Whether there are several rows, and all have the same inputs."""
+    columns: list[np.ndarray[Any, Any]] = [*rows.numeric.values(), *rows.codes.values()]
+    inputs = columns if rows.examples is None else [rows.examples]
+    # Row by row, which needs no copy and usually ends at the second one.
+    return rows.count > 1 and all(
+        np.array_equal(values[0], values[at], equal_nan=values.dtype.kind == "f")
+        for at in range(1, rows.count)
+        for values in inputs
     )
 
 

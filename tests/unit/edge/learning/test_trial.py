@@ -56,3 +56,10 @@ def test_numbers_that_all_differ_are_held_out_as_well(tmp_path):
 
     assert trial.held_out.positives == 30
     assert trial.held_out.r_squared > 0.9
+
+
+@pytest.mark.parametrize(("last", "warns"), [(",f", True), (",m", False)])
+def test_it_warns_when_all_rows_have_the_same_inputs(tmp_path, last, warns):
+    trial, _ = tried(tmp_path, [*(f",f,{at % 2}" for at in range(39)), f"{last},1"], columns=RECIPE["columns"][1:])
+
+    assert any("all 40 examples have identical inputs" in note for note in trial.notes) == warns
