@@ -1,4 +1,4 @@
-"""Makes a new job out of one that ended: it begins with that one's model, and scales its rows in the same way."""
+"""Makes a new job out of one that ended: it begins with that one's model, its scaling and its schedule."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -8,7 +8,7 @@ from node.app.settings import Folder
 from node.base.errors import ExplainedError
 from node.base.types import Digest, OrgId
 from node.edge.learning.modelfile import start_of
-from node.edge.learning.recipe import canonical_json, parse_recipe
+from node.edge.learning.recipe import Program, Recipe, Start, canonical_json, parse_recipe
 from node.edge.storage import PUBLIC_MODE, make_private_folder, write_atomically
 from node.engine.training.files import start_path
 from node.ledger.contracts.training import JobTerms
@@ -33,8 +33,7 @@ def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> Job
     make_private_folder(path.parent)
     write_atomically(path, file, mode=PUBLIC_MODE)
     recipe = parse_recipe(canonical_json(job["recipe"]))
-    if recipe.start is not None:
-        start = start.model_copy(update={"frozen": recipe.start.frozen})
+    start = _start_after(recipe, start, job["model_round"])
     return JobTerms(
         name=job["name"],
         purpose=job["purpose"],
@@ -45,3 +44,13 @@ def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> Job
         progress_deadline_ms=job["deadline_ms"],
         weight_cap_permille=round(1000 * job["weight_cap"]),
     )
+
+
+def _start_after(recipe: Recipe, model: Start, model_round: int) -> Start:
+    """The start of a job that continues `recipe` from its model of this round."""
+    if not isinstance(recipe.model, Program) and recipe.training.learning_rate_decay == 1:
+        # Without a schedule or a program, members on an earlier release can take part too.
+        return Start(sha256=model.sha256, values=model.values)
+    if recipe.start is None:
+        return model.model_copy(update={"rounds": model_round})
+    return model.model_copy(update={"frozen": recipe.start.frozen, "rounds": recipe.start.rounds + model_round})

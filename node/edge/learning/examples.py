@@ -7,6 +7,7 @@ from typing import Final
 import numpy as np
 
 from node.edge.learning import table
+from node.edge.learning.instance import restart_program
 from node.edge.learning.program import ProgramError, read_examples
 from node.edge.learning.recipe import Recipe
 from node.edge.learning.table import Rows
@@ -18,6 +19,8 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
     """The examples of `path` in order, with their labels if `labelled`. Raises `LearnerError`."""
     if not recipe.reads_itself:
         return table.read_rows(recipe, path, labelled=labelled, read_as=read_as)
+    # The module may depend on global variables that `load_data` sets.
+    restart_program()
     inputs, labels = read_examples(recipe, path)
     if isinstance(recipe.label, str) or recipe.classes:
         classes = len(recipe.classes) or _TRUTH

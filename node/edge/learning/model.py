@@ -7,9 +7,9 @@ come and go as the flat little-endian float32 vector that the preparation lays o
 import hashlib
 import math
 from collections.abc import Callable
-from functools import lru_cache
+from contextlib import nullcontext
 from numbers import Real
-from typing import Any, assert_never
+from typing import Any, Final, assert_never
 
 import numpy as np
 import torch
@@ -19,22 +19,24 @@ from node.base.ports import LearnerError
 from node.edge.learning.batches import Batches
 from node.edge.learning.features import Matrix
 from node.edge.learning.hardware import prepare_for
+from node.edge.learning.instance import instance_of
 from node.edge.learning.modelfile import finite_parameters
 from node.edge.learning.optimisers import Adam, Optimiser, Sgd
-from node.edge.learning.preparation import Preparation, read_preparation, write_preparation
+from node.edge.learning.preparation import Preparation
 from node.edge.learning.program import (
     ProgramError,
-    begin_training,
-    build,
     config_of,
     explained,
     own_function,
     put_tensors,
-    require_layout,
     shared_tensors,
+    training_mode,
 )
-from node.edge.learning.recipe import Numeric, Program, Recipe, Training
+from node.edge.learning.recipe import Numeric, Program, Recipe
 from node.edge.learning.table import Floats, as_written
+
+PROBE_ROWS_MAX: Final = 32
+"""Rows that show whether a program's predictions depend on unsaved state."""
 
 Predictions = np.ndarray[Any, np.dtype[np.float64]]
 
@@ -64,7 +66,7 @@ def load(preparation: Preparation, parameters: bytes) -> nn.Module:
     flat = torch.from_numpy(finite_parameters(preparation, parameters, "The base model").copy())
     network: nn.Module
     if isinstance(preparation.recipe.model, Program):
-        network = _built(write_preparation(preparation))
+        network = instance_of(preparation).module
     else:
         network = Network(preparation)
     tensors = {}
@@ -77,18 +79,12 @@ def load(preparation: Preparation, parameters: bytes) -> nn.Module:
     return network
 
 
-@lru_cache(maxsize=1)
-def _built(preparation: bytes) -> nn.Module:
-    """A program's module: built once for all training rounds, as its weights may fill gigabytes."""
-    plan = read_preparation(preparation)
-    module = build(plan.recipe)
-    require_layout(plan, module)
-    return module
-
-
 def dump(preparation: Preparation, network: nn.Module) -> bytes:
     """The network's parameters as the flat vector."""
     tensors = shared_tensors(network)
+    for tensor in preparation.layout:
+        if tensor.name not in tensors or tensors[tensor.name].shape != tensor.shape:
+            raise ProgramError(f"Training removed or reshaped `{tensor.name}`: keep the tensors of build_model.")
     flat = torch.cat([tensors[tensor.name].reshape(-1) for tensor in preparation.layout])
     return flat.cpu().numpy().astype("<f4", copy=False).tobytes()
 
@@ -111,24 +107,38 @@ def train(
     Raises `LearnerError` when the loss or a parameter stops being a number.
     """
     recipe = preparation.recipe
-    network = load(preparation, base)
-    begin_training(network)
     seed = f"{recipe.seed} {stream} {training_round} {_digest(features, labels)}"
-    # For what a program draws itself, as dropout does.
-    torch.manual_seed(int.from_bytes(hashlib.sha256(seed.encode()).digest()[:8], "big", signed=True))
-    batches = Batches(recipe, features, labels, weights, seed, next(network.parameters()).device, progress)
-    if (own := own_function(recipe, "train")) is not None:
-        loss = _own_loop(own, recipe, network, batches, training_round)
-    else:
-        loss = _loop(recipe, network, batches, training_round)
-    parameters = dump(preparation, network)
-    finite_parameters(preparation, parameters, f"After training round {training_round} the model")
+    instance = instance_of(preparation) if isinstance(recipe.model, Program) else None
+    with nullcontext() if instance is None else instance.training():
+        network = load(preparation, base)
+        # For what a program draws itself, as dropout does.
+        torch.manual_seed(int.from_bytes(hashlib.sha256(seed.encode()).digest()[:8], "big", signed=True))
+        batches = Batches(recipe, features, labels, weights, seed, next(network.parameters()).device, progress)
+        with training_mode(network):
+            if (own := own_function(recipe, "train")) is not None:
+                loss = _own_loop(own, recipe, network, batches, training_round)
+            else:
+                loss = _loop(recipe, network, batches, training_round)
+        parameters = dump(preparation, network)
+        finite_parameters(preparation, parameters, f"After training round {training_round} the model")
+        if instance is not None:
+            instance.set_aside_unsaved(lambda: _probe(preparation, parameters, features))
     return parameters, loss
+
+
+def _probe(preparation: Preparation, parameters: bytes, features: Matrix) -> torch.Tensor:
+    """The scores of a few rows; the same each time, even if the model draws from torch's generator."""
+    network = load(preparation, parameters).eval()
+    rows = features[: min(PROBE_ROWS_MAX, preparation.recipe.training.batch_rows or PROBE_ROWS_MAX)]
+    inputs = torch.tensor(rows, device=next(network.parameters()).device)
+    torch.manual_seed(0)
+    with torch.no_grad():
+        return scores_of(network, inputs, preparation.recipe).clone()
 
 
 def _loop(recipe: Recipe, network: nn.Module, batches: Batches, training_round: int) -> float:
     """Train as the recipe says. Returns the mean loss of the last epoch."""
-    optimiser, loss_of = _optimiser(recipe.training, network, training_round), _loss(recipe)
+    optimiser, loss_of = _optimiser(recipe, network, training_round), _loss(recipe)
     total = math.nan
     for epoch in range(1, recipe.training.epochs + 1):
         total = 0.0
@@ -146,9 +156,9 @@ def _own_loop(
 ) -> float:
     """Let the program's `train` do the training round. Returns the loss that it tells, else that of one batch."""
     config = config_of(recipe) | {
-        "round": training_round,
+        "round": _scheduled_round(recipe, training_round),
         "device": str(next(network.parameters()).device),
-        "learning_rate": _rate(recipe.training, training_round),
+        "learning_rate": _rate(recipe, training_round),
     }
     with explained("train"):
         told = own(network, batches, config)
@@ -248,12 +258,18 @@ def _compared(recipe: Recipe, answers: torch.Tensor, truth: torch.Tensor, reduct
     return nn.functional.binary_cross_entropy_with_logits(answers, truth, pos_weight=positive, reduction=reduction)
 
 
-def _rate(training: Training, training_round: int) -> float:
-    return training.learning_rate * training.learning_rate_decay**training_round
+def _scheduled_round(recipe: Recipe, training_round: int) -> int:
+    """The round's number, counted on from the jobs that this one continues."""
+    return training_round + (0 if recipe.start is None else recipe.start.rounds)
 
 
-def _optimiser(training: Training, network: nn.Module, training_round: int) -> Optimiser:
-    rate = _rate(training, training_round)
+def _rate(recipe: Recipe, training_round: int) -> float:
+    training = recipe.training
+    return training.learning_rate * training.learning_rate_decay ** _scheduled_round(recipe, training_round)
+
+
+def _optimiser(recipe: Recipe, network: nn.Module, training_round: int) -> Optimiser:
+    training, rate = recipe.training, _rate(recipe, training_round)
     parameters: list[tuple[torch.Tensor, float]] = [
         (value, training.weight_decay if name.endswith("weight") else 0.0)
         for name, value in network.named_parameters()

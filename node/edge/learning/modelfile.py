@@ -45,10 +45,10 @@ def write_start(tensors: Mapping[str, Floats32], frozen: str | None) -> bytes:
 
 
 def start_of(file: bytes) -> Start:
-    """How a recipe names this file of first parameters. Raises `LearnerError` for another file."""
+    """How a new recipe names this file of first parameters. Raises `LearnerError` for another file."""
     begin, header = _read_header(file)
     frozen = header.get("__metadata__", {}).get(FROZEN_KEY)
-    return Start(sha256=hashlib.sha256(file).hexdigest(), values=(len(file) - begin) // 4, frozen=frozen)
+    return Start(sha256=hashlib.sha256(file).hexdigest(), values=(len(file) - begin) // 4, frozen=frozen, version=2)
 
 
 def require_start(file: bytes, start: Start) -> None:

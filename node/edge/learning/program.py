@@ -6,8 +6,8 @@ imports it for a program must be confined (see `programs/confinement`).
 
 import hashlib
 import os
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
@@ -17,47 +17,49 @@ import torch
 from torch import nn
 from torch.utils.data import Dataset, IterableDataset
 
+from node.base.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SUFFIX
 from node.base.ports import LearnerError
 from node.edge.learning.preparation import Preparation, width_of
 from node.edge.learning.recipe import FILES_VARIABLE, Program, Recipe
 from node.edge.learning.shipped import source_to_run
 from node.programs.source import run_source, why_it_failed
 
-FUNCTIONS: Final = ("build_model", "load_data", "loss", "predict", "train")
-"""What Lepton calls; a program may define other names for itself."""
-SHARE: Final = 1024.0
-"""Averages of normalisation are divided by this where they travel."""
-_PART: Final = " / 1024"
-_LOGARITHM: Final = ", logarithm / 1024"
 _VARIANCE: Final = "running_var"
 _LEAST: Final = 1e-30
+_NAMES_SHOWN_MAX: Final = 3
 
 
 class ProgramError(LearnerError):
     """A program's function is missing, raised an error or gave something that cannot be used."""
 
 
-def functions_of(program: Program) -> Mapping[str, Callable[..., Any]]:
-    """The program's own functions of those that Lepton calls. Raises `ProgramError`."""
-    return _functions_in(source_to_run(program))
+def variables_of(recipe: Recipe) -> dict[str, Any]:
+    """The global variables of the recipe's program. Raises `ProgramError`."""
+    assert isinstance(recipe.model, Program)
+    return _run(source_to_run(recipe.model))
 
 
 def own_function(recipe: Recipe, name: str) -> Callable[..., Any] | None:
     """The function of this name in the recipe's program; None if there is none. Raises `ProgramError`."""
-    return functions_of(recipe.model).get(name) if isinstance(recipe.model, Program) else None
+    function = variables_of(recipe).get(name) if isinstance(recipe.model, Program) else None
+    return function if callable(function) else None
 
 
 @lru_cache(maxsize=1)
-def _functions_in(source: str) -> Mapping[str, Callable[..., Any]]:
+def _run(source: str) -> dict[str, Any]:
     """Runs the source, once: a second run would make other classes than those that the model has."""
     if FILES_VARIABLE not in os.environ:
         raise ProgramError("This process was not made for other people's programs, and runs none.")
     with explained("the file"):
-        module = run_source(source)
-    found = {name: getattr(module, name) for name in FUNCTIONS if callable(getattr(module, name, None))}
-    if "build_model" not in found:
+        variables = vars(run_source(source))
+    if not callable(variables.get("build_model")):
         raise ProgramError("The program has no function build_model(config): it must return a torch.nn.Module.")
-    return found
+    return variables
+
+
+def unload_program() -> None:
+    """Make the next use of a program run its source again."""
+    _run.cache_clear()
 
 
 @contextmanager
@@ -70,6 +72,12 @@ def explained(function: str) -> Iterator[None]:
     except Exception as error:
         # A stranger's code may raise anything, and its author needs to hear what and where.
         raise ProgramError(why_it_failed(function, error)) from error
+
+
+def listed(names: Sequence[str]) -> str:
+    """The first few of these tensors' names, for an error message."""
+    shown = ", ".join(f"`{name}`" for name in names[:_NAMES_SHOWN_MAX]) or "none"
+    return shown + (f" and {len(names) - _NAMES_SHOWN_MAX} more" if len(names) > _NAMES_SHOWN_MAX else "")
 
 
 def config_of(recipe: Recipe) -> dict[str, Any]:
@@ -89,8 +97,7 @@ def config_of(recipe: Recipe) -> dict[str, Any]:
 
 def build(recipe: Recipe) -> nn.Module:
     """The module that `build_model` gives, with the first parameters that the seed leads to here."""
-    assert isinstance(recipe.model, Program)
-    function, config = functions_of(recipe.model)["build_model"], config_of(recipe)
+    function, config = variables_of(recipe)["build_model"], config_of(recipe)
     torch.manual_seed(config["seed"])
     with explained("build_model"):
         module = function(config)
@@ -101,18 +108,22 @@ def build(recipe: Recipe) -> nn.Module:
     return module
 
 
-def shared_tensors(module: nn.Module) -> Mapping[str, torch.Tensor]:
-    """What the members average, by name: what is trained, tied parameters once; then the averages of normalisation.
+def averaged_tensors(module: nn.Module) -> Iterator[tuple[str, torch.Tensor]]:
+    """What the members average, by name: trainable parameters, tied ones once; then floating-point buffers."""
+    yield from ((name, value) for name, value in module.named_parameters() if value.requires_grad)
+    yield from _buffers(module, frozen=False)
 
-    The latter move far more than weights do, and all values of an update have one scale. So they travel as a
-    thousandth, and variances, which may be tiny, by their logarithm.
-    """
-    found = {name: value.detach().float() for name, value in module.named_parameters() if value.requires_grad}
-    for name, value in _buffers(module, frozen=False):
-        if name.endswith(_VARIANCE):
-            found[name + _LOGARITHM] = value.clamp_min(_LEAST).log() / SHARE
+
+def shared_tensors(module: nn.Module) -> Mapping[str, torch.Tensor]:
+    """The averaged tensors as a model file has them; see `base/normalization`."""
+    found = {}
+    for name, value in averaged_tensors(module):
+        if isinstance(value, nn.Parameter):
+            found[name] = value.detach().float()
+        elif name.endswith(_VARIANCE):
+            found[name + VARIANCE_SUFFIX] = value.detach().float().clamp_min(_LEAST).log() / STATISTICS_SCALE
         else:
-            found[name + _PART] = value / SHARE
+            found[name + BUFFER_SUFFIX] = value.detach().float() / STATISTICS_SCALE
     return found
 
 
@@ -131,23 +142,39 @@ def _is_frozen(part: nn.Module) -> bool:
     return bool(own) and not any(value.requires_grad for value in own)
 
 
-def begin_training(module: nn.Module) -> None:
-    """Let the module train; parts that are frozen keep their averages, too."""
+@contextmanager
+def training_mode(module: nn.Module) -> Iterator[None]:
+    """Let the module train. Frozen layers keep their running statistics, even if a program calls `model.train()`.
+
+    Freezing and unfreezing are undone afterwards: `build_model` decides which parameters are saved.
+    """
     module.train()
-    for part in module.modules():
-        if _is_frozen(part):
-            part.eval()
+    trainable = [(value, value.requires_grad) for value in module.parameters()]
+    frozen = [part for part in module.modules() if _is_frozen(part)]
+    for part in frozen:
+        part.eval()
+    with ExitStack() as hooks:
+        for part in frozen:
+            if getattr(part, "track_running_stats", False) and not isinstance(part, torch.jit.ScriptModule):
+                hooks.enter_context(part.register_forward_pre_hook(_keep_statistics))
+        yield
+    for value, flag in trainable:
+        value.requires_grad_(flag)
+
+
+def _keep_statistics(part: nn.Module, _inputs: Any) -> None:
+    part.training = False
 
 
 def put_tensors(module: nn.Module, tensors: Mapping[str, torch.Tensor]) -> None:
     """Give the module the values that `shared_tensors` would give of it."""
-    parameters, buffers = dict(module.named_parameters()), dict(module.named_buffers())
+    parameters, buffers = dict(module.named_parameters()), dict(module.named_buffers(remove_duplicate=False))
     with torch.no_grad():
         for name, value in tensors.items():
-            if name.endswith(_LOGARITHM):
-                buffers[name.removesuffix(_LOGARITHM)].copy_((value * SHARE).exp())
-            elif name.endswith(_PART):
-                buffers[name.removesuffix(_PART)].copy_(value * SHARE)
+            if name.endswith(VARIANCE_SUFFIX):
+                buffers[name.removesuffix(VARIANCE_SUFFIX)].copy_((value * STATISTICS_SCALE).exp())
+            elif name.endswith(BUFFER_SUFFIX):
+                buffers[name.removesuffix(BUFFER_SUFFIX)].copy_(value * STATISTICS_SCALE)
             else:
                 parameters[name].copy_(value)
 
@@ -180,23 +207,49 @@ def _to_array(part: Any) -> np.ndarray[Any, Any]:
     return part.numpy() if isinstance(part, torch.Tensor) else np.asarray(part)
 
 
-def frozen_digest(module: nn.Module) -> str | None:
-    """The SHA-256 of the parameters that are not trained; None if all are."""
-    found = hashlib.sha256()
+def bytes_of(value: torch.Tensor) -> memoryview:
+    """A dense tensor's bytes; not a copy if it is contiguous and on the CPU."""
+    flat = value.detach().cpu().contiguous().reshape(-1)
+    return flat.as_strided(flat.shape, (1,)).view(torch.uint8).numpy().data
+
+
+def frozen_digests(module: nn.Module) -> tuple[str | None, str | None]:
+    """SHA-256 digests of the frozen layers, and of those together with the integer buffers; None of nothing.
+
+    A new job names the second. One that began with version 1 of `Start` names the first, also when it is continued.
+    """
+    digest = hashlib.sha256()
     frozen = [(name, value) for name, value in module.named_parameters() if not value.requires_grad]
     for name, value in (*frozen, *_buffers(module, frozen=True)):
-        found.update(name.encode())
-        found.update(value.detach().cpu().contiguous().reshape(-1).view(torch.uint8).numpy().data)
-    return found.hexdigest() if frozen else None
+        digest.update(name.encode())
+        digest.update(bytes_of(value))
+    of_layers = digest.hexdigest() if frozen else None
+    integers = _integer_buffers(module)
+    for name, value in integers:
+        digest.update(name.encode())
+        digest.update(bytes_of(value))
+    return of_layers, digest.hexdigest() if integers else of_layers
+
+
+def _integer_buffers(module: nn.Module) -> list[tuple[str, torch.Tensor]]:
+    """Computed floating-point constants are left out, because their last bits differ between machines."""
+    return [
+        (name, value)
+        for name, value in module.named_buffers()
+        if not (value.is_floating_point() or value.is_complex() or name.endswith("num_batches_tracked"))
+        and value.layout == torch.strided
+    ]
 
 
 def require_layout(preparation: Preparation, module: nn.Module) -> None:
     """Raises `ProgramError` where the program builds another model here than the proposer's did."""
     start = preparation.recipe.start
-    if start is not None and start.frozen != frozen_digest(module):
+    if start is not None and start.frozen not in frozen_digests(module):
+        frozen = [name for name, value in module.named_parameters() if not value.requires_grad]
+        names = [*(name for name, _ in _integer_buffers(module)), *frozen]
         raise ProgramError(
-            "The parameters that are not trained differ from the proposer's: take them from a file that the job names. "
-            "A library's random numbers change between versions."
+            f"The tensors that are not trained differ from the proposer's (among {listed(names)}): take them from a "
+            "file that the job names. A library's random numbers change between versions."
         )
     here = sorted((name, tuple(value.shape)) for name, value in shared_tensors(module).items())
     if here != [(tensor.name, tensor.shape) for tensor in preparation.layout]:

@@ -10,20 +10,22 @@ from pydantic import ValidationError
 from node.base.errors import faults_in_words
 from node.base.ports import LearnerError
 from node.edge.learning.initial import initial_parameters
+from node.edge.learning.instance import build_reproducibly
 from node.edge.learning.modelfile import is_model, open_model, open_start, require_start, start_of, write_start
 from node.edge.learning.preparation import Preparation, prepare, read_preparation
-from node.edge.learning.program import build, frozen_digest, shared_tensors
+from node.edge.learning.program import frozen_digests, shared_tensors
 from node.edge.learning.recipe import Program, Recipe
 from node.edge.learning.statistics import Scaling
 
 
 def first_parameters(recipe: Recipe) -> bytes:
     """The file with what the recipe's program begins with here. Raises `LearnerError`."""
-    module = build(recipe)
+    module = build_reproducibly(recipe)
     tensors = {name: value.cpu().numpy().astype("<f4") for name, value in shared_tensors(module).items()}
     if not all(np.isfinite(value).all() for value in tensors.values()):
         raise LearnerError("The program's model begins with parameters that are not finite numbers.")
-    return write_start(tensors, frozen_digest(module))
+    _, frozen = frozen_digests(module)
+    return write_start(tensors, frozen)
 
 
 def begun(recipe: Recipe) -> tuple[Recipe, bytes]:

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 import torch
 
+from node.base.normalization import NormLayer
 from node.base.ports import LearnerError
 from node.base.types import OrgId
 from node.edge.learning.alone import train_alone
@@ -13,7 +14,7 @@ from node.edge.learning.hardware import SMALL_VALUES_MAX, prepare_for
 from node.edge.learning.model import load
 from node.edge.learning.modelfile import open_model, open_start, start_of
 from node.edge.learning.predict import judge
-from node.edge.learning.preparation import read_preparation
+from node.edge.learning.preparation import pooled_layers, read_preparation, write_preparation
 from node.edge.learning.program import ProgramError, build, put_tensors, shared_tensors
 from node.edge.learning.recipe import FILES_VARIABLE, RECIPE_BYTES_MAX, THREADS_VARIABLE, parse_recipe
 from node.edge.learning.shipped import shipped
@@ -309,3 +310,30 @@ def load_data(path, config):
     path.write_text("cat dog rat hen ant fox " * 20)
 
     assert judge(train_alone(recipe(source, columns=[]), [path], 5), [path]).accuracy == 1
+
+
+@pytest.mark.parametrize(("last", "warns"), [(255, True), (254, False)])
+def test_the_owner_is_warned_when_load_data_returns_identical_inputs(data, last, warns):
+    source = f"""{ADAPTED}
+import numpy as np
+
+def load_data(path, config):
+    images = np.full((20, 3, 2, 2), 255, np.uint8)
+    images[-1, -1, -1, -1] = {last}
+    return images, np.arange(20) % 2
+"""
+
+    summary, _ = summarise(recipe(source, columns=[]), data)
+
+    assert any("identical inputs" in note for note in summary["notes"]) == warns
+
+
+@pytest.mark.parametrize(("version", "layers"), [(1, ()), (2, (NormLayer(mean=29, variance=33, channels=4),))])
+def test_only_new_jobs_pool_their_batchnorm_statistics(data, version, layers):
+    plan = read_preparation(open_model(train_alone(recipe(ADAPTED), [data], 1))[0])
+    declared = plan.recipe.model_copy(update={"start": plan.recipe.start.model_copy(update={"version": version})})
+
+    preparation = write_preparation(plan.model_copy(update={"recipe": declared}))
+
+    assert pooled_layers(preparation) == layers
+    assert (b'"version":2' in preparation) == (version == 2)
