@@ -16,6 +16,7 @@ from node.app.entrance import Entrance, entrance_of
 from node.app.settings import Folder, Settings, SettingsError, Web, write_settings
 from node.base.codec import encode
 from node.base.types import OrgId
+from node.ledger.contracts.access import Ask, Grant
 from node.ledger.contracts.agreements import Operation, Terms
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose
@@ -25,6 +26,7 @@ from node.operator import OperatorServer
 from node.testing.cluster import Cluster
 from node.web import Dashboard, uploads
 from node.web.staging import StagingDirectory
+from tests.tools.sharing import add_rows, fetched, say
 
 EVIL = "<script>alert(1)</script>"
 HOUR_MS = 3_600_000
@@ -59,24 +61,30 @@ class Browser:
 @asynccontextmanager
 async def served(**web):
     """One of two members, its dashboard's entrance, and a browser that is signed in."""
-    async with Cluster(members=2, network="memory") as cluster:
-        member = cluster["m1"]
-        settings = Settings(org="m1", listen=member.listen, web=Web(**web))
-        write_settings(member.folder.root, settings)
-        operator = OperatorServer(member.up.backend, member.folder.root)
-        await operator.start()
-        try:
-            serving = asyncio.create_task(Dashboard(member.folder, settings, member.up.backend).run())
-            await cluster.until(member.folder.web.exists)
-            entrance = entrance_of(member.folder)
-            browser = Browser(entrance)
-            await browser.open(entrance.link().removeprefix(entrance.address))
-            yield member, entrance, browser
-            serving.cancel()
-            with suppress(asyncio.CancelledError):
-                await serving
-        finally:
-            await operator.close()
+    async with Cluster(members=2, network="memory") as cluster, dashboard(cluster, **web) as parts:
+        yield parts
+
+
+@asynccontextmanager
+async def dashboard(cluster, **web):
+    """The same for the first member of a running cluster."""
+    member = cluster["m1"]
+    settings = Settings(org="m1", listen=member.listen, web=Web(**web))
+    write_settings(member.folder.root, settings)
+    operator = OperatorServer(member.up.backend, member.folder.root)
+    await operator.start()
+    try:
+        serving = asyncio.create_task(Dashboard(member.folder, settings, member.up.backend).run())
+        await cluster.until(member.folder.web.exists)
+        entrance = entrance_of(member.folder)
+        browser = Browser(entrance)
+        await browser.open(entrance.link().removeprefix(entrance.address))
+        yield member, entrance, browser
+        serving.cancel()
+        with suppress(asyncio.CancelledError):
+            await serving
+    finally:
+        await operator.close()
 
 
 async def test_only_links_that_lepton_web_prints_open_the_dashboard():
@@ -313,3 +321,24 @@ async def test_startup_deletes_the_uploads_of_a_killed_daemon_and_nothing_else(s
     assert staged() == sorted([link, in_use.path])
     assert (other / "rows.csv").exists()
     in_use.remove()
+
+
+async def test_the_grant_prompt_says_who_gets_the_rows_and_the_data_page_shows_grants_and_fetches(tmp_path):
+    async with Cluster(members=2, network="memory") as cluster, dashboard(cluster) as (member, _, browser):
+        await add_rows(cluster, "m1/rows", "age\n1\n", tmp_path)
+        for operation, effect in (
+            (Operation.TRAIN, "Both download and train hand over the rows: m2 can fetch"),
+            (Operation.STATISTICS, "The rows stay here: m2 cannot fetch them"),
+        ):
+            request = await say(cluster, "m2", "access", "request", Ask("m1/rows", "tests", operation, None, ""))
+            _, _, prompt = await browser.open("/do/requests.grant", {"request": request.hex()})
+            assert effect in prompt
+            assert (await browser.open(f"/requests/{request.hex()}"))[0] == 200
+            await say(cluster, member.org, "access", "grant", Grant(request))
+        await fetched(cluster["m2"], "m1/rows")
+
+        page = " ".join(re.sub(r"<[^>]*>", " ", (await browser.open("/data"))[2]).split())
+
+        assert "m1/rows m2 statistics granted stay with the owner 0" in page
+        assert "m1/rows m2 train granted key released: version 1 1" in page
+        assert "m2 m2 (1)" in page
