@@ -40,6 +40,7 @@ from node.ledger.contracts.training import (
     CommitFrom,
     Complaint,
     Have,
+    HaveBy,
     JobView,
     Late,
     LeafRange,
@@ -47,10 +48,12 @@ from node.ledger.contracts.training import (
     PassOn,
     Phase,
     Prepared,
+    PreparedBy,
     Reduced,
     Unable,
+    decisive_reports,
     next_round,
-    quorum,
+    round_quorum,
     stand_ins,
 )
 from node.ledger.contracts.training import TrainingRound as Record
@@ -150,7 +153,7 @@ class AveragingRound:
             if not has_opened:
                 # A commitment may be under way to the ledger while its training round opens.
                 self._sent.clear()
-        if self._heard_until_ms is None and _acted(view.round) >= quorum(len(view.round.cohort)):
+        if self._heard_until_ms is None and _acted(view.round) >= _quorum(view.job, view.round):
             took_ms = now_ms - self._stage_since_ms
             self._heard_until_ms = now_ms + max(GRACE_MS, GRACE_FACTOR * took_ms)
 
@@ -178,6 +181,7 @@ class AveragingRound:
         if have_at is not None and now_ms >= have_at:
             says.append(("have", Have(job.id, record.training_round - 1, record.base)))
         says += [("late", payload) for payload in self._lates(job, record, now_ms)]
+        says += self._repeats(job, record)
         effects += self._submissions(says, now_ms)
         self._wake_at = self._next_wake(job, record, says)
         return effects
@@ -385,6 +389,24 @@ class AveragingRound:
             if now_ms >= self._late_at(job, record, member)
         ]
 
+    def _repeats(self, job: JobView, record: Record) -> list[tuple[str, object]]:
+        """This member's reports that an upgrade has made a quorum. The contract counts only when it is called."""
+        says: list[tuple[str, object]] = []
+        for report in [report for org, report in decisive_reports(record, _quorum(job, record)) if org == self._org]:
+            match report:
+                case Complaint(member):
+                    says.append(("late", Late(job.id, record.training_round, record.phase, record.attempt, member)))
+                case HaveBy(_, model):
+                    says.append(("have", Have(job.id, record.training_round, model)))
+                case PreparedBy(length=0):
+                    why = self._failed.get(Prepare(record.candidates), "see the members' logs")
+                    says.append(("unable", Unable(job.id, record.attempt, in_words(why))))
+                case PreparedBy():
+                    says.append(("prepared", Prepared(job.id, record.attempt, *report.result)))
+                case _:
+                    assert_never(report)
+        return says
+
     def _submissions(self, says: list[tuple[str, object]], now_ms: int) -> list[Effect]:
         effects: list[Effect] = []
         for method, payload in says:
@@ -436,6 +458,10 @@ def follows(org: OrgId, job: JobView, model: Digest) -> Record | None:
     if expected is None or job.current is None or org not in job.current.cohort or org not in expected.cohort:
         return None
     return expected
+
+
+def _quorum(job: JobView, record: Record) -> int:
+    return round_quorum(record, job.terms, job.protocol)
 
 
 def _gather(range_: LeafRange) -> FetchResult:

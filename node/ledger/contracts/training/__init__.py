@@ -1,7 +1,7 @@
 """Training jobs: proposed by a member, approved by every participant, and trained in rounds.
 
-`jobs` has the methods for a job, `rounds` those for a training round. `phases` moves a training round on, and `judging`
-compares the models.
+`jobs` has the methods for a job, `rounds` those for a training round. `phases` moves a training round on, `quorums`
+says how many members must agree, and `judging` compares the models.
 
 ===========================  =================================================
 key                          value
@@ -31,7 +31,8 @@ from node.ledger.contracts.training.jobs import (
     refuse,
     withdraw,
 )
-from node.ledger.contracts.training.phases import next_round, stand_ins
+from node.ledger.contracts.training.phases import awaited_in, next_round, stand_ins
+from node.ledger.contracts.training.quorums import decisive_reports, round_quorum, upgrade_helps
 from node.ledger.contracts.training.rounds import (
     commit,
     commit_from,
@@ -188,7 +189,9 @@ __all__ = [
     "Version",
     "Withdraw",
     "awaited",
+    "awaited_in",
     "changed_jobs",
+    "decisive_reports",
     "figures_of",
     "job",
     "jobs_of",
@@ -196,8 +199,10 @@ __all__ = [
     "newest_jobs",
     "next_round",
     "quorum",
+    "round_quorum",
     "stand_ins",
     "training_round",
     "training_rounds",
+    "upgrade_helps",
     "why_not_used",
 ]

@@ -5,7 +5,8 @@ from dataclasses import replace
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import Context, Rejected, is_text
-from node.ledger.contracts.training.phases import open_round
+from node.ledger.contracts.training.phases import load_open, open_round
+from node.ledger.contracts.training.quorums import TWO_OF_THREE_SINCE
 from node.ledger.contracts.training.store import emit, holds_out_key, job_key, leaves_key, patience_key, proposed_key
 from node.ledger.contracts.training.types import (
     DEADLINE_MS_MAX,
@@ -30,6 +31,7 @@ from node.ledger.contracts.training.types import (
     LeafTerms,
     Patience,
     PatientTerms,
+    Phase,
     Present,
     Proposed,
     Refuse,
@@ -154,7 +156,7 @@ def withdraw(context: Context, asked: Withdraw) -> None:
 
 
 def present(context: Context, asked: Present) -> None:
-    """Take part in the next training round again, after the caller was late."""
+    """Take part again after the caller was late: from the next training round on, or at once if only two are left."""
     proposed, job = _load(context, asked.job)
     _require_participant(proposed, context.org)
     if job.state not in (JobState.PREPARING, JobState.TRAINING):
@@ -166,6 +168,22 @@ def present(context: Context, asked: Present) -> None:
     absent = tuple(org for org in job.absent if org != context.org)
     context.store(job_key(asked.job), replace(job, absent=absent))
     emit(context, "present", asked.job, job.training_round, context.org)
+    if context.protocol >= TWO_OF_THREE_SINCE:
+        _join_pair(context, asked.job)
+
+
+def _join_pair(context: Context, id_: Digest) -> None:
+    """Add the caller to a cohort of two that is still committing, which cannot continue if one of them is away."""
+    open_ = load_open(context, id_)
+    record = open_.round
+    if record.phase is not Phase.COMMITTING or len(record.cohort) != 2:
+        return
+    if context.org in record.cohort or context.org not in context.members.keys:
+        return
+    # A new attempt restarts the deadlines, so that the caller has time to train.
+    cohort = tuple(sorted((*record.cohort, context.org)))
+    open_.round = replace(record, cohort=cohort, attempt=record.attempt + 1, lates=())
+    open_.save()
 
 
 def _proposed_for(context: Context, id_: Digest) -> tuple[Proposed, Job]:

@@ -26,6 +26,7 @@ from node.ledger.contracts.training.phases import (
     remove_from_cohort,
     stand_ins,
 )
+from node.ledger.contracts.training.quorums import TWO_OF_THREE_SINCE, Report, decisive_reports, round_quorum
 from node.ledger.contracts.training.store import (
     early_key,
     emit,
@@ -57,10 +58,8 @@ from node.ledger.contracts.training.types import (
     Proposed,
     Reduced,
     Stop,
-    TrainingRound,
     Unable,
     more_than_third,
-    quorum,
 )
 
 
@@ -151,10 +150,12 @@ def late(context: Context, asked: Late) -> None:
         return
     if asked.member not in awaited_in(open_.round):
         raise Rejected("not-awaited", f"nobody waits for {asked.member} in this phase")
-    open_.round = replace(open_.round, lates=_with(open_.round.lates, Complaint(asked.member, context.org)))
+    made = Complaint(asked.member, context.org)
+    if not _is_decisive(open_, made):
+        open_.round = replace(open_.round, lates=_with(open_.round.lates, made))
     signed = sum(complaint.member == asked.member for complaint in open_.round.lates)
     closing = open_.round.phase is Phase.CLOSING
-    if signed >= quorum(len(open_.round.cohort)) or (context.org == asked.member and not closing):
+    if signed >= _quorum(open_) or (context.org == asked.member and not closing):
         if closing:
             hand_over(open_, asked.member, "late")
         elif context.org == asked.member or not relieve_reducer(open_, asked.member):
@@ -239,12 +240,14 @@ def unable(context: Context, asked: Unable) -> None:
 
 def _report(open_: OpenRound, made: PreparedBy) -> bool:
     """Record a member's result of the preparation. Returns whether a quorum has the same one."""
+    if _is_decisive(open_, made):
+        return True
     if any(report.org == made.org for report in open_.round.prepared):
         raise Rejected("already", "you have reported your preparation")
     open_.round = replace(open_.round, prepared=(*open_.round.prepared, made))
-    outcomes = Counter((report.preparation, report.model, report.length) for report in open_.round.prepared)
-    agreed = outcomes[made.preparation, made.model, made.length] >= quorum(len(open_.round.cohort))
-    if not agreed and _hopeless(open_.round, outcomes.values()):
+    outcomes = Counter(report.result for report in open_.round.prepared)
+    agreed = outcomes[made.result] >= _quorum(open_)
+    if not agreed and _hopeless(open_, outcomes.values()):
         open_.fail("the members derived different preparations from the same statistics")
     return agreed
 
@@ -274,6 +277,9 @@ def have(context: Context, asked: Have) -> None:
     """Report that the caller has stored the new model. A quorum of equal models closes the training round."""
     open_ = _load(context, asked.job, asked.training_round, Phase.CLOSING)
     made = HaveBy(context.org, asked.model)
+    if _is_decisive(open_, made):
+        close_round(open_, asked.model, exponent_after(open_.round))
+        return
     before = [report for report in open_.round.haves if report.org == context.org]
     if before and (before[0] == made or any(report.org == context.org for report in open_.round.conflicts)):
         raise Rejected("already", "you have reported the new model")
@@ -284,10 +290,10 @@ def have(context: Context, asked: Have) -> None:
         return
     open_.round = replace(open_.round, haves=(*open_.round.haves, made))
     models = Counter(report.model for report in open_.round.haves)
-    if models[asked.model] >= quorum(len(open_.round.cohort)):
+    if models[asked.model] >= _quorum(open_):
         close_round(open_, asked.model, exponent_after(open_.round))
         return
-    if _hopeless(open_.round, models.values()):
+    if _hopeless(open_, models.values()):
         open_.fail("the members derived different models from the same results")
     open_.save()
 
@@ -339,7 +345,19 @@ def _with(complaints: tuple[Complaint, ...], made: Complaint) -> tuple[Complaint
     return (*complaints, made)
 
 
-def _hopeless(round_: TrainingRound, counts: Iterable[int]) -> bool:
+def _quorum(open_: OpenRound) -> int:
+    return round_quorum(open_.round, open_.terms, open_.context.protocol)
+
+
+def _is_decisive(open_: OpenRound, report: Report) -> bool:
+    """Whether the caller repeats a report that has reached the quorum through an upgrade."""
+    context = open_.context
+    return context.protocol >= TWO_OF_THREE_SINCE and (context.org, report) in decisive_reports(
+        open_.round, _quorum(open_)
+    )
+
+
+def _hopeless(open_: OpenRound, counts: Iterable[int]) -> bool:
     """Whether no result can reach a quorum any more, even if all members that have not reported agree."""
     reported = sum(counts := list(counts))
-    return max(counts) + len(round_.cohort) - reported < quorum(len(round_.cohort))
+    return max(counts) + len(open_.round.cohort) - reported < _quorum(open_)

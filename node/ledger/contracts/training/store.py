@@ -29,6 +29,7 @@ from node.ledger.contracts.training.types import (
     leaf_values,
     leaf_width,
 )
+from node.ledger.protocol import LATEST
 
 CONTRACT = "training"
 _CHANGING = tuple(f"{CONTRACT}/{kind}/".encode() for kind in ("job", "round", "early"))
@@ -65,6 +66,8 @@ class JobView:
     """Commitments to the next training round."""
     leaf_values_max: int = LEAF_VALUES
     """The most values in one leaf."""
+    protocol: int = LATEST
+    """The ledger's protocol version."""
 
     @property
     def leaf_values(self) -> int:
@@ -102,6 +105,10 @@ class JobView:
     def is_judging(self) -> bool:
         """Whether all training rounds are done, and the members only judge the last model."""
         return self.active and self.training_round > self.terms.rounds
+
+    def is_left_out(self, org: OrgId) -> bool:
+        """Whether this participant has left the job, or may no longer use its data."""
+        return any(left.org == org for left in self.left_out)
 
     def weight(self, org: OrgId) -> int:
         """A participant's weight in every sum. Raises `ValueError` for others and before the start."""
@@ -179,6 +186,7 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, found: Job) -> JobVie
         patience=None if patience is None else patience.rounds,
         early=() if early is None else early.made,
         leaf_values_max=leaf_values_max(view, id_),
+        protocol=view.protocol,
     )
 
 
@@ -239,21 +247,26 @@ def patience_key(id_: Digest) -> str:
 
 
 def awaited(record: TrainingRound) -> tuple[OrgId, ...]:
-    """Who has yet to report before the training round moves on."""
+    """Whom the training round waits for. Never empty while it is open."""
+    owing = {part.reducer for part in record.ranges if part.root is None}
     match record.phase:
         case Phase.COMMITTING:
             done = {commitment.org for commitment in record.commitments}
         case Phase.PREPARING:
             done = {prepared.org for prepared in record.prepared}
         case Phase.REDUCING:
-            return tuple(sorted({part.reducer for part in record.ranges if part.root is None}))
+            return tuple(sorted(owing | {made.member for made in record.missing if made.by in owing}))
+        case Phase.CLOSING if owing:
+            return tuple(sorted(owing))
         case Phase.CLOSING:
             done = {have.org for have in record.haves}
         case Phase.CLOSED:
             return ()
         case _:
             assert_never(record.phase)
-    return tuple(org for org in record.cohort if org not in done and org not in record.dropped)
+    silent = tuple(org for org in record.cohort if org not in done)
+    # Dropped members still count for the quorum. If all others have reported, it needs them.
+    return tuple(org for org in silent if org not in record.dropped) or silent
 
 
 def emit(context: Context, name: str, id_: Digest, number: int, detail: str = "") -> None:

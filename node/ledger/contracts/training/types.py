@@ -256,7 +256,7 @@ class Have:
 
 @dataclass(frozen=True, slots=True)
 class Present:
-    """`present`: a member that was late takes part again, from the next training round on."""
+    """`present`: a member that was late takes part again."""
 
     job: Digest
 
@@ -369,6 +369,11 @@ class PreparedBy:
     preparation: Digest
     model: Digest
     length: int
+
+    @property
+    def result(self) -> tuple[Digest, Digest, int]:
+        """What the members must agree on."""
+        return self.preparation, self.model, self.length
 
 
 @dataclass(frozen=True, slots=True)

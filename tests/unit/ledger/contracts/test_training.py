@@ -1,6 +1,8 @@
 """The contract `training`, rule by rule."""
 
+from contextlib import suppress
 from dataclasses import replace
+from itertools import permutations
 
 import pytest
 
@@ -37,8 +39,11 @@ from node.ledger.contracts.training import (
     jobs_of,
     more_than_third,
     quorum,
+    round_quorum,
     training_round,
+    upgrade_helps,
 )
+from node.ledger.protocol import LATEST
 from node.testing.contract_bench import ContractBench
 
 LENGTH = 2000
@@ -51,9 +56,9 @@ def digest_of(number):
 class World:
     """A job with `count` participants, brought to where a test begins."""
 
-    def __init__(self, count=4, **terms):
+    def __init__(self, count=4, protocol=LATEST, **terms):
         self.orgs = [OrgId(f"m{at}") for at in range(count)]
-        self.bench = ContractBench(TRAINING, [*self.orgs, "outsider"])
+        self.bench = ContractBench(TRAINING, [*self.orgs, "outsider"], protocol=protocol)
         chosen = {"name": "heart", "purpose": "tests", "participants": tuple(self.orgs), "rounds": 2, "minimum": 1}
         chosen |= {"recipe": b"{}"} | terms
         self.terms = JobTerms(**chosen)
@@ -77,6 +82,10 @@ class World:
     @property
     def round(self):
         return self.job.current
+
+    @property
+    def quorum(self):
+        return round_quorum(self.round, self.terms, self.job.protocol)
 
     def approve_all(self, rows=100):
         for org in self.orgs:
@@ -108,7 +117,7 @@ class World:
         self.approve_all()
         for org in self.orgs:
             self.commit(org)
-        for org in self.orgs[: quorum(len(self.orgs))]:
+        for org in self.orgs[: self.quorum]:
             self.call(org, "prepared", self.prepared())
         return self
 
@@ -128,7 +137,7 @@ class World:
         return self
 
     def close(self, model=99):
-        for org in self.round.cohort[: quorum(len(self.round.cohort))]:
+        for org in self.round.cohort[: self.quorum]:
             self.call(org, "have", self.have(model))
 
 
@@ -204,11 +213,12 @@ def test_early_commitments_may_end_the_job_with_their_figures():
 @pytest.mark.parametrize("count", range(1, 11))
 def test_a_job_runs_to_its_end_with_every_number_of_members(count):
     world = World(count, rounds=1).to_closing()
+    needed = 2 if count == 3 else quorum(count)
     assert world.round.phase is Phase.CLOSING
-    for org in world.orgs[: quorum(count) - 1]:
+    for org in world.orgs[: needed - 1]:
         world.call(org, "have", world.have())
         assert world.job.state is JobState.TRAINING
-    events = world.call(world.orgs[quorum(count) - 1], "have", world.have())
+    events = world.call(world.orgs[needed - 1], "have", world.have())
     assert world.job.state is JobState.DONE
     assert world.job.model == digest_of(99)
     assert [event.name for event in events] == ["phase", "closed", "done"]
@@ -341,9 +351,12 @@ def test_methods_before_the_start_are_refused():
     assert world.refused("m0", "commit", Commit(world.id, 0, digest_of(1), 0, 0)) == "wrong-state"
 
 
-@pytest.mark.parametrize("count", range(2, 11))
-def test_a_quorum_of_the_cohort_calls_a_member_late(count):
-    world = World(count).to_training()
+@pytest.mark.parametrize(
+    ("count", "protocol"),
+    [(count, protocol) for count in range(2, 11) for protocol in (1, 2) if (count, protocol) != (3, 2)],
+)
+def test_a_quorum_of_the_cohort_calls_a_member_late(count, protocol):
+    world = World(count, protocol).to_training()
     gone = world.orgs[-1]
     for org in world.orgs[:-1]:
         world.commit(org)
@@ -362,6 +375,102 @@ def test_a_quorum_of_the_cohort_calls_a_member_late(count):
     assert world.round.phase is Phase.REDUCING
     assert world.round.candidates == tuple(world.orgs[:-1])
     assert world.job.absent == (gone,)
+
+
+def test_two_of_three_drop_the_third_but_one_does_not():
+    world = World(3, minimum=2).to_training()
+    world.commit("m0")
+    world.commit("m1")
+    world.call("m0", "late", world.late("m2"))
+    assert world.refused("m0", "late", world.late("m2")) == "already"
+    assert world.round.phase is Phase.COMMITTING
+    world.call("m1", "late", world.late("m2"))
+    assert (world.round.phase, world.round.candidates) == (Phase.REDUCING, ("m0", "m1"))
+
+
+@pytest.mark.parametrize(("count", "minimum"), [(2, 1), (3, 3)])
+def test_a_job_waits_for_one_of_two_and_for_one_of_three_that_are_all_required(count, minimum):
+    world = World(count, minimum=minimum).to_training()
+    *others, gone = world.orgs
+    for org in others:
+        world.commit(org)
+        world.call(org, "late", world.late(gone))
+    assert (world.job.state, awaited(world.round)) == (JobState.TRAINING, (gone,))
+    assert not upgrade_helps(world.round, world.terms, 1)
+
+
+@pytest.mark.parametrize("order", list(permutations([("m0", 99), ("m1", 99), ("m2", 66), ("m2", 66), ("m2", 77)]))[::7])
+def test_one_of_three_cannot_close_a_round_with_its_own_model_or_fail_the_job(order):
+    world = World(3, minimum=2).to_closing()
+    for org, model in order:
+        with suppress(Rejected):
+            world.call(org, "have", Have(world.id, 1, digest_of(model)))
+    assert (world.job.state, world.job.training_round, world.job.model) == (JobState.TRAINING, 2, digest_of(99))
+
+
+def test_a_member_that_reports_two_models_counts_for_the_first_only():
+    world = World(3, minimum=2).to_closing()
+    for org, model in (("m2", 66), ("m2", 99), ("m0", 99)):
+        world.call(org, "have", world.have(model))
+    assert world.refused("m0", "have", world.have(99)) == "already"
+    assert world.round.phase is Phase.CLOSING
+    world.call("m1", "have", world.have(66))
+    assert world.refused("m0", "have", Have(world.id, 1, digest_of(99))) == "wrong-round"
+    assert world.job.model == digest_of(66)
+
+
+def test_one_of_three_does_not_decide_the_preparation():
+    world = World(3, minimum=2).approve_all()
+    for org in world.orgs:
+        world.commit(org)
+    world.call("m2", "prepared", world.prepared(66))
+    assert world.refused("m2", "prepared", world.prepared(66)) == "already"
+    for org in ("m0", "m1"):
+        world.call(org, "prepared", world.prepared(9))
+    assert world.job.model == digest_of(9)
+
+
+def test_reports_of_two_of_three_count_only_after_the_upgrade():
+    world = World(3, 1, minimum=2).to_closing()
+    world.call("m0", "have", world.have())
+    assert not upgrade_helps(world.round, world.terms, 1)
+    world.call("m1", "have", world.have())
+    assert world.refused("m1", "have", world.have()) == "already"
+    assert upgrade_helps(world.round, world.terms, 1)
+    world.bench.upgrade()
+    world.call("m1", "have", world.have())
+    assert world.job.training_round == 2
+
+
+@pytest.mark.parametrize(("protocol", "cohort"), [(1, ("m0", "m1")), (2, ("m0", "m1", "m2"))])
+def test_a_returning_member_joins_a_cohort_of_two_at_once_from_version_2(protocol, cohort):
+    world = World(3, protocol, minimum=2).to_training()
+    world.call("m2", "late", world.late("m2"))
+    world.commit("m0")
+    world.commit("m1")
+    world.report_all()
+    world.close()
+    world.call("m2", "present", Present(world.id))
+    assert world.round.cohort == cohort
+
+
+def test_a_dropped_member_is_named_when_the_quorum_needs_it():
+    world = World(3, 1, minimum=2).to_training()
+    world.call("m2", "late", world.late("m2"))
+    world.commit("m0")
+    world.commit("m1")
+    world.report_all()
+    for org in ("m0", "m1"):
+        world.call(org, "have", world.have())
+    assert awaited(world.round) == ("m2",)
+
+
+def test_the_member_whose_update_a_reducer_misses_is_named():
+    world = World().to_reducing()
+    for index in (1, 2, 3):
+        world.call(f"m{index}", "reduced", world.reduced(index))
+    world.call("m0", "missing", world.missing("m3"))
+    assert awaited(world.round) == ("m0", "m3")
 
 
 def test_who_has_committed_is_not_late():
@@ -780,7 +889,7 @@ def test_who_leaves_is_waited_for_no_more_in_any_phase(stage):
                     if org not in {made.org for made in world.round.commitments}:
                         world.commit(org)
             case Phase.PREPARING:
-                for org in world.round.cohort[: quorum(len(world.round.cohort))]:
+                for org in world.round.cohort[: world.quorum]:
                     world.call(org, "prepared", world.prepared())
             case Phase.REDUCING:
                 for at, range_ in enumerate(world.round.ranges):
@@ -868,7 +977,8 @@ def test_without_figures_the_last_model_is_the_result_and_nothing_more_is_writte
 
     assert world.job.state is JobState.DONE
     assert world.job.result == Version(2, digest_of(100))
-    assert {key.split(b"/")[1] for key in world.bench.state.values} == {b"proposed", b"job", b"round", b"listed"}
+    written = {key.split(b"/")[1] for key in world.bench.state.values if key.startswith(b"training/")}
+    assert written == {b"proposed", b"job", b"round", b"listed"}
 
 
 def test_one_member_alone_does_not_decide_which_model_is_best():

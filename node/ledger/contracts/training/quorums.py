@@ -1,0 +1,46 @@
+"""How many members of a round's cohort must agree to drop a member or to accept a model.
+
+A quorum is always a majority, and each member's first report alone counts. So no member decides for another, and two
+different models never both reach a quorum.
+"""
+
+from collections import Counter
+
+from node.base.types import OrgId
+from node.ledger.contracts.training.phases import awaited_in
+from node.ledger.contracts.training.types import Complaint, HaveBy, JobTerms, Phase, PreparedBy, TrainingRound, quorum
+
+TWO_OF_THREE_SINCE = 2
+"""The protocol version from which two members of a cohort of three are a quorum."""
+
+Report = Complaint | PreparedBy | HaveBy
+
+
+def round_quorum(record: TrainingRound, terms: JobTerms, protocol: int) -> int:
+    """More than two thirds of the cohort, or two of three if the job can continue with two."""
+    if protocol >= TWO_OF_THREE_SINCE and len(record.cohort) == 3 and terms.minimum <= 2:
+        return 2
+    return quorum(len(record.cohort))
+
+
+def decisive_reports(record: TrainingRound, needed: int) -> list[tuple[OrgId, Report]]:
+    """Recorded reports on which `needed` members agree although they have had no effect, each with its author.
+
+    They exist only if an upgrade has lowered the quorum since. They take effect when one of them is submitted again.
+    """
+    lates = Counter(late.member for late in record.lates if late.member in awaited_in(record))
+    reports: list[tuple[OrgId, Report]] = [(late.by, late) for late in record.lates if lates[late.member] >= needed]
+    if record.phase is Phase.PREPARING:
+        results = Counter(made.result for made in record.prepared)
+        reports += [(made.org, made) for made in record.prepared if results[made.result] >= needed]
+    if record.phase is Phase.CLOSING:
+        models = Counter(made.model for made in record.haves)
+        reports += [(made.org, made) for made in record.haves if models[made.model] >= needed]
+    return reports
+
+
+def upgrade_helps(record: TrainingRound, terms: JobTerms, protocol: int) -> bool:
+    """Whether the round waits only because the network has not adopted `TWO_OF_THREE_SINCE`."""
+    return protocol < TWO_OF_THREE_SINCE and bool(
+        decisive_reports(record, round_quorum(record, terms, TWO_OF_THREE_SINCE))
+    )
