@@ -8,6 +8,7 @@ from typing import Protocol
 from node.base.crown import Crown, CrownEntry
 from node.base.errors import ExplainedError
 from node.base.figures import Evaluation
+from node.base.normalization import NormLayer
 from node.base.types import (
     GENESIS_HEIGHT,
     CertifiedBlock,
@@ -386,6 +387,10 @@ class Learner(Protocol):
         """
         ...
 
+    async def load(self, job: Digest, preparation: bytes, data: Path) -> None:
+        """Read the rows of `data` unless that is done, so that `train` and `judge` start at once."""
+        ...
+
     async def train(
         self,
         job: Digest,
@@ -411,6 +416,10 @@ class Learner(Protocol):
 
     def open_model(self, file: bytes) -> tuple[bytes, bytes]:
         """(preparation, parameters) of a model file; refuses a file of any other form."""
+        ...
+
+    def pooled_layers(self, preparation: bytes) -> tuple[NormLayer, ...]:
+        """The model's BatchNorm layers, if the job pools their statistics."""
         ...
 
     def worked_s(self, job: Digest) -> float | None:

@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 
 from node.base.codec import decode
 from node.base.figures import Evaluation
+from node.base.normalization import NormLayer
 from node.base.ports import (
     BulkRefused,
     Learner,
@@ -48,6 +49,7 @@ from node.ledger.contracts.training import (
     training_round,
 )
 from node.ledger.memory import MemoryState
+from node.ledger.protocol import LATEST
 from node.testing.contract_bench import ContractBench
 from tests.tools.virtual_time import VirtualLoop
 
@@ -70,6 +72,11 @@ class FakeLearner:
         self.gate.set()
         self.takes_s = 0.0
         """How long a training takes."""
+        self.load_s = 0.0
+        """How long it takes to read the data. An interrupted load starts again from the beginning."""
+        self.loads = 0
+        """How often it began to read the data."""
+        self._is_loaded = False
         self.hangs = False
         """Whether its process uses no processor time."""
         self.areas: Sequence[float] = ()
@@ -79,7 +86,15 @@ class FakeLearner:
         """See `Learner`."""
         if self.trouble:
             raise LearnerError(self.trouble)
+        await self.load(job, b"", data)
         return Statistics(json.dumps({"org": self.org, "rows": 10}).encode(), 10)
+
+    async def load(self, job: Digest, preparation: bytes, data: Path) -> None:
+        """See `Learner`."""
+        if not self._is_loaded:
+            self.loads += 1
+            await _pause(self.load_s)
+            self._is_loaded = True
 
     def start_of(self, recipe: bytes) -> tuple[Digest, int] | None:
         """See `Learner`."""
@@ -115,6 +130,7 @@ class FakeLearner:
         self.began.set()
         if self.trouble:
             raise LearnerError(self.trouble)
+        await self.load(job, preparation, data)
         progress("epoch 1 of 1")
         await self.gate.wait()
         await _pause(self.takes_s)
@@ -141,9 +157,14 @@ class FakeLearner:
         end = 8 + int.from_bytes(file[:8], "big")
         return file[8:end], file[end:]
 
+    def pooled_layers(self, preparation: bytes) -> tuple[NormLayer, ...]:
+        """See `Learner`."""
+        return ()
+
     async def close(self, job: Digest) -> None:
         """See `Learner`."""
         self.closed.append(job)
+        self._is_loaded = False
 
 
 class FileRows:
@@ -153,6 +174,9 @@ class FileRows:
         self._file = file
         self.refusal: str | None = None
         """Why the rows may not be used; None if they may."""
+        self.error = ""
+        """Why the file cannot be read; empty if it can."""
+        self.readings = 0
         self.released: list[Digest] = []
 
     def why_not(self, job: JobView) -> str | None:
@@ -161,6 +185,9 @@ class FileRows:
 
     async def path(self, job: Digest) -> Path:
         """See `Rows`."""
+        self.readings += 1
+        if self.error:
+            raise LearnerError(self.error)
         return self._file
 
     async def release(self, job: Digest) -> None:
@@ -328,9 +355,11 @@ class WorldMember:
 class TrainingWorld:
     """Members m0, m1, ... and one job; `async with` starts and ends them."""
 
-    def __init__(self, folder: Path, count: int = 4, *, length: int = 5_000, **terms: object) -> None:
+    def __init__(
+        self, folder: Path, count: int = 4, *, length: int = 5_000, protocol: int = LATEST, **terms: object
+    ) -> None:
         self.orgs = [OrgId(f"m{at}") for at in range(count)]
-        self.bench = ContractBench(TRAINING, self.orgs)
+        self.bench = ContractBench(TRAINING, self.orgs, protocol=protocol)
         chosen: dict[str, object] = {
             "name": "test",
             "purpose": "tests",
@@ -375,6 +404,11 @@ class TrainingWorld:
             self.bench.call(org, "approve", Approve(self.id, Digest(bytes(32)), (rows or {}).get(org, 100)))
         self._tell()
 
+    def upgrade(self) -> None:
+        """Adopt the latest protocol version, as after a vote."""
+        self.bench.upgrade()
+        self._tell()
+
     def take(self, org: OrgId, method: str, payload: bytes) -> None:
         """Execute a transaction."""
         if not self.members[org].alive:
@@ -408,9 +442,9 @@ class TrainingWorld:
         assert found is not None
         return found
 
-    async def until(self, holds: Callable[[JobView], bool]) -> None:
+    async def until(self, holds: Callable[[JobView], bool], wait_s: float = WAIT_S) -> None:
         """Wait until `holds(job)` is true. Raises `TimeoutError`, or the error with which an engine ended."""
-        async with asyncio.timeout(WAIT_S):
+        async with asyncio.timeout(wait_s):
             while not holds(self.job):
                 for member in self.members.values():
                     if member.alive and member.task.done():

@@ -8,13 +8,16 @@ from node.core.scheduling.scheduler import (
     EndWork,
     FetchModel,
     Input,
+    JobAbandoned,
     JobFailed,
     JobsSeen,
     JobSucceeded,
+    Loading,
     ModelHeld,
     Scheduler,
     SendPresent,
     WorkOn,
+    retry_after_ms,
 )
 
 __all__ = [
@@ -22,11 +25,14 @@ __all__ = [
     "EndWork",
     "FetchModel",
     "Input",
+    "JobAbandoned",
     "JobFailed",
     "JobSucceeded",
     "JobsSeen",
+    "Loading",
     "ModelHeld",
     "Scheduler",
     "SendPresent",
     "WorkOn",
+    "retry_after_ms",
 ]

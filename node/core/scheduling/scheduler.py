@@ -8,8 +8,9 @@ from node.ledger.contracts.training import JobState, JobView
 
 PRESENT_AGAIN_MS = 5_000
 """A `present` transaction that is not on the ledger is submitted again after this long."""
-TROUBLES_MAX = 3
-"""After this many failures in a row this member does not rejoin the job until the daemon restarts."""
+RETRY_FIRST_MS = 1_000
+RETRY_MAX_MS = 60_000
+"""After a failure this member stays out for `RETRY_FIRST_MS`. The time doubles with each further one, up to this."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +35,21 @@ class JobSucceeded:
 
 
 @dataclass(frozen=True, slots=True)
+class JobAbandoned:
+    """An unexpected error ended this member's part in the job."""
+
+    job: Digest
+
+
+@dataclass(frozen=True, slots=True)
+class Loading:
+    """This member began or finished loading a job's data. It does not rejoin the job meanwhile."""
+
+    job: Digest
+    is_running: bool
+
+
+@dataclass(frozen=True, slots=True)
 class ModelHeld:
     """This member has written a job's model to disk."""
 
@@ -41,7 +57,7 @@ class ModelHeld:
     model: Digest
 
 
-Input = JobsSeen | JobFailed | JobSucceeded | ModelHeld | Tick
+Input = JobsSeen | JobFailed | JobSucceeded | JobAbandoned | Loading | ModelHeld | Tick
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +100,11 @@ class Scheduler:
         self._org = org
         self._jobs: tuple[JobView, ...] = ()
         self._current: Digest | None = None
-        self._troubles: dict[Digest, int] = {}
+        self._failures: dict[Digest, int] = {}
+        """How often in a row each job has failed here."""
+        self._retry_ms: dict[Digest, int] = {}
+        self._abandoned: set[Digest] = set()
+        self._loading: set[Digest] = set()
         self._present_again_ms: dict[Digest, int] = {}
         self._asked: dict[Digest, Digest] = {}  # job -> the model asked for or held
         self._wake_at: int | None = None
@@ -104,10 +124,17 @@ class Scheduler:
         match input_:
             case JobsSeen(jobs):
                 self._jobs = jobs
+                self._forget_others({job.id for job in jobs})
             case JobFailed(job):
-                self._troubles[job] = self._troubles.get(job, 0) + 1
+                self._failures[job] = self._failures.get(job, 0) + 1
+                self._retry_ms[job] = now.mono_ms + retry_after_ms(self._failures[job])
             case JobSucceeded(job):
-                self._troubles.pop(job, None)
+                self._failures.pop(job, None)
+                self._retry_ms.pop(job, None)
+            case JobAbandoned(job):
+                self._abandoned.add(job)
+            case Loading(job, is_running):
+                self._loading = self._loading | {job} if is_running else self._loading - {job}
             case ModelHeld(job, model):
                 self._asked[job] = model
             case Tick():
@@ -116,10 +143,17 @@ class Scheduler:
                 assert_never(input_)
         return [*self._choose(), *self._return(now.mono_ms), *self._fetch()]
 
+    def _forget_others(self, kept: set[Digest]) -> None:
+        self._abandoned &= kept
+        for known in (self._failures, self._retry_ms, self._present_again_ms, self._asked):
+            for job in known.keys() - kept:
+                del known[job]
+
     def _mine(self) -> list[JobView]:
         """Active jobs of this member, the next one first. Jobs that go on without this member come last."""
         active = [job for job in self._jobs if job.active and self._org in job.terms.participants]
-        return sorted(active, key=lambda job: (self._org in {left.org for left in job.left_out}, job.started, job.id))
+        active = [job for job in active if job.id not in self._abandoned]
+        return sorted(active, key=lambda job: (job.is_left_out(self._org), job.started, job.id))
 
     def _choose(self) -> list[Effect]:
         mine = self._mine()
@@ -139,9 +173,9 @@ class Scheduler:
             if job is not None:
                 self._present_again_ms.pop(job.id, None)
             return []
-        if self._troubles.get(job.id, 0) >= TROUBLES_MAX:
+        if job.id in self._loading or job.is_left_out(self._org):
             return []
-        due_ms = self._present_again_ms.get(job.id, now_ms)
+        due_ms = max(self._present_again_ms.get(job.id, now_ms), self._retry_ms.get(job.id, now_ms))
         if now_ms < due_ms:
             self._wake_at = due_ms
             return []
@@ -157,3 +191,8 @@ class Scheduler:
                 self._asked[job.id] = wanted.model
                 effects.append(FetchModel(job.id, wanted.training_round, wanted.model))
         return effects
+
+
+def retry_after_ms(failures: int) -> int:
+    """The back-off after this many failures in a row."""
+    return min(RETRY_FIRST_MS << min(failures - 1, RETRY_MAX_MS.bit_length()), RETRY_MAX_MS)

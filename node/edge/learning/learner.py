@@ -18,10 +18,12 @@ import psutil
 from node.base.environment import child_environment
 from node.base.figures import Evaluation
 from node.base.machine import gpu_devices
+from node.base.normalization import NormLayer
 from node.base.ports import LearnerError, PreparedModel, Statistics, Trained
 from node.base.types import Digest, OrgId
 from node.edge.learning import answers, modelfile
 from node.edge.learning.answers import Done
+from node.edge.learning.preparation import pooled_layers
 from node.edge.learning.recipe import DEVICE_VARIABLE, FILES_VARIABLE, THREADS_VARIABLE, Program, program_in, start_in
 from node.edge.learning.shipped import is_shipped
 from node.programs.background import command as in_background
@@ -98,6 +100,13 @@ class ProcessLearner:
         done, answer = await self.ask(job, {"do": "prepare", "orgs": orgs}, parts, answers.PrepareAnswer)
         return PreparedModel(answer[0], done.length, answer[1], done.notes)
 
+    async def load(self, job: Digest, preparation: bytes, data: Path) -> None:
+        """See `Learner`."""
+        process = self._processes.get(job)
+        if process is not None and process.has_loaded(preparation, data):
+            return
+        await self.ask(job, {"do": "load", "split_key": self._split_key}, [preparation], answers.LoadAnswer, data=data)
+
     async def train(
         self,
         job: Digest,
@@ -130,6 +139,10 @@ class ProcessLearner:
     def open_model(self, file: bytes) -> tuple[bytes, bytes]:
         """See `Learner`."""
         return modelfile.open_model(file)
+
+    def pooled_layers(self, preparation: bytes) -> tuple[NormLayer, ...]:
+        """See `Learner`."""
+        return pooled_layers(preparation)
 
     async def close(self, job: Digest) -> None:
         """See `Learner`."""
@@ -243,6 +256,8 @@ class _Process:
         self._turn = asyncio.Lock()
         self._closed = False
         self._running: ChildProcess | None = None
+        self._loaded: tuple[bytes, Path | None] | None = None
+        """The preparation and the file of the last `load` that the running process answered."""
 
     @property
     def busy(self) -> bool:
@@ -251,6 +266,9 @@ class _Process:
     @property
     def process_id(self) -> int | None:
         return None if self._running is None else self._running.pid
+
+    def has_loaded(self, preparation: bytes, data: Path) -> bool:
+        return self._running is not None and self._running.lives and self._loaded == (preparation, data)
 
     async def ask(
         self,
@@ -274,6 +292,8 @@ class _Process:
             try:
                 answer, body = await _exchange(running, request, parts, done, progress)
                 answered = True
+                if isinstance(answer, answers.LoadAnswer):
+                    self._loaded = (parts[0], data)
             except FrameError as error:
                 raise LearnerError(
                     f"The learning process gave an answer that cannot be used ({error}): "
@@ -329,7 +349,7 @@ class _Process:
         return self._running
 
     async def _kill(self) -> None:
-        running, self._running = self._running, None
+        running, self._running, self._loaded = self._running, None, None
         if running is not None:
             await running.kill()
 

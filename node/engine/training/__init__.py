@@ -1,7 +1,8 @@
 """Takes part in the ledger's training jobs, as `core.scheduling` and `core.averaging` decide.
 
-Start with `engine`, the event loop. `work` trains, sums updates and makes models; `fetching` and `serving` exchange
-data with other members. `egress` limits what may leave this organisation.
+Start with `engine`, the event loop. `work` trains, sums updates and makes models, and `loading` reads a job's data
+across rounds. `pieces` and `serving` exchange data with other members. `egress` limits what may leave this
+organisation.
 """
 
 from node.engine.training.egress import EgressPolicy

@@ -2,18 +2,21 @@
 
 One task runs `TrainingEngine.run` and makes all decisions. Each work runs in a task of its own and reports through the
 inbox. After a restart the engine continues from the ledger and the files on disk.
+
+An unexpected error ends this member's part in the job that caused it, until the next restart, and nothing else.
 """
 
 import asyncio
 import contextlib
 import re
 from collections import deque
-from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
-from typing import Any, assert_never
+from typing import Any, TypeVarTuple, assert_never
 
+import structlog
 from structlog.contextvars import bind_contextvars, bound_contextvars
 
 from node.base.codec import encode
@@ -44,9 +47,11 @@ from node.core.scheduling import Effect as ScheduleEffect
 from node.core.scheduling import (
     EndWork,
     FetchModel,
+    JobAbandoned,
     JobFailed,
     JobsSeen,
     JobSucceeded,
+    Loading,
     ModelHeld,
     Scheduler,
     SendPresent,
@@ -57,9 +62,11 @@ from node.engine.capability import Capability
 from node.engine.exchange import Fetcher, Served, Watch
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.engine.training.files import MODELS_KEPT, TrainingFiles
+from node.engine.training.loading import Loader
 from node.engine.training.round_data import RoundData, RunningRound
 from node.engine.training.serving import Server
 from node.engine.training.work import Rows, Task, Worker
+from node.ledger import protocol
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import touches, view
 from node.ledger.contracts.training import (
@@ -67,15 +74,19 @@ from node.ledger.contracts.training import (
     TRAINING,
     JobState,
     JobView,
+    Late,
     Phase,
     Present,
     TrainingRound,
+    awaited_in,
     changed_jobs,
     job,
     jobs_of,
     newest_jobs,
     training_round,
 )
+
+Ts = TypeVarTuple("Ts")
 
 DETAIL_CHARACTERS_MAX = 200
 LOSSES_KEPT_MAX = 200
@@ -89,6 +100,9 @@ DISK_ATTEMPTS = 3
 DISK_PAUSE_S = 1.0
 DISK_DOUBLINGS_MAX = 8
 """After that the pause doubles each time, up to four minutes: every attempt may fetch data from others again."""
+LINGER_DEADLINES = 2
+"""A finished job's last sums stay in memory for this many deadlines. Members that are slower fetch the model file."""
+STILL_LOADING = "Your data is still loading. Training continues without it, and this member joins when it is ready."
 
 Submitted = Callable[[str, str, bytes], Awaitable[object]]
 """`Submitter.tell`."""
@@ -141,8 +155,21 @@ class TrainingEngine(Capability):
         self._scheduler = Scheduler(org)
         self._on_work_done = on_work_done
         self._server = Server(org, state, self._shelf, self._running, learner.start_of)
+        self._loader = Loader(learner.worked_s, self)
         self._worker = Worker(
-            org, learner, self._shelf, fetcher, clock, entropy, rows, self._trained, self._note, egress, log
+            org,
+            learner,
+            self._shelf,
+            fetcher,
+            clock,
+            entropy,
+            rows,
+            self._loader,
+            self._trained,
+            self._note,
+            self._on_data_error,
+            egress,
+            log,
         )
         self._inbox: deque[tuple[RoundKey, RoundInput]] = deque()
         self._schedule: deque[ScheduleInput] = deque()
@@ -151,7 +178,11 @@ class TrainingEngine(Capability):
         self._block_came = True
         self._jobs_changed = True
         self._jobs: dict[Digest, JobView] = {}
-        """Those that this member trains in or has trained in, as of the last block that wrote there."""
+        """Those that this member trains in or has just finished, as of the last block that wrote there."""
+        self._abandoned: dict[Digest, str] = {}
+        """The jobs that an unexpected error has ended at this member, with a message."""
+        self._excused: dict[Digest, Late] = {}
+        """For each of them, how this member last reported itself as late."""
         self._unread: set[Digest] | None = None
         """Jobs that changed since; None: any may have."""
         self._block_ms = clock.now().mono_ms - CATCH_UP_MS
@@ -162,6 +193,7 @@ class TrainingEngine(Capability):
         self._without_right: Digest | None = None
         """The job whose rows this member may not use any more."""
         self._trouble = ""
+        self._was_out_loading = False
         self._notes: tuple[str, ...] = ()
         self._progress: dict[OrgId, str] = {}
 
@@ -172,7 +204,8 @@ class TrainingEngine(Capability):
     def status(self) -> Mapping[str, Any]:
         """Where this member's training stands.
 
-        `loss`, `losses` by training round, `trouble` and `notes` are those of the job `worked_on`.
+        `loss`, `losses` by training round, `trouble` and `notes` are those of the job `worked_on`. `failing_jobs` has
+        the reason for each running job that this member should train in but cannot.
         """
         shown: dict[str, Any] = {
             "job": None,
@@ -182,7 +215,8 @@ class TrainingEngine(Capability):
             "loss": self._loss,
             "losses": dict(self._losses),
             "trouble": self._trouble,
-            "notes": list(self._notes),
+            "failing_jobs": self._failing_jobs(),
+            "notes": [*self._notes, *([STILL_LOADING] if self._is_out_loading() else [])],
             "worked_on": None if self._worked_on is None else self._worked_on.hex(),
         }
         found = self._current_job()
@@ -194,6 +228,16 @@ class TrainingEngine(Capability):
                 "progress": dict(self._progress),
             }
         return shown
+
+    def _failing_jobs(self) -> dict[str, str]:
+        reasons = ({} if self._worked_on is None else {self._worked_on: self._trouble}) | self._abandoned
+        jobs = (one for one in self._jobs.values() if one.active and not one.is_left_out(self._org))
+        return {one.id.hex(): reason for one in jobs if (reason := reasons.get(one.id))}
+
+    def _is_out_loading(self) -> bool:
+        """Whether the current job continues without this member, which is loading its data."""
+        current = self._current_job()
+        return current is not None and self._org in current.absent and self._loader.is_loading(current.id)
 
     def result_path(self, found: JobView) -> Path | None:
         """The file of a job's result so far, if this member holds it."""
@@ -237,11 +281,12 @@ class TrainingEngine(Capability):
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """Note which jobs the block may have changed."""
+        is_upgrade = writes is not None and any(key == protocol.KEY for key, _ in writes.state)
         if writes is None:
             self._unread = None
         elif self._unread is not None:
-            self._unread |= changed_jobs(writes)
-        self._jobs_changed |= touches(writes, CONTRACT, membership.NAME)
+            self._unread |= changed_jobs(writes).union(self._jobs if is_upgrade else ())
+        self._jobs_changed |= is_upgrade or touches(writes, CONTRACT, membership.NAME)
         self._block_ms = self._clock.now().mono_ms
         if self._jobs_changed or self._scheduler.current is not None:
             # Without a job there is no right that a block could end.
@@ -255,6 +300,18 @@ class TrainingEngine(Capability):
             self._progress[peer] = heard.detail[:DETAIL_CHARACTERS_MAX]
             self._put(key, HeardOf(peer))
 
+    def on_loading(self, job: Digest, is_running: bool) -> None:
+        """See `LoadEvents`."""
+        self._tell_scheduler(Loading(job, is_running))
+
+    def on_load_failed(self, job: Digest, error: BaseException) -> None:
+        """See `LoadEvents`."""
+        if not isinstance(error, LearnerError):
+            self._abandon(job, error)
+            return
+        self._on_data_error(str(error))
+        self._tell_scheduler(JobFailed(job))
+
     async def run(self) -> None:
         """Run until cancelled; then every work has ended and so has the learner's process."""
         try:
@@ -265,6 +322,12 @@ class TrainingEngine(Capability):
                     await self._wait()
         finally:
             self._group = None
+            # The supervisor may call `run` again, which then starts from the ledger.
+            for key in tuple(self._running):
+                self._close(key)
+            self._inbox.clear()
+            self._block_came = self._jobs_changed = True
+            await self._loader.stop_all()
             if self._scheduler.current is not None:
                 await self._release(self._scheduler.current)
 
@@ -275,6 +338,7 @@ class TrainingEngine(Capability):
                 self._jobs_changed = False
                 self._read_jobs()
                 self._schedule.append(JobsSeen(tuple(self._jobs.values())))
+                self._log_if_out_loading()
             else:
                 # Any block may end a right, by what it writes elsewhere or by its time alone.
                 self._stop_without_right()
@@ -284,10 +348,12 @@ class TrainingEngine(Capability):
         while self._schedule:
             input_ = self._schedule.popleft()
             for effect in self._scheduler.step(input_, now=now):
-                self._perform_schedule(effect)
-            if isinstance(input_, JobsSeen | ModelHeld):
+                with self._contained(effect.job):
+                    self._perform_schedule(effect)
+            if isinstance(input_, JobsSeen | ModelHeld | JobAbandoned):
                 self._follow_ledger()
                 self._stop_without_right()
+                self._excuse()
         while self._inbox:
             self._step(*self._inbox.popleft())
         for key, running in list(self._running.items()):
@@ -306,13 +372,29 @@ class TrainingEngine(Capability):
         for one in found:
             if self._org not in one.terms.participants:
                 continue
+            was_running = self._jobs.pop(one.id, None) is not None
             if one.active or one.state is JobState.DONE:
                 self._jobs[one.id] = one
-                continue
-            self._jobs.pop(one.id, None)
+            if not one.active and (was_running or one.id in self._jobs or one.id in self._abandoned):
+                self._spawn(one.id, self._retire, one.id, one.terms.progress_deadline_ms)
             if unread is not None and one.state in (JobState.REFUSED, JobState.WITHDRAWN):
                 # The job never began, but its learner did when this member approved.
-                self._spawn(self._release(one.id))
+                self._spawn(one.id, self._release, one.id)
+
+    async def _retire(self, job_id: Digest, deadline_ms: int) -> None:
+        """Free all memory of a job that has ended."""
+        await asyncio.sleep(LINGER_DEADLINES * deadline_ms / 1000)
+        for known in (self._jobs, self._abandoned, self._excused):
+            known.pop(job_id, None)
+        if self._scheduler.current is None:
+            self._worker.forget_model()
+        self._block_came = self._jobs_changed = True
+        self._ready.set()
+
+    def _log_if_out_loading(self) -> None:
+        was_out, self._was_out_loading = self._was_out_loading, self._is_out_loading()
+        if self._was_out_loading and not was_out:
+            self._log(STILL_LOADING)
 
     def _catching_up(self) -> bool:
         return self._behind() and self._clock.now().mono_ms < self._block_ms + CATCH_UP_MS
@@ -335,9 +417,10 @@ class TrainingEngine(Capability):
         current = self._current_job()
         wanted: dict[RoundKey, LedgerView] = {}
         if current is not None and current.current is not None:
-            wanted[current.id, current.training_round] = self._view_of(current, current.current)
-            if (expected := self._expected(current)) is not None:
-                wanted[current.id, current.training_round + 1] = expected
+            with self._contained(current.id):
+                wanted[current.id, current.training_round] = self._view_of(current, current.current)
+                if (expected := self._expected(current)) is not None:
+                    wanted[current.id, current.training_round + 1] = expected
         for id_, number in self._running:
             # The last training round stays: the slower of the others still gather its results.
             found = self._jobs.get(id_)
@@ -349,20 +432,25 @@ class TrainingEngine(Capability):
         for key in [key for key in self._running if key not in wanted]:
             self._close(key)
         for key, seen in sorted(wanted.items(), key=lambda item: item[0]):
-            if key not in self._running:
-                self._progress.clear()
-                self._running[key] = RunningRound(
-                    AveragingRound(self._org),
-                    RoundData(self._shelf, *key, seen.job.leaf_values),
-                    moved_ms=self._clock.now().mono_ms,
-                )
-            running = self._running[key]
-            if seen.closing is None and (running.view is None or running.view.closing is not None):
-                self._spawn(self._tidy(seen.job, key[1]))
-            running.view = seen
-            self._step(key, seen)
-            if seen.round.phase is Phase.CLOSED and running.applied.is_set():
-                running.holdings.inputs.clear()
+            with self._contained(key[0]):
+                self._show(key, seen)
+
+    def _show(self, key: RoundKey, seen: LedgerView) -> None:
+        """Give a training round its record on the ledger, and start it if it is not running."""
+        if key not in self._running:
+            self._progress.clear()
+            self._running[key] = RunningRound(
+                AveragingRound(self._org),
+                RoundData(self._shelf, *key, seen.job.leaf_values),
+                moved_ms=self._clock.now().mono_ms,
+            )
+        running = self._running[key]
+        if seen.closing is None and (running.view is None or running.view.closing is not None):
+            self._spawn(key[0], self._tidy, seen.job, key[1])
+        running.view = seen
+        self._step(key, seen)
+        if seen.round.phase is Phase.CLOSED and running.applied.is_set():
+            running.holdings.inputs.clear()
 
     def _view_of(self, found: JobView, record: TrainingRound) -> LedgerView:
         members = self._members()
@@ -382,8 +470,13 @@ class TrainingEngine(Capability):
     def _stop_without_right(self) -> None:
         """The rows may not be used any more: stop at once, and end the process that holds them."""
         current = self._current_job()
-        if current is None or (why := self._rows.why_not(current)) is None:
+        if current is None:
             return
+        with self._contained(current.id):
+            if (why := self._rows.why_not(current)) is not None:
+                self._stop_training(current, why)
+
+    def _stop_training(self, current: JobView, why: str) -> None:
         for key, running in self._running.items():
             for work, task in running.tasks.items():
                 if key[0] == current.id and isinstance(work, Train) and not task.done():
@@ -392,13 +485,16 @@ class TrainingEngine(Capability):
         if self._without_right != current.id:
             self._without_right = current.id
             self._log(f"{current.name}: {why}")
-            self._spawn(self._release(current.id))
+            self._spawn(current.id, self._release, current.id)
 
     async def _release(self, job_id: Digest) -> None:
+        await self._loader.stop(job_id)
         await self._learner.close(job_id)
         await self._rows.release(job_id)
 
     def _still_useful(self, found: JobView, number: int) -> bool:
+        if found.id in self._abandoned:
+            return False
         if found.active:
             return found.id == self._scheduler.current and found.training_round - 1 <= number <= found.training_round
         # Of a job that failed the training round stays open on the ledger, which takes nothing more for it.
@@ -412,6 +508,12 @@ class TrainingEngine(Capability):
         running = self._running.pop(key)
         for task in running.tasks.values():
             task.cancel()
+        # A cancelled task's traceback refers to the round: without this, only the garbage collector could free it.
+        running.tasks.clear()
+
+    def _tell_scheduler(self, input_: ScheduleInput) -> None:
+        self._schedule.append(input_)
+        self._ready.set()
 
     def _put(self, key: RoundKey, input_: RoundInput) -> None:
         self._inbox.append((key, input_))
@@ -419,10 +521,10 @@ class TrainingEngine(Capability):
 
     def _step(self, key: RoundKey, input_: RoundInput) -> None:
         running = self._running.get(key)
-        if running is None:
+        if running is None or key[0] in self._abandoned:
             return
         # What is logged from here on, also by the work that begins here, carries the job's id.
-        with bound_contextvars(job=key[0].hex()):
+        with bound_contextvars(job=key[0].hex()), self._contained(key[0]):
             for effect in running.machine.step(input_, now=self._clock.now()):
                 self._perform(key, running, effect)
 
@@ -432,11 +534,11 @@ class TrainingEngine(Capability):
         match effect:
             case BeginWork(work):
                 task = Task(work, seen.job, seen.round, running, self._watch(key, running, work))
-                running.tasks[work] = self._spawn(self._work(key, task))
+                running.tasks[work] = self._spawn(key[0], self._work, key, task)
             case CancelWork(work):
                 running.tasks.pop(work).cancel()
             case Submit(method, payload):
-                self._spawn(self._tell(method, encode(payload, TRAINING.methods[method].payload)))
+                self._spawn(key[0], self._tell, method, encode(payload, TRAINING.methods[method].payload))
             case Announce(number, detail):
                 self._announce(seen.round, TrainingProgress(key[0], number, detail[:DETAIL_CHARACTERS_MAX]))
             case _:
@@ -448,15 +550,15 @@ class TrainingEngine(Capability):
                 self._worked_on, self._loss, self._trouble, self._notes = job_id, None, "", ()
                 self._losses.clear()
             case EndWork(job_id):
-                self._spawn(self._release(job_id))
+                self._spawn(job_id, self._release, job_id)
                 found = job(view(self._state, CONTRACT), job_id)
                 if found is not None and not found.active:
                     # Nobody may ask for this member's last update any more.
-                    self._spawn(self._tidy(found, found.training_round + 1))
+                    self._spawn(job_id, self._tidy, found, found.training_round + 1)
             case SendPresent(job_id):
-                self._spawn(self._tell("present", encode(Present(job_id))))
+                self._spawn(job_id, self._tell, "present", encode(Present(job_id)))
             case FetchModel(job_id, number, model):
-                self._spawn(self._fetch_model(job_id, number, model))
+                self._spawn(job_id, self._fetch_model, job_id, number, model)
             case _:
                 assert_never(effect)
 
@@ -527,7 +629,7 @@ class TrainingEngine(Capability):
         watch = Watch(lambda whose: None, lambda detail: None, self._log)
         for attempt in count(1):
             try:
-                await self._worker.hold_model(found, number, model, self._running.get((job_id, number)), watch)
+                await self._worker.store_model(found, number, model, self._running.get((job_id, number)), watch)
                 return
             except (LearnerError, OSError) as error:
                 self._log(f"the model of training round {number} is not kept: {error}")
@@ -565,9 +667,51 @@ class TrainingEngine(Capability):
         for note in notes:
             self._log(note)
 
-    def _spawn(self, coroutine: Coroutine[object, object, None]) -> "asyncio.Task[None]":
+    def _on_data_error(self, reason: str) -> None:
+        if reason and reason != self._trouble:
+            self._log(reason)
+        self._trouble = reason
+
+    def _spawn(self, job_id: Digest, run: Callable[[*Ts], Awaitable[None]], *args: *Ts) -> "asyncio.Task[None]":
+        """Run a part of a job in a task of its own."""
+
+        async def contained() -> None:
+            with self._contained(job_id):
+                await run(*args)
+
         assert self._group is not None, "works run while the loop does"
-        return self._group.create_task(coroutine)
+        return self._group.create_task(contained())
+
+    @contextlib.contextmanager
+    def _contained(self, job_id: Digest) -> Iterator[None]:
+        """Keep an unexpected error in one job from stopping the daemon, and with it consensus."""
+        try:
+            yield
+        except Exception as error:
+            self._abandon(job_id, error)
+
+    def _abandon(self, job_id: Digest, error: BaseException) -> None:
+        structlog.get_logger().error("training job failed at this member", job=job_id.hex(), exc_info=error)
+        if job_id not in self._jobs or job_id in self._abandoned:
+            return
+        self._abandoned[job_id] = (
+            f"An unexpected {type(error).__name__} stopped this job at this member; the log has the traceback. "
+            "Restart the daemon to try again."
+        )
+        if job_id == self._worked_on:
+            self._trouble = self._abandoned[job_id]
+        self._tell_scheduler(JobAbandoned(job_id))
+
+    def _excuse(self) -> None:
+        """Report this member as late in abandoned jobs that wait for it: the others may be too few to do so."""
+        for found in (one for one in self._jobs.values() if one.active and one.id in self._abandoned):
+            record = found.current
+            if record is None or record.phase is Phase.CLOSING or self._org not in awaited_in(record):
+                continue
+            late = Late(found.id, record.training_round, record.phase, record.attempt, self._org)
+            if self._excused.get(found.id) != late:
+                self._excused[found.id] = late
+                self._spawn(found.id, self._tell, "late", encode(late))
 
 
 def _disk_pause_s(attempt: int) -> float:

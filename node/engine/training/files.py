@@ -197,6 +197,9 @@ class TrainingFiles:
         for number, path in self._rounds(job):
             if self._kept and number < training_round - self._kept and number != best:
                 self._delete(path)
+            elif ended and number not in (best, training_round - 1):
+                # Lists of jobs need only the digest of each result.
+                self._digests.pop(path, None)
 
     def remove(self, job: Digest, training_round: int) -> Path:
         """Delete a model for good: no restart fetches it again. Raises `OSError`."""

@@ -6,15 +6,16 @@ on worker threads.
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Protocol, assert_never
+from typing import Protocol, TypeVar, assert_never
 
 import numpy as np
 
+from node.base.normalization import NormLayer
 from node.base.ports import Clock, Entropy, Learner, LearnerError
 from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.core.averaging import (
@@ -42,9 +43,13 @@ from node.core.averaging import (
 )
 from node.core.averaging.integers import Float32s
 from node.core.averaging.leaves import SEED_BYTES
+from node.core.averaging.moments import added_values
+from node.core.scheduling import retry_after_ms
 from node.engine.exchange import Fetcher, File, Liars, Piece, Search, Watch
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.files import OwnUpdate, TrainingFiles, pack_update
+from node.engine.training.heartbeat import Heartbeat
+from node.engine.training.loading import Loader
 from node.engine.training.pieces import LeavesPiece, ResultPiece, StatisticsPiece, model_bytes_max
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest
 from node.engine.training.round_data import RunningRound
@@ -53,13 +58,14 @@ from node.ledger.contracts.training import JobView, TrainingRound
 from node.ledger.contracts.training.types import EXPONENT_MIN
 from node.ledger.contracts.training.weights import map_ranges
 
-BEAT_S = 1.0
+T = TypeVar("T")
+
 LOOK_S = 0.1
-"""How often a work that waits for a model checks whether this member is still making it."""
+"""How often a waiting work checks whether it still has to wait."""
 REFUSED_MS = 1_000
 """How long everybody may refuse a sum, or leaves that another member has missed, before they count as lost."""
-STEP_MS_MAX = 120_000
-"""A learner that says nothing of its progress for this long seems to hang, though it computes."""
+DATA_WAIT_MS_MAX = 1_800_000
+"""How long a training round that would fail without this member is kept waiting for this member's data."""
 QUIET_DEADLINES = 2
 """A learner that uses no processor time for so many deadlines hangs. This member then stops announcing progress."""
 
@@ -103,14 +109,17 @@ class Worker:
         clock: Clock,
         entropy: Entropy,
         rows: Rows,
+        loader: Loader,
         trained: Callable[[int, float], None],
         noted: Callable[[Sequence[str]], None],
+        data_error: Callable[[str], None],
         egress: EgressPolicy,
         log: Callable[[str], None],
     ) -> None:
         """`trained` hears the training round and loss of every local training, `noted` what the statistics of all
         members show.
 
+        `data_error` hears why the data cannot be read while this member waits for it, and "" once it can.
         `log` hears what the egress policy changed.
         """
         self._org = org
@@ -120,6 +129,8 @@ class Worker:
         self._clock = clock
         self._entropy = entropy
         self._rows = rows
+        self._loader = loader
+        self._data_error = data_error
         self._trained = trained
         self._noted = noted
         self._egress = egress
@@ -162,6 +173,27 @@ class Worker:
         """
         if self._last_model is not None and self._last_model[0] == model:
             return self._last_model[1:]
+        await self._wait_for_model(job, training_round, running, watch)
+        file = await self.model_file(job, training_round, model, watch)
+        preparation, parameters = await asyncio.to_thread(self._learner.open_model, file)
+        self._last_model = (model, preparation, parameters)
+        return preparation, parameters
+
+    async def store_model(
+        self, job: JobView, training_round: int, model: Digest, running: RunningRound | None, watch: Watch
+    ) -> None:
+        """As `hold_model`, but only make sure that the file is on disk."""
+        await self._wait_for_model(job, training_round, running, watch)
+        if await asyncio.to_thread(self._shelf.find_model, job.id, training_round, model) is None:
+            await self.model_file(job, training_round, model, watch)
+
+    def forget_model(self) -> None:
+        """Free the cached model."""
+        self._last_model = None
+
+    async def _wait_for_model(
+        self, job: JobView, training_round: int, running: RunningRound | None, watch: Watch
+    ) -> None:
         deadline_ms = job.terms.progress_deadline_ms
         while running is not None and running.is_making_model(self._clock.now().mono_ms - deadline_ms):
             # The others are in the next training round, and call a member late that is silent there.
@@ -169,10 +201,6 @@ class Worker:
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_S):
                     await running.applied.wait()
-        file = await self.model_file(job, training_round, model, watch)
-        preparation, parameters = await asyncio.to_thread(self._learner.open_model, file)
-        self._last_model = (model, preparation, parameters)
-        return preparation, parameters
 
     async def model_file(self, job: JobView, training_round: int, model: Digest, watch: Watch) -> bytes:
         """A closed training round's model file, fetched from others where this member has none. Raises `OSError`."""
@@ -188,9 +216,10 @@ class Worker:
         """The (preparation, parameters) from which the training round starts. Raises `LearnerError`, `OSError`."""
         job, record = task.job, task.record
         preparation, base = await self.hold_model(job, record.training_round - 1, record.base, previous, task.watch)
-        if len(base) != 4 * job.length:
+        moments = added_values(self._learner.pooled_layers(preparation))
+        if len(base) != 4 * (job.length - moments):
             # Both numbers come from a quorum of the cohort, whose members may be malicious.
-            raise LearnerError(f"the model has {len(base) // 4} values, and the ledger says {job.length}")
+            raise LearnerError(f"the model has {len(base) // 4 + moments} values, and the ledger says {job.length}")
         return preparation, base
 
     def _require_right(self, job: JobView) -> None:
@@ -202,9 +231,7 @@ class Worker:
         self._require_right(task.job)
         statistics = await asyncio.to_thread(self._shelf.statistics, task.job.id)
         if statistics is None:
-            async with self._learning("reading the data", task):
-                data = await self._rows.path(task.job.id)
-                summary = await self._learner.statistics(task.job.id, task.job.terms.recipe, data)
+            _, summary = await self._load(task, partial(self._learner.statistics, task.job.id, task.job.terms.recipe))
             statistics = SaltedStatistics(self._entropy.bytes(SEED_BYTES), summary.blob)
             await asyncio.to_thread(self._shelf.write_statistics, task.job.id, statistics)
         return TrainOutcome(statistics_digest(statistics), EXPONENT_MIN, 0)
@@ -220,22 +247,58 @@ class Worker:
         else:
             self._egress.check_size(job.length)
             preparation, base = await self._base(task, previous)
+            data, _ = await self._load(task, partial(self._learner.load, job.id, preparation))
             async with self._learning("training", task) as beat:
-                data = await self._rows.path(job.id)
                 trained = await self._learner.train(job.id, preparation, data, record.training_round, base, beat.line)
             self._trained(record.training_round, trained.loss)
             if trained.judged is not None:
                 await asyncio.to_thread(self._shelf.write_figures, job.id, record.training_round - 1, trained.judged)
             seed = self._entropy.bytes(SEED_BYTES)
-            update, own = await asyncio.to_thread(self._keep_update, task, base, trained.parameters, seed)
+            pooled = self._learner.pooled_layers(preparation)
+            update, own = await asyncio.to_thread(self._keep_update, task, base, trained.parameters, seed, pooled)
         holdings.keep(own)
         self._ask_for_leaves(task)
         judged = (await asyncio.to_thread(self._shelf.figures, job.id)).get(record.training_round - 1)
         return TrainOutcome(own.root, update.peak_exponent, update.clipped, None if judged is None else judged.told)
 
-    def _learning(self, line: str, task: Task) -> "_Beat":
+    async def _load(self, task: Task, load: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
+        """Have the learner read the job's data. Returns the file and the result of `load`."""
+        until_ms = self._clock.now().mono_ms + DATA_WAIT_MS_MAX
+
+        def must_wait() -> bool:
+            """Whether too few others have committed, so that dropping this member could fail the job."""
+            record = task.record if task.running.view is None else task.running.view.round
+            is_needed = len(record.commitments) < task.job.terms.minimum and not task.job.is_judging
+            return is_needed and self._clock.now().mono_ms < until_ms
+
+        async with self._learning("loading its data", task, must_wait):
+            data = await self._data_file(task, must_wait)
+            return data, await self._loader.run(task.job.id, partial(load, data))
+
+    async def _data_file(self, task: Task, must_wait: Callable[[], bool]) -> Path:
+        """The job's data file, retried with a back-off while the round must wait for it. Raises `LearnerError`."""
+        failures = 0
+        while True:
+            try:
+                data = await self._rows.path(task.job.id)
+            except LearnerError as error:
+                failures += 1
+                self._data_error(str(error))
+                retry_ms = self._clock.now().mono_ms + retry_after_ms(failures)
+                while must_wait() and self._clock.now().mono_ms < retry_ms:  # noqa: ASYNC110 no event marks a commit
+                    await asyncio.sleep(LOOK_S)
+                if not must_wait():
+                    raise
+            else:
+                if failures:
+                    self._data_error("")
+                return data
+
+    def _learning(self, line: str, task: Task, must_wait: Callable[[], bool] = lambda: False) -> Heartbeat:
         quiet_ms = QUIET_DEADLINES * task.job.terms.progress_deadline_ms
-        return _Beat(line, task.watch, self._clock, partial(self._learner.worked_s, task.job.id), quiet_ms)
+        return Heartbeat(
+            line, task.watch, self._clock, partial(self._learner.worked_s, task.job.id), quiet_ms, must_wait
+        )
 
     def _ask_for_leaves(self, task: Task) -> None:
         """Ask for what this member will sum if everybody commits: it then leaves as soon as the last one has."""
@@ -247,19 +310,21 @@ class Worker:
     async def _judge(self, task: Task, previous: RunningRound | None) -> TrainOutcome:
         """Judge the last model. Nobody trains from it, so there is no update to commit to."""
         preparation, model = await self._base(task, previous)
+        data, _ = await self._load(task, partial(self._learner.load, task.job.id, preparation))
         async with self._learning("judging the last model", task):
-            data = await self._rows.path(task.job.id)
             judged = await self._learner.judge(task.job.id, preparation, data, model)
         if judged is None:
             return TrainOutcome(ZERO_DIGEST, EXPONENT_MIN, 0)
         await asyncio.to_thread(self._shelf.write_figures, task.job.id, task.job.terms.rounds, judged)
         return TrainOutcome(ZERO_DIGEST, EXPONENT_MIN, 0, judged.told)
 
-    def _keep_update(self, task: Task, base: bytes, new: bytes, seed: bytes) -> tuple[OwnUpdate, CommittedUpdate]:
+    def _keep_update(
+        self, task: Task, base: bytes, new: bytes, seed: bytes, pooled: Sequence[NormLayer]
+    ) -> tuple[OwnUpdate, CommittedUpdate]:
         """Limit the update by the egress policy, commit to it, and write it to disk. Blocking. Raises `OSError`."""
         limited = self._egress.apply(base, new, self._log)
         no_longer = self._egress.norm_max is not None
-        update, own = _encode(task, base, limited, seed, no_longer)
+        update, own = _encode(task, base, limited, seed, no_longer, pooled)
         self._shelf.write_update(task.job.id, update)
         return update, own
 
@@ -298,7 +363,8 @@ class Worker:
         model = await asyncio.to_thread(self._shelf.write_model, job.id, 0, file)
         self._last_model = (model, prepared.preparation, prepared.initial)
         preparation = Digest(hashlib.sha256(prepared.preparation).digest())
-        return PrepareOutcome(preparation, model, prepared.length)
+        moments = added_values(self._learner.pooled_layers(prepared.preparation))
+        return PrepareOutcome(preparation, model, prepared.length + moments)
 
     async def _start(self, task: Task) -> bytes | None:
         """The file of the first parameters, if the recipe names one: the proposer has it, then who got it."""
@@ -330,7 +396,7 @@ class Worker:
             return Result(np.zeros(0, dtype=np.int32)).root
         parts = [await holdings.part(owner, work.start, work.stop, self._org) for owner in work.contributors]
         weights = [task.job.weight(owner) for owner in work.contributors]
-        async with _Beat("summing", task.watch, self._clock):
+        async with Heartbeat("summing", task.watch, self._clock):
             size = sum(part.nbytes for part in parts)
             result = Result(await to_thread_if_large(size, combine, parts, weights), leaf=task.job.leaf_values)
             root = await to_thread_if_large(size, lambda: result.root)
@@ -362,7 +428,10 @@ class Worker:
 
         def make() -> tuple[bytes, Digest]:
             total = task.running.holdings.total(job.leaf_count, job.leaf_values)
-            new = _bytes_of(apply_sum(flat(base), total, record.exponent, weight, job.leaf_width, job.leaf_values))
+            pooled = self._learner.pooled_layers(preparation)
+            new = _bytes_of(
+                apply_sum(flat(base), total, record.exponent, weight, job.leaf_width, job.leaf_values, pooled=pooled)
+            )
             file = self._learner.model_file(preparation, new)
             return new, self._shelf.write_model(job.id, record.training_round, file)
 
@@ -371,55 +440,13 @@ class Worker:
         return model
 
 
-class _Beat:
-    """Announces progress once a second while a long step runs."""
-
-    def __init__(
-        self,
-        line: str,
-        watch: Watch,
-        clock: Clock,
-        worked_s: Callable[[], float | None] = lambda: None,
-        quiet_ms: int = STEP_MS_MAX,
-    ) -> None:
-        """`worked_s` is the processor time of the process that does the work. It may stand still for `quiet_ms`."""
-        self._line = line
-        self._watch = watch
-        self._clock = clock
-        self._worked_s = worked_s
-        self._quiet_ms = quiet_ms
-        self._since_ms = clock.now().mono_ms
-
-    def line(self, line: str) -> None:
-        """A step is finished; `line` describes it for people."""
-        self._line, self._since_ms = line, self._clock.now().mono_ms
-        self._watch.waiting(line)
-
-    async def __aenter__(self) -> "_Beat":
-        self._task = asyncio.create_task(self._run())
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self._task.cancel()
-        await asyncio.wait([self._task])
-
-    async def _run(self) -> None:
-        before_s: float | None = None
-        moved_ms = self._since_ms
-        while (now_ms := self._clock.now().mono_ms) < self._since_ms + STEP_MS_MAX:
-            if now_ms < max(moved_ms, self._since_ms) + self._quiet_ms:
-                self._watch.waiting(self._line)
-            await asyncio.sleep(BEAT_S)
-            worked_s = await asyncio.to_thread(self._worked_s)
-            if worked_s is None or worked_s != before_s:
-                before_s, moved_ms = worked_s, self._clock.now().mono_ms
-
-
-def _encode(task: Task, base: bytes, new: bytes, seed: bytes, no_longer: bool) -> tuple[OwnUpdate, CommittedUpdate]:
+def _encode(
+    task: Task, base: bytes, new: bytes, seed: bytes, no_longer: bool, pooled: Sequence[NormLayer]
+) -> tuple[OwnUpdate, CommittedUpdate]:
     """Encode an update for the disk, and commit to it."""
     record, width, leaf = task.record, task.job.leaf_width, task.job.leaf_values
-    encoded = encode_update(flat(base), flat(new), record.exponent, width, leaf, no_longer=no_longer)
-    fill_up(encoded.values, len(base) // 4, width, seed, leaf)
+    encoded = encode_update(flat(base), flat(new), record.exponent, width, leaf, no_longer=no_longer, pooled=pooled)
+    fill_up(encoded.values, task.job.length, width, seed, leaf)
     on_disk = OwnUpdate(
         record.training_round,
         record.base,

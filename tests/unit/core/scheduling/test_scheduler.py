@@ -14,7 +14,7 @@ from node.core.scheduling import (
     SendPresent,
     WorkOn,
 )
-from node.core.scheduling.scheduler import PRESENT_AGAIN_MS, TROUBLES_MAX
+from node.core.scheduling.scheduler import PRESENT_AGAIN_MS
 from node.ledger.contracts.training import JobState, JobTerms, JobView, LeftOut
 
 ME = OrgId("m0")
@@ -95,16 +95,24 @@ def test_an_absent_member_says_that_it_is_back_until_the_ledger_shows_it():
     assert scheduler.step(seen(job), now=at(PRESENT_AGAIN_MS + 2)) == [SendPresent(job.id)]
 
 
-def test_a_member_whose_part_keeps_failing_stays_out():
-    scheduler = Scheduler(ME)
-    scheduler.step(seen(a_job(1)), now=at(0))
-    for _ in range(TROUBLES_MAX):
-        assert scheduler.step(JobFailed(a_job(1).id), now=at(0)) == []
-    assert scheduler.step(seen(a_job(1, absent=(ME,))), now=at(1)) == []
-    assert scheduler.wake_at is None
-    # It still makes the new models of the others' updates: that says nothing of its own part.
-    assert scheduler.step(ModelHeld(a_job(1).id, MODEL), now=at(2)) == []
-    assert scheduler.step(JobSucceeded(a_job(1).id), now=at(3)) == [SendPresent(a_job(1).id)]
+def test_a_member_whose_part_keeps_failing_retries_with_a_back_off():
+    scheduler, job, now_ms, pauses_s = Scheduler(ME), a_job(1), 0, []
+    for _ in range(9):
+        scheduler.step(seen(job), now=at(now_ms))
+        assert scheduler.step(JobFailed(job.id), now=at(now_ms)) == []
+        assert scheduler.step(seen(a_job(1, absent=(ME,))), now=at(now_ms)) == []
+        # It still makes the new models of the others' updates: that says nothing of its own part.
+        assert scheduler.step(ModelHeld(job.id, MODEL), now=at(now_ms)) == []
+        pauses_s.append((scheduler.wake_at - now_ms) / 1000)
+        now_ms = scheduler.wake_at
+        assert scheduler.step(Tick(), now=at(now_ms)) == [SendPresent(job.id)]
+    assert pauses_s == [1, 2, 4, 8, 16, 32, 60, 60, 60]
+
+    scheduler.step(seen(job), now=at(now_ms))
+    scheduler.step(JobSucceeded(job.id), now=at(now_ms))
+    scheduler.step(JobFailed(job.id), now=at(now_ms))
+    scheduler.step(seen(a_job(1, absent=(ME,))), now=at(now_ms))
+    assert scheduler.wake_at == now_ms + 1_000
 
 
 def test_a_finished_jobs_model_is_fetched_once_unless_held():

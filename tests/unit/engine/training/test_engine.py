@@ -169,7 +169,7 @@ async def test_a_member_whose_training_fails_gives_up_at_once_in_words(tmp_path)
 
 
 async def test_a_member_whose_disk_was_full_makes_the_new_model_once_there_is_room(tmp_path):
-    async with TrainingWorld(tmp_path, 3, rounds=1) as world:
+    async with TrainingWorld(tmp_path, 3, rounds=1, minimum=3) as world:
         member = world.members[OrgId("m1")]
         models = member.folder / "models"
         aside = models.with_name("aside")
@@ -186,7 +186,7 @@ async def test_a_member_whose_disk_was_full_makes_the_new_model_once_there_is_ro
                 await asyncio.sleep(0.1)
         models.unlink()
         aside.rename(models)
-        # Three are a quorum of three: without its word the others could only wait.
+        # All three are required: without its word the others could only wait.
         await world.finished()
         assert member.engine.status()["trouble"] == ""
 

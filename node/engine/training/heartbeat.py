@@ -1,0 +1,65 @@
+"""Announces progress during a long step, so that the other participants do not report this member as late."""
+
+import asyncio
+from collections.abc import Callable
+
+from node.base.ports import Clock
+from node.engine.exchange import Watch
+
+BEAT_S = 1.0
+STEP_MS_MAX = 120_000
+"""The others are kept waiting at most this long for one step, even if it uses CPU time."""
+
+
+class Heartbeat:
+    """A context manager that announces progress once a second."""
+
+    def __init__(
+        self,
+        line: str,
+        watch: Watch,
+        clock: Clock,
+        worked_s: Callable[[], float | None] = lambda: None,
+        quiet_ms: int = STEP_MS_MAX,
+        must_wait: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """`worked_s` is the CPU time of the process that does the work. It may stand still for `quiet_ms`.
+
+        While `must_wait()` is true, neither that limit nor `STEP_MS_MAX` applies.
+        """
+        self._line = line
+        self._watch = watch
+        self._clock = clock
+        self._worked_s = worked_s
+        self._quiet_ms = quiet_ms
+        self._must_wait = must_wait
+        self._since_ms = clock.now().mono_ms
+
+    def line(self, line: str) -> None:
+        """A step is finished; `line` describes it for people."""
+        self._line, self._since_ms = line, self._clock.now().mono_ms
+        self._watch.waiting(line)
+
+    async def __aenter__(self) -> "Heartbeat":
+        self._task = asyncio.create_task(self._run())
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        # A cancelled task's traceback refers to `self`. Keeping the task would form a reference cycle, which holds the
+        # whole training round in memory until the garbage collector runs.
+        task = self._task
+        del self._task
+        task.cancel()
+        await asyncio.wait([task])
+
+    async def _run(self) -> None:
+        before_s: float | None = None
+        moved_ms = self._since_ms
+        while True:
+            until_ms = min(self._since_ms + STEP_MS_MAX, max(moved_ms, self._since_ms) + self._quiet_ms)
+            if self._clock.now().mono_ms < until_ms or self._must_wait():
+                self._watch.waiting(self._line)
+            await asyncio.sleep(BEAT_S)
+            worked_s = await asyncio.to_thread(self._worked_s)
+            if worked_s is None or worked_s != before_s:
+                before_s, moved_ms = worked_s, self._clock.now().mono_ms

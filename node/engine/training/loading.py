@@ -1,0 +1,109 @@
+"""Loads a job's data in a task that outlives the training round.
+
+Cancelling a request kills the learning process. If loading ended with the round that it is too slow for, it would start
+from the beginning in every round and never finish.
+"""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Protocol, TypeVar
+
+from node.base.ports import LearnerError
+from node.base.types import Digest
+
+T = TypeVar("T")
+
+IDLE_S = 300.0
+"""Loading is stopped if its process uses no CPU time between two checks this far apart. It may be waiting for I/O."""
+
+
+class LoadEvents(Protocol):
+    """Receives what happens to the loading of a job's data."""
+
+    def on_loading(self, job: Digest, is_running: bool) -> None:
+        """Loading began or ended."""
+        ...
+
+    def on_load_failed(self, job: Digest, error: BaseException) -> None:
+        """Loading failed after the training round had stopped waiting for it."""
+        ...
+
+
+@dataclass(slots=True)
+class _Load:
+    task: asyncio.Task[Any]
+    is_awaited: bool = True
+
+
+class Loader:
+    """Runs at most one load for each job."""
+
+    def __init__(self, worked_s: Callable[[Digest], float | None], events: LoadEvents) -> None:
+        """`worked_s` returns the CPU time of a job's learning process."""
+        self._worked_s = worked_s
+        self._events = events
+        self._loads: dict[Digest, _Load] = {}
+
+    def is_loading(self, job: Digest) -> bool:
+        """Whether the job's data is being loaded."""
+        return job in self._loads
+
+    async def run(self, job: Digest, load: Callable[[], Coroutine[object, object, T]]) -> T:
+        """Return the result of `load()`, which continues if the caller is cancelled. Raises `LearnerError`."""
+        while job in self._loads:
+            await asyncio.wait([self._loads[job].task])
+        task = asyncio.create_task(self._watched(job, load))
+        running = self._loads[job] = _Load(task)
+        task.add_done_callback(partial(self._ended, job))
+        self._events.on_loading(job, True)
+        try:
+            await asyncio.wait([task])
+        finally:
+            running.is_awaited = False
+        if isinstance(error := task.exception(), LearnerError):
+            # Raising the task's own error would tie the caller's frames, and their models, into a reference cycle.
+            raise LearnerError(str(error))
+        return task.result()
+
+    async def stop(self, job: Digest) -> None:
+        """Stop loading the job's data."""
+        if job in self._loads:
+            task = self._loads[job].task
+            task.cancel()
+            await asyncio.wait([task])
+
+    async def stop_all(self) -> None:
+        """Stop every load."""
+        for job in tuple(self._loads):
+            await self.stop(job)
+
+    def _ended(self, job: Digest, task: asyncio.Task[Any]) -> None:
+        is_awaited = self._loads.pop(job).is_awaited
+        if not task.cancelled() and (error := task.exception()) is not None and not is_awaited:
+            self._events.on_load_failed(job, error)
+        self._events.on_loading(job, False)
+
+    async def _watched(self, job: Digest, load: Callable[[], Coroutine[object, object, T]]) -> T:
+        try:
+            async with asyncio.timeout(None) as limit:
+                watchdog = asyncio.create_task(self._expire_when_idle(job, limit))
+                try:
+                    return await load()
+                finally:
+                    watchdog.cancel()
+        except TimeoutError as error:
+            raise LearnerError(
+                f"Loading the data was stopped because it used no CPU time for {IDLE_S:.0f} s."
+            ) from error
+
+    async def _expire_when_idle(self, job: Digest, limit: asyncio.Timeout) -> None:
+        before_s: float | None = None
+        while True:
+            await asyncio.sleep(IDLE_S)
+            worked_s = await asyncio.to_thread(self._worked_s, job)
+            if worked_s is not None and worked_s == before_s:
+                limit.reschedule(0)
+                return
+            before_s = worked_s
