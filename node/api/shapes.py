@@ -40,6 +40,8 @@ class Status(TypedDict):
     """What each member is doing for the training round."""
     trouble: str | None
     """Why this member cannot train on the job `worked_on`."""
+    failing_jobs: dict[str, str]
+    """By job id, why this member cannot train in a running job."""
     notes: list[str]
     worked_on: str | None
     peers: list[Peer]
@@ -108,6 +110,8 @@ class JobSummary(TypedDict):
     cohort: list[str]
     awaited: list[str]
     """The members whose part of the current phase is missing."""
+    upgrade_helps: bool
+    """Whether the job would continue without them after a protocol upgrade."""
     contributors: list[str]
     absent: list[str]
     left_out: dict[str, str]
@@ -126,6 +130,8 @@ class Job(JobSummary):
 
     notes: list[str]
     """Remarks on this member's own rows; nobody else sees them."""
+    unused_rounds: list[int]
+    """Of the newest 200 training rounds, those that closed without this participant's rows."""
     figures: list[Figures]
     recipe: dict[str, Any] | None
 
@@ -325,6 +331,8 @@ class Task(TypedDict):
     """How many items of each member were accepted."""
     left_out: dict[str, str]
     """Members that take no part, and why."""
+    error: str | None
+    """As in `TaskResult`. Only the task's owner knows it."""
 
 
 class ItemFailure(TypedDict):
@@ -350,6 +358,12 @@ class TaskResult(TypedDict):
     failures: list[ItemFailure]
     runners: dict[str, int]
     left_out: dict[str, str]
+    failed: int
+    """The number of failed items."""
+    error: str | None
+    """None only if every item gave a value and `combine` succeeded."""
+    unreproducible: bool
+    """Whether an item gave different results when the owner repeated it, so that it could not be verified."""
 
 
 class Amount(TypedDict):

@@ -12,7 +12,7 @@ from node.app.halt import write_halt
 from node.app.jobfile import shown_recipe
 from node.app.journal import subject
 from node.app.readings import read
-from node.app.readings.figures import read_figures, read_versions
+from node.app.readings.figures import read_figures, read_unused_rounds, read_versions
 from node.app.renewal import Renewal
 from node.app.settings import Folder
 from node.app.status import StatusReader
@@ -26,7 +26,7 @@ from node.engine.submitter import Submitter
 from node.engine.training import TrainingEngine
 from node.engine.transfer import TransferEngine
 from node.ledger.contracts.contract import View, view
-from node.ledger.contracts.training import JobState, JobView, awaited, job, newest_jobs, training_round
+from node.ledger.contracts.training import JobState, JobView, awaited, job, newest_jobs, training_round, upgrade_helps
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome
 
 log = structlog.get_logger()
@@ -53,6 +53,7 @@ class Backend:
         renewal: Renewal,
     ) -> None:
         self._folder = folder
+        self._org = org
         self._status = status
         self._engine = engine
         self._store = store
@@ -89,6 +90,7 @@ class Backend:
         more = {
             "notes": list(self._approvals.notes(found)),
             "figures": read_figures(training, found, self._training.figures(found.id)),
+            "unused_rounds": read_unused_rounds(training, found, self._org),
             "recipe": shown_recipe(found.terms.recipe),
         }
         return [self._job_json(found) | more]
@@ -285,6 +287,9 @@ class Backend:
             "phase": current.phase.name.lower() if current is not None else None,
             "cohort": list(current.cohort) if current is not None else [],
             "awaited": list(awaited(current)) if current is not None and found.active else [],
+            "upgrade_helps": current is not None
+            and found.active
+            and upgrade_helps(current, found.terms, found.protocol),
             "contributors": list(current.candidates) if current is not None else [],
             "absent": list(found.absent),
             "left_out": {left.org: left.why for left in found.left_out},

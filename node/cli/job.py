@@ -26,6 +26,7 @@ from node.cli.common import (
     say_more,
 )
 from node.cli.figures import compared, print_figures, round_line
+from node.cli.jobstatus import Notices, unused_rows
 from node.cli.jobterms import print_job
 from node.ledger.contracts.training import DEADLINE_MS_MAX, DEADLINE_MS_MIN, PARTICIPANTS_MAX, ROUNDS_MAX
 
@@ -111,6 +112,8 @@ def go_on(
     json: Json = False,
 ) -> None:
     """Propose a new job that trains on from the model of one that has ended, with the same terms.
+
+    The learning-rate schedule continues from the round of that model.
 
     Example: lepton --dir cleveland job continue 3f9a --rounds 10
     """
@@ -266,6 +269,8 @@ def watch(context: typer.Context, job: JobId) -> None:
     if not console.is_terminal:
         # `Live` ends its last table in a pipe without a line end.
         console.print()
+    if len(ended["unused_rounds"]) > 1:
+        typer.echo(f"note: {unused_rows(ended)}", err=True)
     if ended["state"] != "done":
         own = f". Here: {status['trouble']}" if status["trouble"] and status["worked_on"] == ended["id"] else ""
         raise CommandError(f"the job ended as {ended['state']}: {ended['reason']}{own}")
@@ -276,18 +281,15 @@ def watch(context: typer.Context, job: JobId) -> None:
 async def _watched(member: Member, job: str) -> tuple[Job, Status]:
     """Show a job until it has ended. Returns it with the member's last status."""
     told = ""
-    noted: set[str] = set()
+    notices = Notices()
     judged = -1
     with Live(console=console, refresh_per_second=4) as live:
         async for found, status in member.jobs.watch(job):
             live.update(_progress(found, status))
             # At once: who learns before the first training round that a column is wrong can leave the job.
-            notes = [*found["notes"], *(status["notes"] if status["worked_on"] == found["id"] else ())]
-            for note in notes:
-                if note not in noted:
-                    # Not by `typer.echo`, which passes `Live` by: its next table would cover the line.
-                    print(f"note: {legible(note, lines=False)}", file=sys.stderr)
-                    noted.add(note)
+            for message in notices.new(found, status):
+                # Not by `typer.echo`, which passes `Live` by: its next table would cover the line.
+                print(legible(message, lines=False), file=sys.stderr)
             for entry in found["figures"]:
                 if entry["is_complete"] and entry["training_round"] > judged:
                     judged = entry["training_round"]

@@ -5,6 +5,7 @@ from typing import Any
 
 from node.api.shapes import Job
 from node.cli.common import print_table
+from node.cli.jobstatus import UPGRADE_ADVICE, unused_rows
 
 
 def print_job(job: Job) -> None:
@@ -23,6 +24,8 @@ def _terms(job: Job) -> list[tuple[str, object]]:
         ("proposed by", job["proposer"]),
         ("state", f"{job['state']}: {job['reason']}" if job["reason"] else job["state"]),
         ("training round", f"{job['training_round']} of {job['rounds']}{phase}"),
+        ("waiting for", ", ".join(job["awaited"])),
+        ("to continue", job["upgrade_helps"] and UPGRADE_ADVICE),
         ("patience", job["patience"] and f"{job['patience']} training rounds without a better model"),
         ("fewest contributors", job["minimum"]),
         ("late after", f"{job['deadline_ms'] / 1000:g} s without progress"),
@@ -30,7 +33,7 @@ def _terms(job: Job) -> list[tuple[str, object]]:
         ("result", job["model"] and f"the model of training round {job['model_round']}"),
         ("its SHA-256", job["model"]),
         ("its file", job["model_path"]),
-        *(("note on your rows", note) for note in job["notes"]),
+        *(("note on your rows", note) for note in (*job["notes"], unused_rows(job))),
     ]
 
 

@@ -5,6 +5,7 @@ from dataclasses import asdict
 from typing import Any
 
 from node.base.figures import STEPS, Evaluation
+from node.base.types import OrgId
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobView, Phase, figures_of, training_round
 
@@ -61,6 +62,15 @@ def read_versions(training: View, job: JobView, own: Mapping[int, Evaluation]) -
             }
         )
     return entries
+
+
+def read_unused_rounds(training: View, job: JobView, org: OrgId) -> list[int]:
+    """The newest closed training rounds to which this participant did not contribute; none for other members."""
+    if org not in job.terms.participants:
+        return []
+    records = (training_round(training, job.id, number) for number in _newest(job) if number > 0)
+    closed = (record for record in records if record is not None and record.model is not None)
+    return [record.training_round for record in closed if org not in record.candidates]
 
 
 def _newest(job: JobView) -> range:

@@ -33,6 +33,18 @@ def test_it_says_who_has_approved_and_names_columns_as_they_are_written():
     assert 'name = "Größe" seed 7' in text
 
 
+def test_it_names_whom_the_job_waits_for_and_advises_the_upgrade_only_if_it_helps():
+    waiting = {"state": "training", "awaited": ["west"], "absent": ["west"]}
+
+    assert "waiting for west" in shown(**waiting)
+    assert "upgrade" not in shown(**waiting)
+    assert "lepton network upgrade" in shown(**waiting, upgrade_helps=True)
+
+
+def test_it_lists_the_rounds_without_this_members_rows():
+    assert "not used in training rounds 1-3, 7." in shown(unused_rounds=[1, 2, 3, 7])
+
+
 @pytest.mark.parametrize("recipe", [None, [1], "\x1b[2J", {"\x1b[2J": {"[/red]\x1b[2J": "\u202e"}}])
 def test_any_recipe_is_shown_and_controls_no_terminal(recipe):
     text = shown(recipe=recipe)

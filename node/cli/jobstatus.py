@@ -1,0 +1,59 @@
+"""Tells a member whom a job waits for, and when its own rows were not used."""
+
+from collections.abc import Sequence
+from itertools import groupby
+
+from node.api.shapes import Job, Status
+
+UPGRADE_ADVICE = (
+    "After a protocol upgrade, two of three participants can continue without the third. "
+    "To propose it, run: lepton network upgrade"
+)
+WAITING_POLLS = 4
+"""`job watch` reports a wait that it has seen this many times in a row. Every phase waits for a moment."""
+
+
+class Notices:
+    """Turns successive states of a job into messages for `job watch`, each when it becomes true."""
+
+    def __init__(self) -> None:
+        self._shown: set[str] = set()
+        self._wait: object = None
+        self._polls = 0
+        self._last_unused = -1
+
+    def new(self, job: Job, status: Status) -> list[str]:
+        """The messages that did not apply at the last call."""
+        notes = [*job["notes"], *(status["notes"] if status["worked_on"] == job["id"] else ())]
+        # One message for each absence, however long it gets.
+        for first, last in _spans(job["unused_rounds"]):
+            if first > self._last_unused + 1:
+                notes.append(f"Your rows were not used in training round {first}.")
+            self._last_unused = max(self._last_unused, last)
+        messages = [f"note: {note}" for note in notes]
+        if reason := status["failing_jobs"].get(job["id"]):
+            messages.append(f"This member cannot train: {reason}")
+        wait = (job["training_round"], job["phase"], job["awaited"])
+        self._polls = self._polls + 1 if wait == self._wait else 1
+        self._wait = wait
+        if job["awaited"] and self._polls >= WAITING_POLLS:
+            messages.append(f"Training round {job['training_round']} is waiting for: {', '.join(job['awaited'])}.")
+            if job["upgrade_helps"]:
+                messages.append(UPGRADE_ADVICE)
+        shown, self._shown = self._shown, set(messages)
+        return [message for message in dict.fromkeys(messages) if message not in shown]
+
+
+def unused_rows(job: Job) -> str:
+    """A sentence that lists the training rounds without this member's rows; empty if there are none."""
+    if not job["unused_rounds"]:
+        return ""
+    spans = [str(first) if first == last else f"{first}-{last}" for first, last in _spans(job["unused_rounds"])]
+    plural = "s" if len(job["unused_rounds"]) > 1 else ""
+    return f"Your rows were not used in training round{plural} {', '.join(spans)}."
+
+
+def _spans(numbers: Sequence[int]) -> list[tuple[int, int]]:
+    """The first and last number of each consecutive run."""
+    runs = ([number for _, number in run] for _, run in groupby(enumerate(numbers), lambda pair: pair[1] - pair[0]))
+    return [(run[0], run[-1]) for run in runs]

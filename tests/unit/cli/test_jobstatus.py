@@ -1,0 +1,39 @@
+"""What `lepton job watch` tells a member while a job runs."""
+
+from node.cli.jobstatus import UPGRADE_ADVICE, WAITING_POLLS, Notices
+
+JOB = {
+    "id": "3f9a",
+    "training_round": 2,
+    "phase": "committing",
+    "awaited": [],
+    "upgrade_helps": False,
+    "notes": [],
+    "unused_rounds": [],
+}
+STATUS = {"worked_on": "3f9a", "notes": [], "failing_jobs": {}}
+
+
+def messages(*states, status=STATUS):
+    notices = Notices()
+    return [message for state in states for message in notices.new(JOB | state, status)]
+
+
+def test_a_lasting_wait_is_reported_once_and_a_short_one_never():
+    waiting = {"awaited": ["cid"]}
+
+    assert messages(*[waiting] * (WAITING_POLLS - 1), {}) == []
+    assert messages(*[waiting] * 20) == ["Training round 2 is waiting for: cid."]
+    assert messages(*[waiting] * 20, waiting | {"upgrade_helps": True})[1:] == [UPGRADE_ADVICE]
+
+
+def test_each_absence_is_reported_once_even_when_old_rounds_leave_the_list():
+    states = [{"unused_rounds": rounds} for rounds in ([1], [1, 2], [2, 3], [3], [3, 7], [7, 8])]
+
+    assert messages(*states) == [f"note: Your rows were not used in training round {number}." for number in (1, 7)]
+
+
+def test_the_reason_for_failing_is_that_of_the_watched_job():
+    status = STATUS | {"failing_jobs": {"3f9a": "rows.csv cannot be read", "77c2": "another"}}
+
+    assert messages({}, {}, status=status) == ["This member cannot train: rows.csv cannot be read"]
