@@ -16,6 +16,8 @@ TURNS = 4
 """Of so many turns one serves who has waited longest, whatever the balances."""
 GPU_CORES = 16
 """A GPU counts as much as so many cores."""
+CORE_MS_MAX = (1 << 63) - 1
+"""The largest amount that an account can store."""
 
 
 class Waiting(NamedTuple):
@@ -44,10 +46,12 @@ def pay(context: Context, payer: OrgId, receiver: OrgId | None, core_ms: int) ->
         return
     book = context.acting_on(NAME)
     mine = account(book, payer, context.time_ms)
-    book.store(_key(payer), replace(mine, balance=mine.balance - core_ms, used=mine.used + core_ms))
+    balance, used = _saturated(context, mine.balance - core_ms), _saturated(context, mine.used + core_ms)
+    book.store(_key(payer), replace(mine, balance=balance, used=used))
     if receiver is not None:
         theirs = account(book, receiver, context.time_ms)
-        book.store(_key(receiver), replace(theirs, balance=theirs.balance + core_ms, gave=theirs.gave + core_ms))
+        balance, gave = _saturated(context, theirs.balance + core_ms), _saturated(context, theirs.gave + core_ms)
+        book.store(_key(receiver), replace(theirs, balance=balance, gave=gave))
 
 
 def choose(context: Context, waiting: Iterable[Waiting]) -> Waiting:
@@ -75,6 +79,11 @@ def rank(resources: View, one: Waiting, time_ms: int, *, by_age: bool = False) -
 def core_ms(amount: Amount, time_ms: int) -> int:
     """The price of this part of a machine for so long."""
     return (amount.cpu + GPU_CORES * amount.gpu) * time_ms
+
+
+def _saturated(context: Context, core_ms: int) -> int:
+    """Keep a sum encodable: a task's owner sets the price, and an overflow would fail other members' calls."""
+    return max(-CORE_MS_MAX, min(CORE_MS_MAX, core_ms)) if context.protocol >= 2 else core_ms
 
 
 def _key(org: OrgId) -> str:

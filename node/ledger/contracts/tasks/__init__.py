@@ -19,7 +19,7 @@ key                                            value
 
 Refusals: not-member, bad-name, bad-items, bad-needs, bad-time, bad-purpose, bad-data, too-many, unknown-data, no-basis,
 not-usable, purpose-outside, unknown-task, nothing-to-take, not-lent, not-owner, ended, nothing-reported, bad-price,
-bad-reason.
+bad-reason, bad-range.
 """
 
 from dataclasses import fields, replace
@@ -217,6 +217,8 @@ def _judge(context: Context, call: Judge) -> None:
             raise Rejected("bad-price", "An item takes up to a year, and some hundred ranges are run again at most.")
         if not is_text(one.fault, REASON_CHARACTERS_MAX):
             raise Rejected("bad-reason", "Say in one line what is wrong.")
+        if context.protocol >= 2 and not all(ranges.is_within(found, *span) for span in one.again):
+            raise Rejected("bad-range", f"A range to run again must be within the task's {found.terms.items} items.")
         place = RangeId(call.task, one.start)
         known = item_range(context, place)
         run = None if known is None else next((run for run in known.runs if run.org == one.runner), None)

@@ -56,6 +56,11 @@ def next_range(tasks: View, org: OrgId, id_: Digest, task: Task, items_max: int,
     return _taken_before(tasks, org, id_, items_max, time_ms)
 
 
+def is_within(task: Task, start: int, count: int) -> bool:
+    """Whether the task has these items. At protocol version 1, its owner could create ranges that it does not have."""
+    return 0 <= start < start + count <= task.terms.items
+
+
 def give(context: Context, id_: Digest, task: Task, chosen: Next, *, leased: bool) -> None:
     """Give the range to the caller."""
     now, progress, place = context.time_ms, store.progress(context, id_), RangeId(id_, chosen.start)

@@ -287,3 +287,37 @@ def test_an_owner_has_so_many_tasks_at_a_time():
     assert made.refused("ada", "propose", terms()) == "too-many"
     made.call("ada", "stop", Stop(id_, ""))
     made.call("ada", "propose", terms())
+
+
+def reported(protocol: int, items: int = 4, **changes: object) -> tuple[ContractBench, Digest]:
+    """Item 0 of ada's task is accepted of bob, and his next range waits for her judgement."""
+    made = ContractBench(TASKS, ("ada", "bob", "cid"), protocol=protocol)
+    id_, _ = made.call("ada", "propose", terms(items, **changes))
+    take(made, "bob", id_)
+    take(made, "bob", id_, 0)
+    judge(made, id_, 0, "bob")
+    take(made, "bob", id_, 1, items_max=0)
+    return made, id_
+
+
+@pytest.mark.parametrize("span", [(-9, 1), (-1, 1), (0, 0), (2, -1), (4, 1), (0, 5), (2**63 - 1, 2**63 - 1)])
+def test_a_range_to_run_again_must_be_within_the_task(span):
+    made, id_ = reported(protocol=2)
+    assert made.refused("ada", "judge", Judge(id_, (Judgement(1, BOB, 0, "wrong", (span,)),))) == "bad-range"
+
+
+@pytest.mark.parametrize(("protocol", "start"), [(1, -9), (1, 0), (2, 0)])
+def test_ranges_that_are_run_again(protocol, start):
+    made, id_ = reported(protocol)
+
+    made.call("ada", "judge", Judge(id_, (Judgement(1, BOB, 0, "wrong", ((start, 1),)),)))
+
+    assert item_range(made.view, RangeId(id_, start)).count == 1
+
+
+def test_an_extreme_price_saturates_the_accounts_and_fails_no_call():
+    made, id_ = reported(protocol=2, needs=Amount(1 << 40, 1))
+
+    judge(made, id_, 1, "bob", item_ms=366 * 24 * HOUR_MS)
+
+    assert account(made.view.other(RESOURCES), BOB, made.time_ms).gave == 2**63 - 1
