@@ -9,10 +9,13 @@ import os
 import shutil
 import tempfile
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from node.base.work import FILES_BYTES_MAX, FILES_MAX, VALUE_BYTES_MAX
+from node.edge.compute.seeding import Seeding
+from node.edge.compute.values import to_json
 from node.programs.serving import connect, limit_memory
 from node.programs.source import run_source, why_it_failed
 
@@ -27,12 +30,14 @@ class Unusable(Exception):
 class Child:
     """A program, ready to run."""
 
-    def __init__(self, header: Mapping[str, Any], source: str, config: dict[str, Any]) -> None:
+    def __init__(self, header: Mapping[str, Any], source: str, config: bytes) -> None:
         """Raises `Unusable`."""
         limit_memory(header["memory_bytes"])
         self._data: str | None = header["data"]
         self._out = Path(tempfile.mkdtemp(prefix="out-"))
-        self._config = {**config, "files": header["files"], "out": str(self._out)}
+        self._config = config
+        self._inputs: dict[str, str] = header["files"]
+        self._seeding = Seeding()
         try:
             self._module = run_source(source)
         except (Exception, SystemExit) as error:
@@ -41,8 +46,18 @@ class Child:
         if header["function"] == "run":
             self._function("run")
 
-    def run(self, function: str, item: Any) -> tuple[bytes, dict[str, bytes]]:
+    def run(self, function: str, item: Any, seed: int | None) -> tuple[bytes, dict[str, bytes]]:
         """The function's value as JSON, and the files that it wrote. Raises `Unusable`."""
+        self._seeding.seed(seed)
+        try:
+            return self._value(function, item), self._files()
+        finally:
+            # Also after a failure: the next item must not find this one's files.
+            with suppress(FileNotFoundError):
+                shutil.rmtree(self._out)
+            self._out.mkdir(mode=0o700)
+
+    def _value(self, function: str, item: Any) -> bytes:
         try:
             value = self._call(function, item)
         except Unusable:
@@ -50,23 +65,27 @@ class Child:
         except (Exception, SystemExit) as error:
             raise Unusable(why_it_failed(function, error)) from error
         try:
-            text = json.dumps(value, allow_nan=False).encode()
+            text = to_json(value)
         except (TypeError, ValueError, RecursionError) as error:
             raise Unusable(f"{function} returned what is no JSON: {error}") from error
         if len(text) > VALUE_BYTES_MAX and function == "run":
             raise Unusable(f"run returned {len(text)} bytes of JSON, and {VALUE_BYTES_MAX} are allowed: use files")
-        return text, self._files()
+        return text
 
     def _call(self, function: str, item: Any) -> Any:
+        # A copy for each item, because programs may change it.
+        config = {**json.loads(self._config), "files": dict(self._inputs), "out": str(self._out)}
+        if function == "combine" and self._data is not None:
+            item = json.loads(Path(self._data).read_bytes())
         match function:
             case "run":
-                return self._function("run")(item, self._data, self._config)
+                return self._function("run")(item, self._data, config)
             case "split":
-                return self._function("split")(self._config)
+                return self._function("split")(config)
             case _ if not hasattr(self._module, "combine"):
                 return item
             case _:
-                return self._function("combine")(item, self._config)
+                return self._function("combine")(item, config)
 
     def _function(self, name: str) -> Callable[..., Any]:
         found = getattr(self._module, name, None)
@@ -76,21 +95,17 @@ class Child:
         return found  # type: ignore[no-any-return]
 
     def _files(self) -> dict[str, bytes]:
-        """What lies in `out`, which is empty afterwards. Raises `Unusable`."""
-        paths = sorted(self._out.iterdir())
-        try:
-            if any(not path.is_file() for path in paths):
-                raise Unusable("The program made a folder in `out`: only files can be results.")
-            size = sum(path.stat().st_size for path in paths)
-            if len(paths) > FILES_MAX or size > FILES_BYTES_MAX:
-                raise Unusable(
-                    f"The program wrote {len(paths)} files with {size} bytes to `out`; "
-                    f"{FILES_MAX} with {FILES_BYTES_MAX} are allowed."
-                )
-            return {path.name: path.read_bytes() for path in paths}
-        finally:
-            for path in paths:
-                shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+        """The files in `out`. Raises `Unusable`."""
+        paths = sorted(self._out.glob("*"))
+        if any(not path.is_file() for path in paths):
+            raise Unusable("The program made a folder in `out`: only files can be results.")
+        size = sum(path.stat().st_size for path in paths)
+        if len(paths) > FILES_MAX or size > FILES_BYTES_MAX:
+            raise Unusable(
+                f"The program wrote {len(paths)} files with {size} bytes to `out`; "
+                f"{FILES_MAX} with {FILES_BYTES_MAX} are allowed."
+            )
+        return {path.name: path.read_bytes() for path in paths}
 
 
 def main() -> None:
@@ -102,9 +117,9 @@ def main() -> None:
         value, files = b"null", dict[str, bytes]()
         try:
             if child is None:
-                child = Child(header, parts[0].decode(), json.loads(parts[1]))
+                child = Child(header, parts[0].decode(), parts[1])
             else:
-                value, files = child.run(header["function"], json.loads(parts[0]))
+                value, files = child.run(header["function"], json.loads(parts[0]), header["seed"])
         except Unusable as error:
             answer({"failure": str(error)[:FAILURE_CHARACTERS_MAX], "files": []}, [])
         else:
