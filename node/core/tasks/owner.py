@@ -44,13 +44,18 @@ class Owner:
     """Those under way, and whether an item is run again."""
     _judgements: dict[Due, Judgement] = field(default_factory=dict)
     _failures: dict[Digest, list[str]] = field(default_factory=dict)
-    """Why items failed here, of tasks of which none has given a value."""
+    """Why the last items failed here, of tasks of which none has given a value."""
     _works: set[Digest] = field(default_factory=set)
     """Tasks of which an item gave a value here."""
     _known: set[tuple[Digest, OrgId]] = field(default_factory=set)
     """Tasks with the members of whose results one was checked."""
     _absent: set[OrgId] = field(default_factory=set)
     """Runners that didn't give the last result that they were asked for."""
+    _aborted: dict[Digest, str] = field(default_factory=dict)
+
+    def abort(self, id_: Digest, why: str) -> None:
+        """Stop an own task that cannot go on."""
+        self._aborted[id_] = why
 
     def judged(self, due: Due, judgement: Judgement | None) -> None:
         """What was found of a result; None if its runner didn't give it, so that it is asked again."""
@@ -67,7 +72,7 @@ class Owner:
         if failure is None:
             self._works.add(id_)
         else:
-            self._failures.setdefault(id_, []).append(failure)
+            self._failures[id_] = [*self._failures.get(id_, []), failure][-FAILURES:]
 
     def look(self, ledger: Readable, own: Pool, *, time_ms: int) -> list[Collect | Submission]:
         """What to do now. The caller looks again when its submissions have ended."""
@@ -78,6 +83,7 @@ class Owner:
         self._known = {one for one in self._known if one[0] in active}
         self._failures = {id_: found for id_, found in self._failures.items() if id_ in active}
         self._works &= active
+        self._aborted = {id_: why for id_, why in self._aborted.items() if id_ in active}
         ends = self._ends(book, time_ms)
         ended = {end.payload.task for end in ends}
         judges = [
@@ -85,7 +91,7 @@ class Owner:
             for id_ in dict.fromkeys(one.task for one in self._judgements)
             if id_ not in ended and (found := [made for one, made in self._judgements.items() if one.task == id_])
         ]
-        return [*ends, *judges, *self._collect(book, due, own)]
+        return [*ends, *judges, *self._collect(book, [one for one in due if one.task not in ended], own)]
 
     def _collect(self, book: View, due: list[Due], own: Pool) -> list[Collect]:
         found = []
@@ -113,7 +119,7 @@ class Owner:
     def _ends(self, book: View, time_ms: int) -> list[Submission]:
         found = []
         for id_ in tasks.active(book, self.org):
-            why = self._why_broken(book, id_) or _why_over(book, id_, time_ms)
+            why = self._aborted.get(id_) or self._why_broken(book, id_) or _why_over(book, id_, time_ms)
             if why is not None:
                 found.append(Submission("stop", Stop(id_, as_reason(why))))
         return found

@@ -12,6 +12,7 @@ from node.core.tasks.pools import Pool
 from node.ledger.contracts import resources, tasks
 from node.ledger.contracts.contract import Readable, View, view
 from node.ledger.contracts.resources import Waiting
+from node.ledger.contracts.resources.accounts import CORE_MS_MAX
 from node.ledger.contracts.tasks import Decline, RangeId, Report, Take, Task
 from node.ledger.contracts.tasks.ranges import AHEAD_MS
 from node.ledger.contracts.tasks.types import ITEMS_MAX, REPORTS_MAX, WILLING_MAX
@@ -99,12 +100,17 @@ class Worker:
         if (work := self._works.get(place)) is not None:
             work.left, work.result = 0, result
 
+    def range_lost(self, place: RangeId) -> None:
+        """A range has ended without a result, so its items no longer occupy this member."""
+        if (work := self._works.get(place)) is not None:
+            work.left = 0
+
     def look(self, ledger: Readable, parts: Sequence[Pool], why_not: WhyNot, *, time_ms: int) -> list[Effect]:
         """What to do now."""
         book = view(ledger, tasks.NAME)
         effects = self._follow(book, parts)
         waiting = self._waiting(book, parts, time_ms)
-        declines = self._decline(waiting, why_not)
+        declines = self._decline(ledger, waiting, why_not, time_ms)
         has_own = any(task.owner == self.org for task in waiting.values())
         takes = [
             take
@@ -166,16 +172,24 @@ class Worker:
                 found[id_] = task
         return found
 
-    def _decline(self, waiting: dict[Digest, Task], why_not: WhyNot) -> list[Effect]:
+    def _decline(self, ledger: Readable, waiting: dict[Digest, Task], why_not: WhyNot, time_ms: int) -> list[Effect]:
         """Take out of `waiting` what this member doesn't run, and tell each owner once why."""
         effects: list[Effect] = []
         for id_, task in list(waiting.items()):
-            if (why := why_not(id_, task)) is not None:
+            if (why := why_not(id_, task) or self._why_unpayable(ledger, id_, task, time_ms)) is not None:
                 del waiting[id_]
                 if self._declined.get(id_) != why:
                     self._declined[id_] = why
                     effects.append(Submission("decline", Decline(id_, why)))
         return effects
+
+    def _why_unpayable(self, ledger: Readable, id_: Digest, task: Task, time_ms: int) -> str | None:
+        """A price that overflows an account fails the whole `take`, with this member's reports for other tasks."""
+        item_ms = tasks.progress(view(ledger, tasks.NAME), id_).item_ms or MINUTE_MS
+        price = resources.core_ms(task.terms.needs, task.terms.items * item_ms)
+        used = resources.account(view(ledger, resources.NAME), task.owner, time_ms).used
+        is_payable = task.owner == self.org or used + price <= CORE_MS_MAX
+        return None if is_payable else "The task's price exceeds what its owner's account can record."
 
     def _takes(self, ledger: Readable, part: Pool, waiting: dict[Digest, Task], time_ms: int) -> list[Take]:
         """The calls that bring more work for this part of the machines, if it needs any."""

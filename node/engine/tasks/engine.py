@@ -2,10 +2,11 @@
 
 Two loops compare the ledger with what is under way here: one for the member as a runner, one for it as an owner. What
 they decide is in `node.core.tasks`. Everything follows from the ledger and the shelf, so a restart needs nothing else.
+An unexpected error fails the range or the task in which it occurs.
 """
 
 import asyncio
-from collections import Counter
+import shutil
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass
@@ -22,12 +23,14 @@ from node.engine.capability import Capability
 from node.engine.exchange import Fetcher, Liars
 from node.engine.tasks.collecting import Collector
 from node.engine.tasks.documents import DocumentError
+from node.engine.tasks.errors import contained, internal_error
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.requests import Serving
 from node.engine.tasks.running import DataSets, Leaving, Place, RangeRunner
 from node.engine.tasks.shelf import Shelf
+from node.engine.tasks.summary import Tally, tally_results
 from node.ledger.contracts import membership, resources, tasks
-from node.ledger.contracts.contract import touches, view
+from node.ledger.contracts.contract import View, touches, view
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import RangeId, Task
 from node.ledger.system import later_ms
@@ -74,16 +77,22 @@ class TaskEngine(Capability):
             parts.org, parts.work, self._inputs, self._shelf, parts.data, parts.leaving, parts.log
         )
         self._collector = Collector(parts.org, parts.fetcher, self._inputs, self._shelf, self._runner)
-        self._worker, self._owner, self._lender = Worker(parts.org), Owner(parts.org), Lender(parts.org)
-        self._running: dict[RangeId, Pool] = {}
-        """The ranges that run, and where."""
-        self._tasks: dict[RangeId, asyncio.Task[None]] = {}
-        self._shown: set[Digest] = set()
-        """Tasks whose program was fetched so that the operator can read it."""
+        self._reset()
         self._proposed: set[Digest] = set()
         """Own tasks since the last look. One that is empty, or stopped at once, is never seen among the active."""
         self._capacity = Amount()
         self._changed = asyncio.Event()
+
+    def _reset(self) -> None:
+        """Forget what was under way: `run` is called again after an error, and finds it on the ledger."""
+        self._worker, self._owner, self._lender = Worker(self._org), Owner(self._org), Lender(self._org)
+        self._running: dict[RangeId, Pool] = {}
+        """The ranges that run, and where."""
+        self._tasks: dict[RangeId, asyncio.Task[None]] = {}
+        self._shown: dict[Digest, asyncio.Task[None]] = {}
+        """Tasks whose program is fetched so that the operator can read it."""
+        self._broken: set[Digest] = set()
+        """Tasks that are declined because deciding about them raised an error."""
 
     def served(self) -> Any:
         """See `Capability`."""
@@ -104,10 +113,13 @@ class TaskEngine(Capability):
 
     async def run(self) -> None:
         """See `Capability`."""
+        self._reset()
+        await asyncio.to_thread(self._shelf.clear_stages)
         await self._measure()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._work(group))
             group.create_task(self._own(group))
+            group.create_task(self._clean())
             group.create_task(self._sweep())
             while True:
                 await asyncio.sleep(MEASURE_S)
@@ -159,24 +171,51 @@ class TaskEngine(Capability):
             await self._submit(calls)
             await _happens(coming)
 
-    async def _sweep(self) -> None:
-        """Delete from time to time what ended tasks left here."""
+    async def _clean(self) -> None:
+        """Free the memory and the inputs of tasks that are over, also of those that ended while this daemon was down.
+
+        A task is also over when its time has run out, because its owner may never stop it.
+        """
         while True:
+            stored = await asyncio.to_thread(self._shelf.stored_tasks)
+            book, now_ms = view(self._state, tasks.NAME), self._now_ms()
+            needed = {place.task for place in self._running}
+            needed |= {id_ for id_ in tasks.active(book) if not _is_over(book, id_, now_ms)}
+            # The results of an overdue task stay until it ends: its owner may still collect them.
+            ended = {id_ for id_ in stored if self._task(id_) is not None and not tasks.is_active(book, id_)}
+            self._inputs.retain(needed)
+            self._broken &= needed
+            for id_ in self._shown.keys() - needed:
+                self._shown.pop(id_).cancel()
+            for id_ in stored - needed:
+                await asyncio.to_thread(self._shelf.forget_task, id_, runs=id_ in ended)
+            await asyncio.sleep(LOOK_S)
+
+    async def _sweep(self) -> None:
+        """Delete from time to time the inputs of own tasks that have ended, and ranges that nobody waits for."""
+        while True:
+            unfinished = await asyncio.to_thread(self._shelf.unfinished)
             book = view(self._state, tasks.NAME)
-            needed = {digest for id_ in tasks.active(book) for digest in self._inputs.digests(id_)}
+            own = unfinished | set(tasks.active(book, self._org))
+            needed = {digest for id_ in own for digest in self._inputs.digests(id_)}
             await asyncio.to_thread(self._shelf.sweep, needed, set(tasks.held(book, self._org)))
             await asyncio.sleep(SWEEP_S)
 
     async def _run(self, what: RunRange) -> None:
         place, is_own = what.place, what.task.owner == self._org
         try:
-            ended = partial(self._worker.item_ended, place)
-            result = await self._runner.run(place, what.count, what.task, _where(what.part), ended)
-            if is_own:
-                results = await asyncio.to_thread(self._shelf.adopt, place, self._org, what.count)
-                for one in results.items:
-                    self._owner.tried(place.task, one.failure)
-            self._worker.range_ended(place, result)
+            with contained(place.task, self._parts.log) as attempt:
+                ended = partial(self._worker.item_ended, place)
+                result = await self._runner.run(place, what.count, what.task, _where(what.part), ended)
+                if is_own:
+                    for failure in await asyncio.to_thread(self._shelf.adopt, place, self._org, what.count):
+                        self._owner.tried(place.task, failure)
+                self._worker.range_ended(place, result)
+            if attempt.has_failed:
+                # Not even a failure could be stored. The ledger gives another member's range to somebody else.
+                self._worker.range_lost(place)
+                if is_own:
+                    self._owner.abort(place.task, internal_error(self._org))
             self._wake()
         finally:
             del self._running[place]
@@ -192,56 +231,64 @@ class TaskEngine(Capability):
         self._wake()
 
     async def _collect(self, what: Collect, own: Pool) -> None:
-        book = view(self._state, tasks.NAME)
-        task, price_ms = tasks.task(book, what.due.task), tasks.progress(book, what.due.task).item_ms
-        assert task is not None, "a result belongs to a task"
-        judged = await self._collector.judge(what, task, price_ms, _where(own))
-        if judged.is_tried:
-            self._owner.tried(what.due.task, judged.broken)
-        if judged.judgement is None:
+        id_, judgement = what.due.task, None
+        with contained(id_, self._parts.log) as attempt:
+            book = view(self._state, tasks.NAME)
+            task, price_ms = tasks.task(book, id_), tasks.progress(book, id_).item_ms
+            assert task is not None, "a result belongs to a task"
+            judged = await self._collector.judge(what, task, price_ms, _where(own))
+            if judged.is_tried:
+                self._owner.tried(id_, judged.broken)
+            judgement = judged.judgement
+        if attempt.has_failed:
+            self._owner.abort(id_, internal_error(self._org))
+        elif judgement is None:
             await asyncio.sleep(ABSENT_S)
-        self._owner.judged(what.due, judged.judgement)
+        self._owner.judged(what.due, judgement)
         self._wake()
 
     async def _finish(self, id_: Digest) -> None:
         """Combine the results of a task that has ended, and write what it came to."""
-        if await asyncio.to_thread(self._shelf.end, id_) is not None:
-            # A member that fetches the chain anew meets its old tasks again, whose inputs may be gone.
-            return
-        book = view(self._state, tasks.NAME)
-        task, progress = tasks.task(book, id_), tasks.progress(book, id_)
-        assert task is not None, "it is an own one"
-        own = self._pools(self._now_ms())[0]
-        collected = await asyncio.to_thread(lambda: list(self._shelf.collected(id_)))
-        outcomes = [
-            (start + index, runner, one) for start, runner, found in collected for index, one in enumerate(found.items)
-        ]
-        values = [one.value for _, _, one in outcomes if one.failure is None]
-        value, failure = None, None
-        if values or not task.terms.items:
+        with contained(id_, self._parts.log):
+            task = self._task(id_)
+            # A member that fetches the chain anew does not know its old tasks yet, and then meets them again.
+            if task is None or await asyncio.to_thread(self._shelf.end, id_) is not None:
+                return
+            tally, value, failure = await self._combine(id_, task)
+            book = view(self._state, tasks.NAME)
+            progress = tasks.progress(book, id_)
+            end = {
+                "task": id_.hex(),
+                "name": task.terms.name,
+                "state": progress.state.name.lower(),
+                "why": progress.why,
+                "value": value,
+                "combining_failed": failure,
+                "items": {"all": task.terms.items, "done": tally.done},
+                "failures": tally.failures,
+                "runners": dict(tally.runners),
+                "left_out": dict(refusals(book, id_)),
+                "unreproducible": self._shelf.is_unreproducible(id_),
+            }
+            await asyncio.to_thread(self._shelf.keep_end, id_, end)
+            self._parts.log(f"the task {task.terms.name} has ended: {self._shelf.results(id_)}")
+
+    async def _combine(self, id_: Digest, task: Task) -> tuple[Tally, Any, str | None]:
+        """What became of the items, and the combined value or why there is none."""
+        tally, stage = Tally(), await asyncio.to_thread(self._shelf.new_stage)
+        with contained(id_, self._parts.log):
             try:
-                combined = await self._runner.combined(id_, task, values, _where(own))
-                value, failure = combined.value, combined.failure
+                values = stage / "values.json"
+                tally = await asyncio.to_thread(tally_results, self._shelf.collected(id_), values)
+                if task.terms.items and not tally.done:
+                    return tally, None, None
+                combined = await self._runner.combined(id_, task, values, _where(self._pools(self._now_ms())[0]))
+                return tally, combined.value, combined.failure
             except WorkError as error:
-                failure = str(error)
-        end = {
-            "task": id_.hex(),
-            "name": task.terms.name,
-            "state": progress.state.name.lower(),
-            "why": progress.why,
-            "value": value,
-            "combining_failed": failure,
-            "items": {"all": task.terms.items, "done": len(values)},
-            "failures": [
-                {"item": item, "runner": runner, "why": one.failure}
-                for item, runner, one in outcomes
-                if one.failure is not None
-            ],
-            "runners": dict(Counter(runner for _, runner, _ in outcomes)),
-            "left_out": dict(refusals(book, id_)),
-        }
-        await asyncio.to_thread(self._shelf.keep_end, id_, end)
-        self._parts.log(f"the task {task.terms.name} has ended: {self._shelf.results(id_)}")
+                return tally, None, str(error)
+            finally:
+                await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
+        return tally, None, internal_error(self._org)
 
     async def _submit(self, calls: Sequence[Submission]) -> None:
         """Submit at once, so that one block takes all, and wait for it."""
@@ -256,6 +303,13 @@ class TaskEngine(Capability):
     def _why_not(self, group: asyncio.TaskGroup, now_ms: int, id_: Digest, task: Task) -> str | None:
         if task.owner == self._org:
             return None
+        if id_ not in self._broken:
+            with contained(id_, self._parts.log):
+                return self._why_declined(group, now_ms, id_, task)
+        self._broken.add(id_)
+        return internal_error(self._org)
+
+    def _why_declined(self, group: asyncio.TaskGroup, now_ms: int, id_: Digest, task: Task) -> str | None:
         for source in task.terms.sources:
             if data_owner(source.data) == self._org:
                 refusal = tasks.why_not_used(self._state, task, source, time_ms=now_ms)
@@ -263,13 +317,12 @@ class TaskEngine(Capability):
                     return refusal.reason
         why = self._parts.why_not_allowed(id_, task)
         if why is not None and id_ not in self._shown:
-            self._shown.add(id_)
-            group.create_task(self._show(id_, task))
+            self._shown[id_] = group.create_task(self._show(id_, task))
         return why
 
     async def _show(self, id_: Digest, task: Task) -> None:
         """Fetch a program so that the operator can read it, and allow it."""
-        with suppress(DocumentError, Liars):
+        with contained(id_, self._parts.log), suppress(DocumentError, Liars):
             await self._inputs.get(id_, task)
 
     async def _measure(self) -> None:
@@ -293,6 +346,11 @@ class TaskEngine(Capability):
     def _wake(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
+
+
+def _is_over(book: View, id_: Digest, now_ms: int) -> bool:
+    task = tasks.task(book, id_)
+    return task is None or tasks.why_over(task, tasks.progress(book, id_), now_ms) is not None
 
 
 def _where(part: Pool) -> Place:

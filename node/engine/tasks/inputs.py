@@ -1,7 +1,9 @@
 """Gets what a task's runners need: the document with program and items, and the files that it names."""
 
 import asyncio
-from collections.abc import Callable, Mapping
+import json
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
 from node.base.types import Digest, OrgId
@@ -19,7 +21,8 @@ from node.engine.tasks.shelf import Shelf
 from node.ledger.contracts.tasks import Task
 
 READ_MAX = 16
-"""Documents that are kept in memory."""
+READ_BYTES_MAX = 4 << 20
+"""Number and total size of the documents that are kept in memory. The latest one is kept whatever its size."""
 
 
 class InputStore:
@@ -30,16 +33,16 @@ class InputStore:
         self._shelf = shelf
         self._fetcher = fetcher
         self._task_of = task_of
-        self._documents: dict[Digest, Inputs] = {}
+        self._documents: dict[Digest, tuple[Inputs, int]] = {}
+        """By task, with their sizes."""
+        self._digests: dict[Digest, frozenset[str]] = {}
+        self._reading: defaultdict[OrgId, asyncio.Lock] = defaultdict(asyncio.Lock)
+        """One document of each owner at a time, so that many tasks cannot multiply the memory that one takes."""
 
     async def get(self, id_: Digest, task: Task) -> Inputs:
         """The document of a task. Raises `DocumentError`, `OSError`, `Liars`."""
-        digest = task.terms.inputs
-        found = self._documents.get(digest)
-        if found is None:
-            content = await self._content(id_, task, digest, DOCUMENT_BYTES_MAX)
-            found = self._remember(digest, await asyncio.to_thread(lambda: read_inputs(content.read_bytes())))
-        # Checked at each call: permission is given by the ledger's terms, and two tasks may name one document.
+        found, _ = self._documents.get(id_) or await self._read(id_, task)
+        # Checked at each call: permission is given by the ledger's terms, not by the document.
         if found.program.digest != task.terms.program.hex():
             raise DocumentError("its program is another one than on the ledger")
         if found.items is not None and len(found.items) != task.terms.items:
@@ -57,31 +60,45 @@ class InputStore:
         return found
 
     def digests(self, id_: Digest) -> frozenset[str]:
-        """The SHA-256 of all inputs of a task; none if its document is not here."""
+        """The SHA-256 of all inputs of an own task; none if its document is not here."""
         task = self._task_of(id_)
-        if task is None:
+        if task is None or task.owner != self._org:
             return frozenset()
-        try:
-            found = self._documents.get(task.terms.inputs) or read_inputs(
-                self._shelf.input(task.terms.inputs.hex()).read_bytes()
-            )
-        except (DocumentError, OSError):
-            return frozenset()
-        self._remember(task.terms.inputs, found)
-        return frozenset((task.terms.inputs.hex(), *found.files.values()))
+        if id_ not in self._digests:
+            document = task.terms.inputs.hex()
+            try:
+                # This member wrote it, so the quick parser is safe.
+                files = json.loads(self._shelf.input(document).read_bytes()).get("files", {})
+                self._digests[id_] = frozenset((document, *files.values()))
+            except (OSError, ValueError, AttributeError, TypeError, RecursionError):
+                return frozenset()
+        return self._digests[id_]
 
-    def _remember(self, digest: Digest, found: Inputs) -> Inputs:
-        self._documents[digest] = found
-        if len(self._documents) > READ_MAX:
+    def retain(self, tasks: Collection[Digest]) -> None:
+        """Free the memory of all other tasks."""
+        self._documents = {id_: entry for id_, entry in self._documents.items() if id_ in tasks}
+        self._digests = {id_: digests for id_, digests in self._digests.items() if id_ in tasks}
+
+    async def _read(self, id_: Digest, task: Task) -> tuple[Inputs, int]:
+        async with self._reading[task.owner]:
+            if id_ in self._documents:
+                return self._documents[id_]
+            path = await self._content(id_, task, task.terms.inputs, DOCUMENT_BYTES_MAX)
+            inputs = await asyncio.to_thread(lambda: read_inputs(path.read_bytes(), task.terms.items))
+        entry = self._documents[id_] = inputs, path.stat().st_size
+        while len(self._documents) > READ_MAX or (
+            len(self._documents) > 1 and sum(size for _, size in self._documents.values()) > READ_BYTES_MAX
+        ):
             del self._documents[next(iter(self._documents))]
-        return found
+        return entry
 
     async def _content(self, id_: Digest, task: Task, digest: Digest, bytes_max: int) -> Path:
-        path = self._shelf.input(digest.hex())
+        is_own = task.owner == self._org
+        path = self._shelf.input(digest.hex()) if is_own else self._shelf.received(id_, digest.hex())
         if not path.exists():
-            if task.owner == self._org:
+            if is_own:
                 raise DocumentError(f"{path} is gone: stop the task and run it again")
             piece = File(TaskInput(id_, digest), digest, bytes_max)
             await self._fetcher.fetch(Search(piece, lambda: [task.owner]))
-            await asyncio.to_thread(self._shelf.keep_input, piece.content)
+            await asyncio.to_thread(lambda: self._shelf.keep_received(id_, digest.hex(), piece.content))
         return path

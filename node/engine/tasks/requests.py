@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from node.base.ports import BulkRefused, StateReader
-from node.base.types import Digest, OrgId
+from node.base.types import Digest, OrgId, data_owner
 from node.engine.exchange import Chunks, Served
 from node.engine.tasks.shelf import Shelf
 from node.ledger.contracts import tasks
@@ -66,6 +66,12 @@ class Serving:
         found = tasks.task(book, asked.task)
         if found is None or found.owner != self._org or not tasks.is_active(book, asked.task):
             return "this member has no such task now"
+        if found.terms.sources and all(data_owner(source.data) != asker for source in found.terms.sources):
+            return "only the owners of the task's data sets get its inputs"
+        # An operator reads the program, which is in the document, before the member takes any items.
+        runner = tasks.runner(book, asked.task, asker)
+        if asked.content != found.terms.inputs and (not runner.taken or runner.refused):
+            return "only members that run the task's items get its files"
         return None if asked.content.hex() in self._inputs_of(asked.task) else "the task has no such input"
 
     def _why_no_result(self, asker: OrgId, asked: TaskResult | TaskResultFile) -> str | None:

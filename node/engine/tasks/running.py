@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 from node.base.crypto import digest
 from node.base.ports import LearnerError
@@ -23,13 +23,20 @@ from node.engine.tasks.documents import (
     Outcome,
     Results,
     outcome,
+    read_results,
 )
+from node.engine.tasks.errors import contained, internal_error
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.shelf import Shelf
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import RangeId, Task
+from node.ledger.contracts.tasks.ranges import is_within
 
 HELD_LOOK_S = 1.0
+ITEMS_BYTES_MAX = 4 << 20
+"""The items of a range are parsed together up to this size, and otherwise one by one."""
+FAILURES_CHARACTERS_MAX = 1 << 20
+"""Of the reason for which a whole range failed, summed over its items."""
 
 
 class DataSets(Protocol):
@@ -90,34 +97,51 @@ class RangeRunner:
         """
         result, held = self._shelf.run_result(range_), self._shelf.held_result(range_)
         if not result.exists() and not held.exists():
-            outcomes = await self._outcomes(range_, count, task, where, on_item)
-            await asyncio.to_thread(self._keep, range_, task, outcomes)
+            with contained(range_.task, self._log) as attempt:
+                outcomes = await self._outcomes(range_, count, task, where, on_item)
+                await asyncio.to_thread(self._keep, range_, task, outcomes)
+            if attempt.has_failed:
+                await asyncio.to_thread(self._shelf.drop_files, range_)
+                await asyncio.to_thread(self._keep, range_, task, _all_failed(count, internal_error(self._org)))
         while not result.exists():  # noqa: ASYNC110 the operator's command renames it
             await asyncio.sleep(HELD_LOOK_S)
         return Digest(hashlib.sha256(await asyncio.to_thread(result.read_bytes)).digest())
 
-    async def again(self, id_: Digest, task: Task, item: int, where: Place) -> ItemResult:
-        """Run one item to compare its result. Raises `WorkError`, `OSError`."""
+    async def again(self, id_: Digest, task: Task, item: int, where: Place, *, repeats: int = 0) -> list[ItemResult]:
+        """Run one item to compare its result: once, or `repeats` times in a new process. Raises `WorkError`."""
         try:
+            _require_items(task, item, 1)
             inputs = await self._inputs.get(id_, task)
             files = await self._inputs.files(id_, task, inputs.files_of(item, 1))
         except (DocumentError, Liars) as error:
             raise WorkError(str(error)) from error
         with tempfile.TemporaryDirectory(prefix="lepton-again-") as folder:
-            value = inputs.item(item)
-            # Urgent, because a whole range waits for the judgement, and would soon be given to somebody else.
-            work = WorkRange(inputs.program, [value], inputs.config, files=files, out=Path(folder), is_urgent=True)
-            (found,) = await self._work(work, task, where)
-        return found
+            values = [inputs.item(item)] * max(1, repeats)
+            work = WorkRange(
+                inputs.program,
+                values,
+                inputs.config,
+                files=files,
+                out=Path(folder),
+                # A whole range waits for the judgement, and would soon be given to somebody else.
+                is_urgent=True,
+                seed=_seed(id_, task, item),
+                is_repeat=repeats > 0,
+            )
+            return await self._work(work, task, where)
 
-    async def combined(self, id_: Digest, task: Task, values: Sequence[Any], where: Place) -> ItemResult:
-        """What the program makes of all values. Raises `WorkError`, `OSError`."""
+    async def combined(self, id_: Digest, task: Task, values: Path, where: Place) -> ItemResult:
+        """What the program makes of the values in this JSON file. Raises `WorkError`, `OSError`."""
         try:
             inputs = await self._inputs.get(id_, task)
+            files = await self._inputs.files(id_, task, inputs.files_of(0, 0))
         except (DocumentError, Liars) as error:
             raise WorkError(str(error)) from error
         out = self._shelf.results(id_) / "combined"
-        (found,) = await self._work(WorkRange(inputs.program, [values], inputs.config, "combine", out=out), task, where)
+        # A restart may have interrupted an earlier attempt.
+        await asyncio.to_thread(shutil.rmtree, out, ignore_errors=True)
+        work = WorkRange(inputs.program, [None], inputs.config, "combine", data=values, files=files, out=out)
+        (found,) = await self._work(work, task, where)
         return found
 
     async def _work(
@@ -148,8 +172,9 @@ class RangeRunner:
         numbers = range(range_.start, range_.start + count)
         try:
             async with AsyncExitStack() as stack:
+                _require_items(task, range_.start, count)
                 inputs = await self._inputs.get(range_.task, task)
-                if inputs.parts:
+                if inputs.parts or (count > 1 and inputs.size_of(range_.start, count) > ITEMS_BYTES_MAX):
                     return await self._one_by_one(range_, numbers, task, inputs, where, on_item)
                 files = await self._inputs.files(range_.task, task, inputs.files)
                 data = None
@@ -157,11 +182,13 @@ class RangeRunner:
                     key = Digest(digest("lepton/task-data", range_.task, str(range_.start).encode()))
                     opened = self._data.opened(key, task.terms.sources[range_.start].data)
                     data = await stack.enter_async_context(opened)
-                items = [inputs.item(number) for number in numbers]
-                work = WorkRange(inputs.program, items, inputs.config, data=data, files=files, out=out)
+                items = await asyncio.to_thread(lambda: [inputs.item(number) for number in numbers])
+                seed = _seed(range_.task, task, range_.start)
+                work = WorkRange(inputs.program, items, inputs.config, data=data, files=files, out=out, seed=seed)
                 results = await self._work(work, task, where, on_item)
         except (DocumentError, LearnerError, Liars, WorkError) as error:
-            return [Outcome(seconds=0, failure=str(error)[:FAILURE_CHARACTERS_MAX])] * count
+            await asyncio.to_thread(self._shelf.drop_files, range_)
+            return _all_failed(count, str(error))
         return await asyncio.to_thread(lambda: [self._outcome(range_, result) for result in results])
 
     async def _one_by_one(
@@ -173,12 +200,13 @@ class RangeRunner:
         where: Place,
         on_item: Callable[[int], None],
     ) -> list[Outcome]:
-        """Run items that have files of their own. Raises `DocumentError`, `Liars`, `OSError`, `WorkError`."""
+        """Run items that are large or have their own files. Raises what `_outcomes` handles, and `OSError`."""
         outcomes = []
         for index, number in enumerate(numbers):
             files = await self._inputs.files(range_.task, task, inputs.files_of(number, 1))
             with tempfile.TemporaryDirectory(prefix="lepton-item-") as folder:
-                work = WorkRange(inputs.program, [inputs.item(number)], inputs.config, files=files, out=Path(folder))
+                items, seed = [await asyncio.to_thread(inputs.item, number)], _seed(range_.task, task, number)
+                work = WorkRange(inputs.program, items, inputs.config, files=files, out=Path(folder), seed=seed)
                 (result,) = await self._work(work, task, where, on_item)
                 if result.files:
                     target = self._shelf.run_file(range_, index, "")
@@ -204,14 +232,18 @@ class RangeRunner:
             for name in one.files
         )
         most = self._leaving.bytes_max if is_about_data else DOCUMENT_BYTES_MAX + FILES_BYTES_MAX * len(outcomes)
+        why = None
         if size > most or len(content) > DOCUMENT_BYTES_MAX:
-            self._shelf.drop_files(range_)
             why = f"The results have {size} bytes, and {most} may leave {self._org}."
-            content = (
-                Results(items=[Outcome(seconds=one.seconds, failure=why) for one in outcomes])
-                .model_dump_json()
-                .encode()
-            )
+        else:
+            try:
+                # The owner would exclude this member for a document that it rejects.
+                read_results(content, len(outcomes))
+            except DocumentError as error:
+                why = "The results cannot be sent" + ("." if is_about_data else f": {error}")
+        if why is not None:
+            self._shelf.drop_files(range_)
+            content = Results(items=_all_failed(len(outcomes), why)).model_dump_json().encode()
         self._shelf.keep_run(range_, content, is_held=is_about_data and self._leaving.is_reviewed)
 
     def _without_rows(self, range_: RangeId, one: Outcome) -> Outcome:
@@ -221,6 +253,21 @@ class RangeRunner:
         self._log(f"the task {range_.task.hex()[:12]} failed on this member's data: {one.failure}")
         why = f"{without_details(one.failure)}. The reason may quote rows, so it is only in the log of {self._org}."
         return Outcome(seconds=one.seconds, failure=why[:FAILURE_CHARACTERS_MAX])
+
+
+def _require_items(task: Task, start: int, count: int) -> None:
+    if not is_within(task, start, count):
+        raise DocumentError(f"The task has no items {start} to {start + count - 1}.")
+
+
+def _all_failed(count: int, why: str) -> list[Outcome]:
+    length = min(FAILURE_CHARACTERS_MAX, max(40, FAILURES_CHARACTERS_MAX // count))
+    return [Outcome(seconds=0, failure=why[:length])] * count
+
+
+def _seed(id_: Digest, task: Task, item: int) -> int | None:
+    """Work on data is never run again, and is not seeded: the task's owner could subtract noise that it can predict."""
+    return None if task.terms.sources else int.from_bytes(id_[:4]) + item
 
 
 def _resources(amount: Amount) -> Resources:

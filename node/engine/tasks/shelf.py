@@ -2,31 +2,41 @@
 
 ::
 
-    inputs/<sha256>                  documents and files that runners need, of own and of others' tasks
+    inputs/<sha256>                  documents and files that the runners of own tasks need
+    received/<task>/<sha256>         the same of another member's task, until it ends
     runs/<task>-<start>/result       what a range of items gave here, until its owner has judged it
     runs/<task>-<start>/held         the same, before the operator lets it leave
     runs/<task>-<start>/out/<i>/     files that an item wrote
+    staging/<random>/                results and files that are not verified yet, and the values for `combine`
     results/<task>/<start>           results of a range of an own task, with who ran it
     results/<task>/files/<item>/     files of an item
+    results/<task>/unreproducible    exists if an item gave different results when it was repeated here
     results/<task>/result.json       what the task came to
 """
 
 import hashlib
 import json
+import re
+import secrets
 import shutil
+import threading
 import time
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from node.base.jsonreader import JsonArray
 from node.base.types import Digest, OrgId
-from node.edge.storage.files import PRIVATE_MODE, make_private_folder, write_atomically
-from node.engine.tasks.documents import Collected, Outcome, Results, read_results
+from node.edge.storage.files import OS_FILES, PRIVATE_MODE, make_private_folder, write_atomically
+from node.engine.tasks.documents import Outcome, Results, read_collected, read_results, write_collected
+from node.engine.tasks.summary import with_verdict
 from node.ledger.contracts.tasks import RangeId
 
 SWEPT_AFTER_S = 3_600.0
 RESULT = "result.json"
+STAGED = "outcomes"
+UNREPRODUCIBLE = "unreproducible"
 WITHHELD = "The owner of the data withheld the result."
 
 
@@ -35,9 +45,11 @@ class Shelf:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
+        self._replacing = threading.Lock()
+        """Two members may have run the same range: its outcomes and its files must come from one of them."""
 
     def input(self, digest: str) -> Path:
-        """Where a document or file of this SHA-256 lies, if it is here."""
+        """The path of an own task's document or file with this SHA-256."""
         return self._folder / "inputs" / digest
 
     def keep_input(self, content: bytes) -> str:
@@ -45,6 +57,28 @@ class Shelf:
         digest = hashlib.sha256(content).hexdigest()
         self._write(self.input(digest), content)
         return digest
+
+    def received(self, task: Digest, digest: str) -> Path:
+        """The path of another member's document or file. Tasks share none: knowing a digest must give no access."""
+        return self._folder / "received" / task.hex() / digest
+
+    def keep_received(self, task: Digest, digest: str, content: bytes) -> None:
+        """Keep a document or file of another member's task."""
+        self._write(self.received(task, digest), content)
+
+    def document(self, task: Digest, digest: str) -> bytes:
+        """The inputs document of any member's task. Raises `FileNotFoundError`."""
+        received = self.received(task, digest)
+        return (received if received.exists() else self.input(digest)).read_bytes()
+
+    def stored_tasks(self) -> set[Digest]:
+        """The tasks that have received inputs or the results of a range here."""
+        return _tasks_of([*self._folder.glob("received/*"), *self._folder.glob("runs/*")])
+
+    def forget_task(self, task: Digest, *, runs: bool) -> None:
+        """Delete the inputs received for a task and, with `runs`, what its ranges gave here."""
+        for folder in [self.received(task, ""), *(self._folder.glob(f"runs/{task.hex()}-*") if runs else ())]:
+            shutil.rmtree(folder, ignore_errors=True)
 
     def run_folder(self, place: RangeId) -> Path:
         """An empty folder for a range that begins here."""
@@ -72,7 +106,7 @@ class Shelf:
 
     def waiting(self) -> list[RangeId]:
         """The ranges whose results wait for the operator."""
-        names = (path.parent.name.split("-") for path in sorted(self._folder.glob("runs/*/held")))
+        names = (path.parent.name.split("-", 1) for path in sorted(self._folder.glob("runs/*/held")))
         return [RangeId(Digest(bytes.fromhex(task)), int(start)) for task, start in names]
 
     def to_review(self, place: RangeId) -> list[dict[str, Any]]:
@@ -107,36 +141,72 @@ class Shelf:
         """Delete what a range left here."""
         shutil.rmtree(self._run(place), ignore_errors=True)
 
-    def keep_results(self, place: RangeId, runner: OrgId, results: Results) -> None:
-        """Keep what a range of an own task came to, in place of what another runner made of it."""
-        kept = Collected(items=results.items, runner=runner)
-        self._write(self.results(place.task) / f"{place.start:07}", kept.model_dump_json().encode())
+    def new_stage(self) -> Path:
+        """An empty folder on the same file system as the results. The caller deletes it."""
+        stage = self._folder / "staging" / secrets.token_hex(8)
+        make_private_folder(stage)
+        return stage
 
-    def adopt(self, place: RangeId, org: OrgId, count: int) -> Results:
-        """Keep what a range of an own task gave at this member itself."""
-        results = read_results(self.run_result(place).read_bytes(), count)
-        for index, one in enumerate(results.items):
-            for name in one.files:
-                self.keep_file(place.task, place.start + index, name, self.run_file(place, index, name).read_bytes())
-        self.keep_results(place, org, results)
-        return results
+    def stage_file(self, stage: Path, item: int, name: str, content: bytes) -> None:
+        """Stage a file that an item of an own task wrote."""
+        self._write(stage / str(item) / name, content)
 
-    def keep_file(self, task: Digest, item: int, name: str, content: bytes) -> None:
-        """Keep a file that an item of an own task wrote."""
-        self._write(self.results(task) / "files" / str(item) / name, content)
+    def stage_results(self, stage: Path, runner: OrgId, outcomes: JsonArray[Outcome]) -> None:
+        """Stage the outcomes of a range of an own task."""
+        self._write(stage / STAGED, write_collected(runner, outcomes))
+
+    def keep_results(self, place: RangeId, count: int, stage: Path) -> None:
+        """Keep a staged range with its files, in place of what another runner made of it."""
+        results = self.results(place.task)
+        with self._replacing:
+            make_private_folder(results)
+            if (results / f"{place.start:07}").exists():
+                self._forget_range(place, count)
+            for folder in stage.glob("[0-9]*"):
+                make_private_folder(results / "files")
+                shutil.rmtree(results / "files" / folder.name, ignore_errors=True)
+                folder.rename(results / "files" / folder.name)
+            if (results / "files").exists():
+                OS_FILES.sync_folder(results / "files")
+            (stage / STAGED).rename(results / f"{place.start:07}")
+            OS_FILES.sync_folder(results)
+
+    def adopt(self, place: RangeId, org: OrgId, count: int) -> list[str | None]:
+        """Keep what a range of an own task gave at this member itself. Returns each item's failure, or None."""
+        outcomes, failures = read_results(self.run_result(place).read_bytes(), count), []
+        stage = self.new_stage()
+        try:
+            for index, one in enumerate(outcomes):
+                failures.append(one.failure)
+                for name in one.files:
+                    self.stage_file(stage, place.start + index, name, self.run_file(place, index, name).read_bytes())
+            self.stage_results(stage, org, outcomes)
+            self.keep_results(place, count, stage)
+        finally:
+            shutil.rmtree(stage, ignore_errors=True)
+        return failures
 
     def forget_results(self, task: Digest, runner: OrgId) -> list[tuple[int, int]]:
         """Delete all that one member did for an own task. Returns the first item and the number of each range."""
-        found = [(start, len(results.items)) for start, org, results in self.collected(task) if org == runner]
-        for start, _ in found:
-            (self.results(task) / f"{start:07}").unlink()
-        return found
+        with self._replacing:
+            spans = [(start, len(outcomes)) for start, org, outcomes in self.collected(task) if org == runner]
+            for start, count in spans:
+                self._forget_range(RangeId(task, start), count)
+        return spans
 
-    def collected(self, task: Digest) -> Iterator[tuple[int, OrgId, Results]]:
-        """The results of an own task so far: first item, who ran the range, results."""
-        for path in sorted(self.results(task).glob("[0-9]*")):
-            kept = Collected.model_validate_json(path.read_bytes())
-            yield int(path.name), OrgId(kept.runner), kept
+    def collected(self, task: Digest) -> Iterator[tuple[int, OrgId, JsonArray[Outcome]]]:
+        """The results of an own task so far: first item, who ran the range, outcomes."""
+        for path in sorted(self.results(task).glob("[0-9]" * 7)):
+            runner, outcomes = read_collected(path.read_bytes())
+            yield int(path.name), OrgId(runner), outcomes
+
+    def mark_unreproducible(self, task: Digest) -> None:
+        """Note that an own task's results cannot be verified by running items again."""
+        self._write(self.results(task) / UNREPRODUCIBLE, b"")
+
+    def is_unreproducible(self, task: Digest) -> bool:
+        """Whether `mark_unreproducible` was called for the task."""
+        return (self.results(task) / UNREPRODUCIBLE).exists()
 
     def sweep(self, inputs: Collection[str], runs: Collection[RangeId]) -> None:
         """Delete what ended tasks left here. Named are the inputs and ranges that are still needed.
@@ -146,8 +216,14 @@ class Shelf:
         kept = {self.input(digest) for digest in inputs} | {self._run(place) for place in runs}
         old_s = time.time() - SWEPT_AFTER_S
         for path in [*self._folder.glob("inputs/*"), *self._folder.glob("runs/*")]:
-            if path not in kept and path.stat().st_mtime < old_s:
-                shutil.rmtree(path) if path.is_dir() else path.unlink()
+            # The end of its task may delete it at the same time.
+            with suppress(FileNotFoundError):
+                if path not in kept and path.stat().st_mtime < old_s:
+                    shutil.rmtree(path) if path.is_dir() else path.unlink()
+
+    def clear_stages(self) -> None:
+        """Delete what a daemon that was killed left staged."""
+        shutil.rmtree(self._folder / "staging", ignore_errors=True)
 
     def results(self, task: Digest) -> Path:
         """The folder with an own task's results."""
@@ -155,7 +231,7 @@ class Shelf:
 
     def keep_end(self, task: Digest, content: dict[str, Any]) -> None:
         """Keep what an own task came to, where its user finds it."""
-        self._write(self.results(task) / RESULT, json.dumps(content, indent=1).encode())
+        self._write(self.results(task) / RESULT, json.dumps(with_verdict(content), indent=1).encode())
 
     def end(self, task: Digest) -> dict[str, Any] | None:
         """What an own task came to; None as long as it runs."""
@@ -163,7 +239,8 @@ class Shelf:
             found: dict[str, Any] = json.loads((self.results(task) / RESULT).read_bytes())
         except FileNotFoundError:
             return None
-        return found
+        # Files of earlier releases lack these keys.
+        return with_verdict({"unreproducible": False, **found})
 
     def begin(self, task: Digest) -> None:
         """Make the folder with an own task's results."""
@@ -171,8 +248,14 @@ class Shelf:
 
     def unfinished(self) -> set[Digest]:
         """The own tasks whose end has not been written."""
-        folders = (path for path in self._folder.glob("results/*") if not (path / RESULT).exists())
-        return {Digest(bytes.fromhex(path.name)) for path in folders}
+        return _tasks_of([path for path in self._folder.glob("results/*") if not (path / RESULT).exists()])
+
+    def _forget_range(self, place: RangeId, count: int) -> None:
+        results = self.results(place.task)
+        if (results / "files").exists():
+            for item in range(place.start, place.start + count):
+                shutil.rmtree(results / "files" / str(item), ignore_errors=True)
+        (results / f"{place.start:07}").unlink()
 
     def _run(self, place: RangeId) -> Path:
         return self._folder / "runs" / f"{place.task.hex()}-{place.start:07}"
@@ -180,3 +263,9 @@ class Shelf:
     def _write(self, path: Path, content: bytes) -> None:
         make_private_folder(path.parent)
         write_atomically(path, content, mode=PRIVATE_MODE)
+
+
+def _tasks_of(paths: Collection[Path]) -> set[Digest]:
+    """The task ids with which these names begin. File browsers leave other files behind."""
+    matches = (re.match("[0-9a-f]{64}", path.name) for path in paths)
+    return {Digest(bytes.fromhex(match[0])) for match in matches if match is not None}

@@ -5,7 +5,7 @@ from node.base.types import Digest, OrgId
 from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, RunRange, Submission, Worker, pools
 from node.core.tasks.lender import IDLE_MS
 from node.ledger.contracts.resources import RESOURCES, Amount, Apply, Offer
-from node.ledger.contracts.tasks import TASKS, Judgement, Propose, RangeId, Report, Stop, Take
+from node.ledger.contracts.tasks import TASKS, Judge, Judgement, Propose, RangeId, Report, Stop, Take
 from node.testing.contract_bench import ContractBench
 from tests.tools.lending import plan_over_bound
 
@@ -135,3 +135,20 @@ def test_a_provider_lends_what_fits_and_takes_it_back_when_it_is_idle():
 
 def test_uneven_lost_lazy_and_lying_members_do_a_task_in_good_time():
     assert plan_over_bound(seed=3, orgs=8, items=600, item_ms=20_000) < 2
+
+
+def test_a_task_whose_price_would_overflow_an_account_is_declined():
+    made = ContractBench(TASKS, ("ada", "bob", "cid"), protocol=1)
+    made.call("bob", "offer", Offer(Amount(2, 4_000), Amount(1, 2_000), HOUR_MS), contract=RESOURCES)
+    # With cid's help, ada fills her account almost to its limit.
+    costly, _ = made.call("ada", "propose", Propose("t", RESULT, RESULT, 1, (), "", Amount(1 << 40), HOUR_MS, HOUR_MS))
+    made.call("cid", "take", Take((), (costly,), 1))
+    made.call("cid", "take", Take((Report(costly, 0, RESULT),), (), 0))
+    made.call("ada", "judge", Judge(costly, (Judgement(0, CID, (1 << 23) - 1, ""),)))
+    rest, _ = made.call("ada", "propose", Propose("t", RESULT, RESULT, 1, (), "", Amount(18_325_193), HOUR_MS, HOUR_MS))
+    made.call("cid", "take", Take((), (rest,), 1))
+    id_, _ = made.call("ada", "propose", Propose("t", RESULT, RESULT, 9, (), "", Amount(1, 1), HOUR_MS, HOUR_MS))
+
+    (decline,) = look(made, Worker(BOB))
+
+    assert (decline.method, decline.payload.task) == ("decline", id_)

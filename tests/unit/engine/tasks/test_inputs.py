@@ -19,6 +19,7 @@ async def test_a_document_that_was_read_for_one_task_does_not_pass_under_other_t
     shelf, inputs = Shelf(tmp_path), Inputs(name="p", source="not allowed", items=["a"])
     digests = map(bytes.fromhex, (inputs.program.digest, shelf.keep_input(inputs.model_dump_json().encode())))
     honest = Task(OrgId("ada"), Propose("p", *digests, 1, (), "", Amount(1, 1), 1, 1), 0)
+    shelf.keep_received(ID, honest.terms.inputs.hex(), inputs.model_dump_json().encode())
     store = InputStore(OrgId("bob"), shelf, None, lambda _id: honest)
     assert await store.get(ID, honest) == inputs
 

@@ -1,5 +1,6 @@
 """What leaves a member when another one's program runs on its data."""
 
+import json
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -31,9 +32,10 @@ class Hospital:
 
     async def run(self, body, bytes_max=1 << 20):
         """Run ada's program, and return the result that she can fetch."""
-        inputs = Inputs(name="p", source=f"import shutil\ndef run(item, data, config):\n    {body}")
+        inputs = Inputs(name="p", source=f"import random, shutil\ndef run(item, data, config):\n    {body}")
         digests = map(bytes.fromhex, (inputs.program.digest, self.shelf.keep_input(inputs.model_dump_json().encode())))
         task = Task(OrgId("ada"), Propose("p", *digests, 1, (Source("bob/rows", None),), "", MACHINE, 1, 60_000), 0)
+        self.shelf.keep_received(RANGE.task, task.terms.inputs.hex(), inputs.model_dump_json().encode())
         engine = LocalEngine(Resources(), confines=lambda _program: False)
         store = InputStore(BOB, self.shelf, None, lambda _id: task)
         runner = RangeRunner(BOB, engine, store, self.shelf, self, Leaving(bytes_max, False), self.log.append)
@@ -72,3 +74,12 @@ async def test_the_operator_sees_files_and_withholds_them_with_the_result(hospit
     shelf.withhold(RANGE)
 
     assert not file.exists()
+
+
+async def test_noise_added_to_a_result_cannot_be_predicted_from_the_task(tmp_path):
+    values = set()
+    for name in ("first", "second"):
+        (tmp_path / name).mkdir()
+        values.add(json.loads(await Hospital(tmp_path / name).run("return random.random()"))["items"][0]["value"])
+
+    assert len(values) == 2
