@@ -1,6 +1,6 @@
 """Tasks: programs that run for many items, wherever there is room."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
@@ -10,7 +10,7 @@ from node.api.session import Session, aside
 from node.api.shapes import Task, TaskResult
 from node.app.amounts import counted
 from node.app.settings import Folder
-from node.base.types import Digest
+from node.base.types import Digest, data_owner
 from node.engine.tasks import Shelf
 from node.ledger.contracts.tasks import Stop
 from node.operator import Outcome
@@ -25,6 +25,18 @@ class Waiting:
     """For each item its `value` or `failure`, and the paths of its `files`."""
 
 
+@dataclass(frozen=True, slots=True)
+class Sharing:
+    """What a task sends to other members besides its program, items and settings."""
+
+    files: Mapping[Path, int]
+    """Their sizes in bytes."""
+    members: tuple[str, ...]
+    """The owners of the task's data sets, or else the members that lend to this one now."""
+    is_open: bool
+    """Whether any other member gets the files too, if it takes items."""
+
+
 class Tasks:
     """The members' tasks. One is named by its id, or by the first digits of it."""
 
@@ -35,7 +47,8 @@ class Tasks:
     async def run(self, file: Path | str) -> Outcome:
         """Publish the task of a file (TOML); members with room then run its items. The outcome's `id` is the task's.
 
-        All members see for ever its name and size, which data sets it works on, and for which purpose.
+        All members see for ever its name and size, which data sets it works on, and for which purpose. The task's
+        `files` go to other members: `sharing` lists them.
         """
         # It loads pyarrow.
         from node.app.taskfile import prepare, read_task_file
@@ -51,11 +64,26 @@ class Tasks:
             await self._require_machine(org, terms.needs)
         return await session.submit("tasks", "propose", terms)
 
+    async def sharing(self, file: Path | str) -> Sharing:
+        """The files that `run` would share for this task file, and with whom."""
+        # It loads pyarrow.
+        from node.app.taskfile import read_task_file, shared_files
+
+        described, org = read_task_file(Path(file)), self._session.settings.org
+        files = shared_files(Path(file), described)
+        if described.data:
+            owners = sorted({data_owner(one) or org for one in described.data} - {org})
+            return Sharing(files if owners else {}, tuple(owners), is_open=False)
+        lent = await self._session.client.read("resources")
+        lenders = {one["org"] for one in lent["offers"] if not one["orgs"] or org in one["orgs"]}
+        lenders |= {one["provider"] for one in lent["leases"] if one["holder"] == org}
+        return Sharing(files, tuple(sorted(lenders - {org})), is_open=True)
+
     async def get(self, task: str) -> Task:
         """How far a task is, who ran what, and who doesn't take part and why."""
         id_ = await self._session.find("task", task)
         (found,) = await self._session.client.read("tasks", task=id_.hex())
-        return cast(Task, found)
+        return await aside(lambda: self._with_error(found))
 
     def end(self, task: str) -> TaskResult | None:
         """What an own task came to, by its whole id; None as long as it runs."""
@@ -89,7 +117,13 @@ class Tasks:
 
     async def list(self) -> list[Task]:
         """The newest tasks of all members."""
-        return cast("list[Task]", await self._session.client.read("tasks"))
+        tasks = await self._session.client.read("tasks")
+        return await aside(lambda: [self._with_error(one) for one in tasks])
+
+    def _with_error(self, task: dict[str, Any]) -> Task:
+        """Add why an own task did not succeed. The ledger does not know of failed items."""
+        end = None if task["state"] == "active" else self.end(task["id"])
+        return cast(Task, {**task, "error": None if end is None else end["error"]})
 
     async def _require_machine(self, org: str, needs: Any) -> None:
         """Refuse with the reason of each provider if no machine is large enough for one item."""

@@ -4,6 +4,7 @@ Reading it cuts and keeps the task's files where the daemon serves them from.
 """
 
 import asyncio
+import io
 import tempfile
 import tomllib
 from collections.abc import Iterator
@@ -24,7 +25,13 @@ from node.base.kinds import TABLE_KINDS
 from node.base.types import Digest, data_owner
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange, plain_file_name
 from node.engine.tasks import Inputs, Shelf
-from node.engine.tasks.documents import INPUT_FILE_BYTES_MAX, INPUT_FILES_MAX
+from node.engine.tasks.documents import (
+    DOCUMENT_BYTES_MAX,
+    INPUT_FILE_BYTES_MAX,
+    INPUT_FILES_MAX,
+    DocumentError,
+    read_inputs,
+)
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, Source
 from node.ledger.contracts.tasks.types import ITEMS_MAX
@@ -115,7 +122,7 @@ def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest
     return Propose(
         described.name or program.name,
         Digest(bytes.fromhex(program.digest)),
-        Digest(bytes.fromhex(shelf.keep_input(inputs.model_dump_json().encode()))),
+        Digest(bytes.fromhex(shelf.keep_input(_document(path, inputs)))),
         count,
         tuple(Source(data, bases[data]) for data in described.data),
         described.purpose,
@@ -125,12 +132,33 @@ def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest
     )
 
 
+def shared_files(path: Path, described: TaskFile) -> dict[Path, int]:
+    """The files that the task sends to other members, with their sizes in bytes. Raises `TaskFileError`."""
+    try:
+        return {file: file.stat().st_size for file in (path.parent / name for name in described.files)}
+    except OSError as error:
+        raise TaskFileError(f"cannot read {error.filename}: {error.strerror}") from error
+
+
+def _document(path: Path, inputs: Inputs) -> bytes:
+    """The inputs as JSON, if runners will accept them."""
+    content, advice = inputs.model_dump_json().encode(), "put large values into `files`"
+    if len(content) > DOCUMENT_BYTES_MAX:
+        raise TaskFileError(f"{path}: the items and `config` exceed {DOCUMENT_BYTES_MAX >> 20} MiB: {advice}")
+    try:
+        read_inputs(content)
+    except DocumentError as error:
+        raise TaskFileError(f"{path}: an item or `config` is too large or too deep ({error}): {advice}") from error
+    return content
+
+
 def _program(root: Path, path: Path, named: str) -> WorkProgram:
     if (known := shipped().get(named)) is not None:
         return known
     beside = path.parent / named
     if beside.suffix == ".py" and beside.is_file():
-        return WorkProgram(beside.stem, _content(beside).decode("utf-8-sig", "replace"))
+        # With universal newlines, as `program allow` reads it: one file has one digest.
+        return WorkProgram(beside.stem, io.TextIOWrapper(io.BytesIO(_content(beside)), "utf-8-sig", "replace").read())
     allowed = [found for found in Programs(Folder(root)).allowed() if named and found.stem.startswith(named)]
     if len(allowed) == 1:
         return WorkProgram(named, allowed[0].read_text("utf-8"))
@@ -204,7 +232,7 @@ def _parts(path: Path, described: TaskFile, folder: Path) -> Iterator[Path]:
     whole = pa.Table.from_batches(batches) if batches else pa.table({})
     for number, start in enumerate(range(0, len(whole), int(digits))):
         piece = folder / f"{table.stem}-{number:05}{table.suffix}"
-        with open_writer(piece) as writer:
+        with open_writer(piece, escape=False) as writer:
             for batch in whole.slice(start, int(digits)).to_batches():
                 writer.write(batch)
         yield piece

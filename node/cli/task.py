@@ -2,6 +2,7 @@
 
 import asyncio
 import json as jsonlib
+import sys
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
@@ -9,19 +10,22 @@ from typing import Annotated
 import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 
-from node.api import Member
-from node.api.shapes import TaskResult
+from node.api import Member, Question
+from node.api.shapes import Task, TaskResult
+from node.api.tasks import Sharing
 from node.app.settings import read_settings
 from node.cli.common import (
     CommandError,
     Json,
     ask,
+    consent,
     console,
     legible,
     print_json,
     print_table,
     publish,
     report,
+    say,
     say_more,
 )
 
@@ -32,6 +36,7 @@ TaskId = Annotated[str, typer.Argument(help="The task's id: all its 64 hexadecim
 WATCH_INTERVAL_S = 0.5
 LINES_SHOWN_MAX = 40
 """Of a result; all of it lies in a file."""
+FAILURES_SHOWN_MAX = 5
 
 
 @commands.command()
@@ -39,15 +44,21 @@ def run(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="The task, in TOML.")],
     detach: Annotated[bool, typer.Option(help="Don't wait for the end.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Share the task's files without asking.")] = False,
     json: Json = False,
 ) -> None:
     """Run a task: find machines, run all items, collect and combine the results.
 
     All members see for ever the task's name and size, which data sets it works on, and for which purpose. While it
-    runs, any member can fetch its program, items and files.
+    runs, they can fetch its program and items. Its files go to the members that run items: the command lists them, and
+    asks first on a terminal. The exit code is 1 if an item or `combine` failed, or the task was stopped.
 
     Example: lepton --dir cleveland task run task.toml
     """
+    sharing = ask(context.obj, lambda member: member.tasks.sharing(file))
+    if sharing.files:
+        _print_sharing(sharing)
+        consent(Question(words="Share these files?"), yes=yes or not _is_interactive(), json=json)
     outcome = ask(context.obj, lambda member: member.tasks.run(file), json=json)
     if detach or not json:
         report(outcome, as_json=json)
@@ -75,7 +86,7 @@ def list_tasks(context: typer.Context, json: Json = False) -> None:
         print_json(found)
         return
     rows = [
-        (one["id"][:12], one["name"], one["owner"], one["state"], f"{one['accepted']} of {one['items']}")
+        (one["id"][:12], one["name"], one["owner"], _state(one), f"{one['accepted']} of {one['items']}")
         for one in found
     ]
     print_table("tasks", ["task", "name", "owner", "state", "items"], rows)
@@ -94,11 +105,12 @@ def show(context: typer.Context, task: TaskId, json: Json = False) -> None:
         print_json({**found, "result": end})
         return
     checked = "by their owners alone, so that nobody can check the results" if found["data"] else "by anybody with room"
+    state, why = _state(found), found["why"] or found["error"]
     rows: list[tuple[str, object]] = [
         ("id", found["id"]),
         ("owner", found["owner"]),
-        ("state", " ".join(filter(None, [found["state"], found["why"] and f"({found['why']})"]))),
-        ("items", f"{found['accepted']} of {found['items']} done, {checked}"),
+        ("state", f"{state} ({why})" if why else state),
+        ("items", f"{found['accepted']} of {found['items']} run, {checked}"),
         *((f"by {runner}", f"{count} items") for runner, count in found["runners"].items()),
         *((f"without {member}", why) for member, why in found["left_out"].items()),
         *(("data", data) for data in found["data"]),
@@ -168,10 +180,27 @@ def _follow(context: typer.Context, task: str, *, json: bool) -> None:
         print_json(end)
     else:
         _print_end(context, id_, end)
-    if end["state"] != "done":
-        raise CommandError(f"the task was stopped: {end['why']}")
-    if end["items"]["all"] and not end["items"]["done"]:
-        raise CommandError("all items failed")
+    if end["error"] is not None:
+        raise CommandError(legible(end["error"], lines=False))
+
+
+def _print_sharing(sharing: Sharing) -> None:
+    members = ", ".join(sharing.members)
+    if sharing.is_open:
+        members = f"any member that takes items (lending to you now: {members or 'nobody'})"
+    typer.echo(f"These files will be shared with {members}:", err=True)
+    for path, size in sharing.files.items():
+        typer.echo(legible(f"  {path} ({size:,} bytes)", lines=False), err=True)
+    typer.echo("Recipients can read and copy them. To keep rows on your machine, use `data` instead.", err=True)
+
+
+def _is_interactive() -> bool:
+    return sys.stdin.isatty() and console.is_terminal
+
+
+def _state(task: Task) -> str:
+    """On the ledger a task is done when all items have run, whether they failed or not."""
+    return "failed" if task["state"] == "done" and task["error"] else task["state"]
 
 
 async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:
@@ -200,9 +229,14 @@ def _print_end(context: typer.Context, id_: str, end: TaskResult) -> None:
             typer.echo(f"… {len(lines) - LINES_SHOWN_MAX} more lines")
     if end["combining_failed"]:
         typer.echo(legible(f"the results could not be combined: {end['combining_failed']}"), err=True)
-    for one in end["failures"][:5]:
+    for one in end["failures"][:FAILURES_SHOWN_MAX]:
         typer.echo(legible(f"item {one['item']} failed at {one['runner']}: {one['why']}", lines=False), err=True)
+    if end["failed"] > FAILURES_SHOWN_MAX:
+        typer.echo(f"… and {end['failed'] - FAILURES_SHOWN_MAX} more: result.json lists all failures", err=True)
+    if end["unreproducible"]:
+        say("the program gives different results for the same item, so other members' results were not verified")
     by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
     done = f"{end['items']['done']} of {end['items']['all']} items gave a value"
+    done += f", {end['failed']} failed" if end["failed"] else ""
     console.print(f"{done}{by and f' ({by})'}", highlight=False)
     console.print(f"all results: {Member(context.obj.dir).tasks.results(id_)}", soft_wrap=True, highlight=False)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from node.api import Member
 from node.app.amounts import AmountError, duration_ms, in_words_mb, in_words_ms, size_mb
 from node.app.taskfile import TaskFileError, prepare, read_task_file
 from node.engine.tasks import Shelf
@@ -81,3 +82,33 @@ def test_times_and_sizes():
     for text in ("", "5", "5 weeks", "-5 h", "GB"):
         with pytest.raises(AmountError):
             duration_ms(text)
+
+
+def test_pieces_of_a_table_keep_text_that_looks_like_a_formula(tmp_path):
+    (tmp_path / "posts.csv").write_text("who,n\n@user,1\n")
+
+    _, inputs = prepared(tmp_path, 'files = ["posts.csv"]\nsplit = "rows:10"\n')
+
+    piece = Shelf(tmp_path / "tasks").input(inputs.files["posts-00000.csv"]).read_text()
+    assert piece.splitlines()[1].replace('"', "") == "@user,1"
+
+
+def digest_in_task(root, source):
+    (root / "windows.py").write_text(source, "utf-8-sig", newline="")
+    (root / "task.toml").write_text('program = "windows.py"\nsplit = 1\n')
+    return prepare(root, root / "task.toml", read_task_file(root / "task.toml"), {}).program.hex()
+
+
+@pytest.mark.parametrize("ending", ["\r\n", "\r", "\n"])
+async def test_a_program_has_the_same_digest_in_a_task_and_when_it_is_allowed(tmp_path, ending):
+    digest = digest_in_task(tmp_path, PROGRAM.replace("\n", ending))
+
+    allowed = await Member(tmp_path).programs.allow(tmp_path / "windows.py")
+
+    assert allowed.digest == digest
+
+
+def test_an_item_that_runners_would_reject_is_reported_before_the_task_starts(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.base.jsonreader.SPARSE_BYTES_MAX", 1 << 16)
+    with pytest.raises(TaskFileError, match="put large values into `files`"):
+        prepared(tmp_path, f'split = ["{"a" * (1 << 17)}"]\n')
