@@ -13,17 +13,23 @@ from pathlib import Path
 import pytest
 
 from node.api import Member
+from node.app.doctor import examine, gather
 from node.app.member import keep_cards
 from node.app.settings import read_settings
 from node.edge.transport import free_port
 
 pytestmark = pytest.mark.slow
 
-RELEASED = sorted((Path(__file__).parent / "released").glob("*.tar.xz"))
+ARCHIVES = Path(__file__).parent / "released"
 MEMBERS = ("budapest", "cleveland", "long_beach", "zurich_basel")
-HEAD = "b83487d8434e7b8a33dc6264970258649b945d5402242988e7e935c1b803bee3"
+HEADS = {
+    "ca06ee8": "b83487d8434e7b8a33dc6264970258649b945d5402242988e7e935c1b803bee3",
+    "88e1904": "5f5b0a5a3fc4cb697a510a8ef38dbe7fd97af3d5959a8f8f8d01c08ab7338e0d",
+}
 PROBABILITIES = [0.9617158521508721, 0.7904349184440436, 0.5112305204613151]
-"""What the released program gave for the first rows."""
+"""What the released versions predicted for the first rows."""
+PROGRAM_PROBABILITIES = [0.9922637297193085, 0.9222179961121453, 0.28924662009105145]
+ONLY_88E1904 = pytest.mark.parametrize("release", ["88e1904"])
 
 
 def lepton(*words: object) -> str:
@@ -34,19 +40,24 @@ def lepton(*words: object) -> str:
     return done.stdout
 
 
-@pytest.fixture(params=RELEASED, ids=lambda path: path.name.partition(".")[0])
-def network(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+@pytest.fixture(params=sorted(path.name.partition(".")[0] for path in ARCHIVES.glob("*.tar.xz")))
+def release(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+@pytest.fixture
+def network(release: str, tmp_path: Path) -> Path:
     """The network's folder."""
-    with tarfile.open(request.param) as archive:
+    with tarfile.open(ARCHIVES / f"{release}.tar.xz") as archive:
         # Python has such filters from 3.11.4 on.
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
     return tmp_path / "net"
 
 
-def test_every_member_still_proves_its_whole_chain(network: Path) -> None:
+def test_every_member_still_proves_its_whole_chain(network: Path, release: str) -> None:
     for member in MEMBERS:
-        assert HEAD in lepton("--dir", network / member, "chain", "verify")
+        assert HEADS[release] in lepton("--dir", network / member, "chain", "verify")
 
 
 def test_data_sets_come_out_as_they_went_in(network: Path, tmp_path: Path) -> None:
@@ -60,12 +71,26 @@ def test_data_sets_come_out_as_they_went_in(network: Path, tmp_path: Path) -> No
 
 
 def test_models_answer_as_they_did(network: Path, tmp_path: Path) -> None:
-    (model,) = (network / "cleveland" / "models").glob("*/round-3.safetensors")
+    # The job of the first release had three rounds; the second release also has a longer one.
+    folders = (network / "cleveland" / "models").iterdir()
+    (model,) = (one / "round-3.safetensors" for one in folders if len(list(one.glob("round-*"))) == 4)
     held_out = network / "held_out" / "cleveland.csv"
 
     lepton("model", "predict", "--model", model, "--data", held_out, "--json", tmp_path / "out.json")
 
     assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(PROBABILITIES, abs=1e-12)
+
+
+@ONLY_88E1904
+@pytest.mark.parametrize(
+    ("name", "expected", "tolerance"), [("model", PROBABILITIES, 1e-12), ("program-model", PROGRAM_PROBABILITIES, 1e-6)]
+)
+def test_exported_models_answer_as_they_did(network: Path, tmp_path: Path, name, expected, tolerance) -> None:
+    model, held_out = network / f"{name}.safetensors", network / "held_out" / "cleveland.csv"
+
+    lepton("model", "predict", "--model", model, "--data", held_out, "--json", tmp_path / "out.json")
+
+    assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(expected, abs=tolerance)
 
 
 async def move_to_free_ports(network: Path) -> None:
@@ -79,12 +104,54 @@ async def move_to_free_ports(network: Path) -> None:
             keep_cards(network / other, [moved.card])
 
 
-async def test_the_members_go_on_together_with_contracts_that_they_did_not_have(network: Path, tools) -> None:
+async def finish_released_work(network: Path) -> None:
+    """Finish the job that 88e1904 left running, and run its task again."""
+    job = (network / "running-job").read_text().strip()
+    await asyncio.to_thread(lepton, "--dir", network / "cleveland", "job", "watch", job)
+    async with Member(network / "cleveland") as member:
+        finished = await member.jobs.get(job)
+    squares = await asyncio.to_thread(
+        lepton, "--dir", network / "cleveland", "task", "run", network / "squares.toml", "--json"
+    )
+
+    assert (finished["state"], finished["left_out"]) == ("done", {})
+    assert finished["training_round"] >= finished["rounds"]
+    assert json.loads(squares)["value"] == 2470
+
+
+async def upgrade(network: Path, site) -> None:
+    """Vote as operators do, by the command and by supporting its motion."""
+
+    async def run(org: str, *words: str) -> str:
+        return await asyncio.to_thread(lepton, "--dir", network / org, *words)
+
+    async def doctor() -> str:
+        findings = examine(await gather(network / "cleveland"))
+        return next(finding.says for finding in findings if finding.area == "protocol")
+
+    assert "an upgrade to version 2 is pending (votes: none)" in await doctor()
+    assert "1 of 3 votes" in await run("budapest", "network", "upgrade")
+    await site.same_head()
+    (motion,) = json.loads(await run("long_beach", "network", "motions", "--json"))
+    await run("long_beach", "network", "support", motion["id"])
+    assert {status["protocol"] for status in (await site.same_head()).values()} == {1}
+    assert "now uses protocol version 2" in await run("cleveland", "network", "upgrade")
+    assert {status["protocol"] for status in (await site.same_head()).values()} == {2}
+    assert await doctor() == "the network uses protocol version 2"
+
+
+async def test_the_members_go_on_together_and_upgrade(network: Path, release: str, tools) -> None:
     await move_to_free_ports(network)
     site, task = tools.Site(network, MEMBERS), network / "task.toml"
     task.write_text('program = "statistics"\ndata = ["cleveland/patients"]\n')
+    # For machines without bubblewrap.
+    with (network / "cleveland" / "node.toml").open("a") as settings:
+        settings.write("\n[learning]\nunconfined = true\n")
     try:
         await site.start()
+        if release == "88e1904":
+            await finish_released_work(network)
+        await upgrade(network, site)
         found = await asyncio.to_thread(lepton, "--dir", network / "cleveland", "task", "run", task, "--json")
         statuses = await site.same_head()
     finally:
@@ -92,5 +159,5 @@ async def test_the_members_go_on_together_with_contracts_that_they_did_not_have(
 
     assert json.loads(found)["value"]["rows"] == 160
     assert statuses["budapest"]["head_digest"] in lepton("--dir", network / "budapest", "chain", "verify")
-    assert statuses["budapest"]["head_digest"] != HEAD
+    assert statuses["budapest"]["head_digest"] != HEADS[release]
     tools.assert_clean(site.logs())
