@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from node.app.amounts import counted
+from node.app.doctor.data import released_data
 from node.app.doctor.finding import Finding, Severity
 from node.app.doctor.network import clocks, links, ports, renewal_of
 from node.app.doctor.quorum import OUTSIDE, quorum
@@ -28,7 +29,21 @@ _REVOKED_SAYS = {
 
 def examine(seen: Snapshot) -> list[Finding]:
     """All findings, grouped by area, the worst of each area first."""
-    areas = (folder, daemon, keys, disk, ports, clocks, links, quorum, waiting, programs, protocol, versions)
+    areas = (
+        folder,
+        daemon,
+        keys,
+        disk,
+        ports,
+        clocks,
+        links,
+        quorum,
+        waiting,
+        released_data,
+        programs,
+        protocol,
+        versions,
+    )
     return [finding for area in areas for finding in sorted(area(seen), key=lambda found: -found.severity)]
 
 

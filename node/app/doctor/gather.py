@@ -27,6 +27,7 @@ from node.app.doctor.snapshot import (
     Snapshot,
 )
 from node.app.moments import DAY_MS
+from node.app.readings.grants import exposures
 from node.app.settings import Folder, SettingsError, read_settings
 from node.app.versions import installed_cel_version
 from node.base.machine import sync_file
@@ -180,6 +181,7 @@ def _ledger(reader: SqliteReader, org: OrgId) -> LedgerReading:
         },
         queue=tuple(_change(queued.change) for _, queued in membership.queue(members)),
         motions=sum(1 for _ in membership.open_motions(members)),
+        exposures=exposures(reader, org),
         revoked=() if card is None else revoked_keys(members, card.body),
         contradiction=max(
             ((fault.first.height, fault.time_ms) for fault in evidence.faults(view(reader, evidence.NAME), org)),

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from node.app.readings.grants import Exposure
 from node.ledger.protocol import LATEST
 
 
@@ -58,6 +59,8 @@ class LedgerReading:
     """Accepted changes of the members that are not in force yet, in words."""
     motions: int
     """The number of open motions."""
+    exposures: tuple[Exposure, ...] = ()
+    """Keys that this member released or received under grants that do not allow fetching."""
     revoked: tuple[str, ...] = ()
     """Keys of the newest card that the members revoked: organisation, node, tls, data."""
     contradiction: tuple[int, int] | None = None
