@@ -79,8 +79,12 @@ def write_beside(
 
     Raises `TableError`, `OSError`.
     """
-    rows = open_rows(file_source(data), read_as=parse_read_as(read_as))
-    table = with_output_types(pyarrow.Table.from_batches([batch.cells for batch in rows.batches]), rows.types, out)
+    source = file_source(data)
+    rows = open_rows(source, read_as=parse_read_as(read_as))
+    table = pyarrow.Table.from_batches([batch.cells for batch in rows.batches])
+    # A Parquet file declares its types: a text column of digits stays text.
+    if source.kind != "parquet":
+        table = with_output_types(table, rows.types, out)
     for name, cells in columns.items():
         if name in rows.names:
             raise TableError(f"{data} has a column {name} already, which the new one would hide: rename it")

@@ -4,7 +4,9 @@ import csv
 import json
 
 import openpyxl
+import pyarrow as pa
 import pytest
+from pyarrow import parquet
 from typer.testing import CliRunner
 
 from node.api import Member
@@ -76,3 +78,14 @@ async def test_the_client_explains_the_columns_and_writes_the_rows_unchanged(tmp
     _, first, second = openpyxl.load_workbook(tmp_path / "out.xlsx").worksheets[0].values
     assert first[:7] == ("923456789012345689", "12E3", "2024-01-31T08:15:00+02:00", "=1+1", -5, 3, "Yes")
     assert (second[0], second[-1]) == ("923456789012345681", predictions.answers[1]["Yes"])
+
+
+async def test_a_text_column_of_a_parquet_file_stays_text(tmp_path):
+    train(tmp_path, None)
+    data = tmp_path / "rows.parquet"
+    parquet.write_table(pa.table({"account": ["17", "18"], "months": [3, 40]}), data)
+
+    predictions = await Member(tmp_path).models.predict(tmp_path / "model.safetensors", data)
+    predictions.write(data, tmp_path / "out.parquet")
+
+    assert parquet.read_table(tmp_path / "out.parquet")["account"].to_pylist() == ["17", "18"]
