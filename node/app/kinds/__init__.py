@@ -16,11 +16,11 @@ TASK_PROGRAMS: Final = Catalog(
     {
         "search": [
             "f8140ab19b24fbe76d836a3e2e72fc9efeed77680bb1385fda944d26b780a84c",
-            "931af5a8b7b6813c7b043372c6dfe3c1d9398248b0a8a116b89e6384522e28e8",
+            "78cd03b939b98a0c249f065815f8515ae68e45e19e3517a34011c6d3bec4b22d",
         ],
         "validate": [
             "798089e03f3cf79f11f3af886e846a71cf608280a59d7518be80a2a402cabe5e",
-            "93d98194c37bc082e1d12dc7d3342cd5000b638ef7a2925a523552c3ba6449b9",
+            "dbaca5368bf380189ae2c403bc263b04b0df938afd0d63cff2c480e35896c511",
         ],
         "predict": [
             "1abf7c2263adc5555627faa3d1f609af141373dc5552b8498b17aaee00e5be66",

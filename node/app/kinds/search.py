@@ -1,7 +1,9 @@
 """Hyperparameter search for a training job. Each item is a trial with different settings.
 
     program = "search"
-    files = ["job.toml", "rows.csv"]
+    files = ["job.toml"]
+    data = ["cleveland/patients", "budapest/patients"]
+    purpose = "heart research"
 
     [config]
     trials = 200                        # default: 50
@@ -11,7 +13,8 @@
     "training.learning_rate" = { least = 0.001, most = 0.3, log = true }
     "model.hidden" = [[16], [64, 32]]   # one of these
 
-With `data` in place of the table, every member tries all settings on its own rows, after approving this program.
+Every data owner tries all settings on its own rows, after approving this program. With a table in `files` in place of
+`data`, the trials are spread over the lenders, and each of them receives a copy of the table.
 
 Trials run in parallel, so all are proposed before the first one ends. To continue a search, run it again with its
 `result.json` among the files: the new trials are mostly near the best ones, and repeat none. A search has fewer trials

@@ -1,10 +1,13 @@
 """Cross-validation of a training job: each item trains on all folds but one, and judges the model on that one.
 
     program = "validate"
-    files = ["job.toml", "rows.csv"]
+    files = ["job.toml"]
+    data = ["cleveland/patients", "budapest/patients"]
+    purpose = "heart research"
     config = { folds = 10 }             # default: 5
 
-With `data` in place of the table, every member does so with its own rows, after approving this program.
+Every data owner runs all folds on its own rows, after approving this program. With a table in `files` in place of
+`data`, the folds are spread over the lenders, and each of them receives a copy of the table.
 """
 
 import json

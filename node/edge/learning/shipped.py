@@ -21,12 +21,14 @@ TRAINING_PROGRAMS: Final = Catalog(
         ],
         "digits": [
             "3b69add93679f97f50ea9f45b787b0310bc427481c79e0440cb43be8e3d87f2f",
+            "a8c21cfa28315c52d3a23e2de1a00692c2eb5f675f5f5a58b001470d068ea3ba",
         ],
         "perceptron": [
             "7459f775d58796a4119b4c4175964f999a0e0e219ecacf92c7a931ff811be828",
         ],
         "resnet": [
             "08e29a88bf61b86c3df1c7c656f6b914008f2fd977422ff42f675fe318136f29",
+            "509dd9de2dd4c03aac987479394d4f3b4b99fcd249d21ce2d7df372e675aeac3",
         ],
     },
 )
