@@ -13,6 +13,7 @@ from node.app.kinds import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.app.programs import Programs as Allowed
 from node.app.programs import own_learner
 from node.app.settings import Folder
+from node.base.types import Digest
 from node.edge.learning.recipe import Program, parse_recipe, program_in
 from node.edge.learning.shipped import source_to_run
 from node.engine.tasks import Shelf
@@ -61,8 +62,9 @@ class Programs:
         (found,) = await self._session.client.read("tasks", task=ids[0])
         if source := TASK_PROGRAMS.source_for(found["program"]):
             return Program(kind="program", source=source)
+        shelf = Shelf(Folder(self._session.folder).tasks)
         try:
-            inputs = read_inputs(Shelf(Folder(self._session.folder).tasks).input(found["inputs"]).read_bytes())
+            inputs = read_inputs(shelf.document(Digest(bytes.fromhex(ids[0])), found["inputs"]))
         except FileNotFoundError as error:
             raise InvalidArgument(
                 f"the program is not here: {found['owner']} gives it only while the task runs, and to members that "

@@ -1,7 +1,9 @@
 """Programs that jobs carry: which ones this member runs, and how."""
 
+import hashlib
 import os
 from collections.abc import Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -37,8 +39,10 @@ class Programs:
 
     def forbid(self, digest: str) -> None:
         """Withdraw an approval; for a built-in program, that of every version."""
-        for version in _versions(digest):
-            self._path(version).unlink(missing_ok=True)
+        if self._path(digest).exists():
+            digest = _lf_digest(self._path(digest))
+        for path in [*map(self._path, _versions(digest)), *self._with_other_line_endings(digest)]:
+            path.unlink(missing_ok=True)
 
     def is_allowed(self, program: Program) -> bool:
         """Whether this member runs it: the operator allowed it, or it came with Lepton."""
@@ -46,7 +50,8 @@ class Programs:
 
     def is_digest_allowed(self, digest: str) -> bool:
         """Whether the operator allowed the program with this SHA-256; for a built-in program, any version."""
-        return any(self._path(version).exists() for version in _versions(digest))
+        is_stored = any(self._path(version).exists() for version in _versions(digest))
+        return is_stored or bool(self._with_other_line_endings(digest))
 
     def require_allowed(self, recipe: bytes, job: str) -> None:
         """Raises `ProgramRefused` for a recipe with a program that its operator has not allowed."""
@@ -58,8 +63,18 @@ class Programs:
             f"allow it with lepton program allow {job}"
         )
 
+    def _with_other_line_endings(self, digest: str) -> list[Path]:
+        """Earlier releases stored a task's program under the digest of its CRLF form."""
+        return [path for path in self._folder.glob("*.py") if path.stem != digest == _lf_digest(path)]
+
     def _path(self, digest: str) -> Path:
         return self._folder / f"{digest}.py"
+
+
+@lru_cache(maxsize=1024)
+def _lf_digest(path: Path) -> str:
+    """The SHA-256 of a stored source with LF line endings. Files are named by their content, so it never changes."""
+    return hashlib.sha256(path.read_text("utf-8").encode()).hexdigest()
 
 
 def _versions(digest: str) -> Sequence[str]:
