@@ -159,7 +159,7 @@ def _npz_columns(path: Path) -> tuple[Column, ...]:
 
 
 def _npy_column(path: Path, archive: zipfile.ZipFile, name: str) -> Column:
-    """Read an array's header. Refuses arrays of Python objects, since reading them could run code."""
+    """Read an array's header and verify its checksum. Refuses arrays of Python objects, which could run code."""
     import numpy as np
 
     if not name.endswith(".npy"):
@@ -169,6 +169,9 @@ def _npy_column(path: Path, archive: zipfile.ZipFile, name: str) -> Column:
             version = np.lib.format.read_magic(member)
             read = np.lib.format.read_array_header_1_0 if version == (1, 0) else np.lib.format.read_array_header_2_0
             shape, _, dtype = read(member)
+            # The archive's checksum is verified at the end of each member.
+            while member.read(1 << 20):
+                pass
     except (ValueError, EOFError, TokenError, zlib.error) as error:
         raise SourceRefused(f"{name} in {path} is no array: {error}") from error
     if dtype.hasobject:

@@ -6,7 +6,6 @@ import os
 import shutil
 import tracemalloc
 from collections.abc import Iterator
-from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -195,17 +194,34 @@ def test_a_large_file_of_which_no_row_fits_is_refused_without_having_all_of_it_i
 
 
 @pytest.mark.parametrize("name", ["a.npz", "a.parquet"])
-def test_a_damaged_file_is_refused_in_words_wherever_it_is_damaged(tmp_path: Path, name: str) -> None:
+def test_a_damaged_file_is_refused_unless_its_content_is_intact(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
     if name == "a.npz":
-        np.savez_compressed(path, x=np.zeros(100))
+        # Longer than one read of its header, so that the checksum at its end is not verified by chance.
+        np.savez_compressed(path, x=np.arange(2000) % 7)
     else:
-        parquet.write_table(pyarrow.table({"a": range(10)}), path)
-    whole = path.read_bytes()
+        parquet.write_table(pyarrow.table({"a": range(10)}), path, write_page_checksum=True)
+
+    def content() -> object:
+        if name == "a.parquet":
+            return parquet.read_table(path).to_pydict()
+        with path.open("rb") as file:
+            return {key: array.tolist() for key, array in np.load(file).items()}
+
+    whole, original = path.read_bytes(), (open_source(path).columns, content())
+    refusals = []
     for at in range(len(whole)):
         path.write_bytes(whole[:at] + bytes((whole[at] ^ 0xFF,)) + whole[at + 1 :])
-        with suppress(SourceRefused):
-            open_source(path)
+        try:
+            columns = open_source(path).columns
+        except SourceRefused as error:
+            refusals.append(str(error))
+        else:
+            # Such as a timestamp or the writer's name, which no checksum covers.
+            assert (columns, content()) == original, f"damage at byte {at} was accepted"
+
+    assert len(refusals) > len(whole) / 2
+    assert all(name in refusal for refusal in refusals)
 
 
 def test_arrays_of_python_objects_are_refused_unread(tmp_path: Path) -> None:
