@@ -3,7 +3,7 @@
 import pytest
 
 from tests.tools.simulation.bugs import BUGS, CAUGHT_SHARE_MIN, hunt_all
-from tests.tools.simulation.bugs.hunt import occurrences
+from tests.tools.simulation.bugs.hunt import hunt, occurrences
 
 SEEDS = 8
 """Per bug, after the drills; `scripts/sim --bugs` takes more."""
@@ -21,6 +21,13 @@ def test_the_text_of_every_seeded_bug_stands_exactly_once_in_the_source(bug):
 def test_the_list_is_long_and_names_each_bug_once():
     assert len(BUGS) >= 40
     assert len({bug.name for bug in BUGS}) == len({(bug.path, bug.text) for bug in BUGS}) == len(BUGS)
+
+
+@pytest.mark.slow
+def test_the_drills_catch_consensus_that_continues_below_a_fetched_block():
+    (bug,) = (bug for bug in BUGS if bug.name == "agreement goes on below a fetched block")
+
+    assert "still runs a round at height" in hunt(bug, seeds=0).words
 
 
 @pytest.mark.slow

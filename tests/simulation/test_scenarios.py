@@ -13,10 +13,10 @@ from node.base.types import (
     OrgId,
     Parameters,
     PeerMessage,
+    RoundChange,
     Tip,
     Transactions,
     Vote,
-    VoteKind,
 )
 from node.engine.replica import PeerSent
 from tests.tools.simulation import Plan, Simulation
@@ -251,22 +251,32 @@ def test_missing_bodies_are_fetched_for_a_proposal():
 
 def test_a_late_round_change_is_answered_with_the_tip():
     simulation = started(seed=18)
-    laggard = simulation.founded.orgs[3]
-    # The last one sees neither the others' commits nor their tips.
-    blocked = True
+    *others, laggard = simulation.founded.orgs
+    late: set[OrgId] = set()
+    answered: set[OrgId] = set()
 
     def drop(sender: OrgId, receiver: OrgId, data: bytes) -> bool:
         message = decode(PeerMessage, data)
-        if receiver != laggard or not blocked:
-            return False
-        return isinstance(message, Tip) or (isinstance(message, Vote) and message.kind is VoteKind.COMMIT)
+        if sender == laggard and isinstance(message, RoundChange) and simulation.members[receiver].disk.height() == 1:
+            late.add(receiver)
+        return receiver == laggard and isinstance(message, Tip | Vote)
 
+    def watch(sender: OrgId, receiver: OrgId, data: bytes) -> bool:
+        message = decode(PeerMessage, data)
+        if receiver == laggard and isinstance(message, Tip) and message.height == 1:
+            answered.add(sender)
+        return False
+
+    # The laggard's round times out at a height that the others have finished. It must miss the prepares as well as
+    # the commits, because the prepares of all members decide a block too.
     simulation.drop = drop
-    simulation.submit(simulation.founded.orgs[0])
-    reach(simulation, 1, simulation.founded.orgs[:3])
-    blocked = False
+    simulation.submit(others[0])
+    assert simulation.run(2_000, lambda: late == set(others))
+    assert simulation.heights() == [1, 1, 1, 0]
+    simulation.drop = watch
 
     reach(simulation, 1, within_ms=2_000)
+    assert answered == set(others)
 
 
 def test_answers_are_bounded():

@@ -170,6 +170,15 @@ class Checkers:
             bound = KEPT_PER_MEMBER_MAX * (len(self.sets[1].members) + 1)
             require(replica.kept <= bound, f"{org} keeps {replica.kept} messages, more than {bound}")
 
+    def stored(self, org: OrgId, replica: Replica) -> None:
+        """A member was told that a block is on its disk, so consensus on that height must have stopped.
+
+        No message would show a violation: within a batch of fetched blocks, the replica takes no other input.
+        """
+        status = replica.height_status
+        if org not in self.liars and status is not None and status.height <= replica.height:
+            require(status.deadline_ms is None, f"{org} still runs a round at height {status.height}, which is final")
+
     def committed(self, org: OrgId, certified: CertifiedBlock, receipts: Sequence[Receipt], disk: Disk) -> None:
         """A member has written a block."""
         if org in self.liars:

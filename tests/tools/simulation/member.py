@@ -215,6 +215,8 @@ class SimulatedMember:
             self._effects.extend(self.replica.step(input, now=now))
             self._wake_at = self.replica.wake_at
             self._checkers.stepped(self.org, self.replica)
+            if isinstance(input, BlockStored):
+                self._checkers.stored(self.org, self.replica)
 
     # Inputs
 

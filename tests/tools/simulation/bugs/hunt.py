@@ -41,7 +41,7 @@ def hunt_all(
     assert words is None, f"the package without any seeded bug fails: {words}"
     results = []
     with ThreadPoolExecutor(jobs) as pool:
-        for caught in pool.map(lambda bug: _hunt(bug, seeds), bugs):
+        for caught in pool.map(lambda bug: hunt(bug, seeds), bugs):
             results.append(caught)
             if tell is not None:
                 tell(caught)
@@ -53,7 +53,8 @@ def occurrences(bug: Bug) -> int:
     return (Path(node.__file__).parent / bug.path).read_text().count(bug.text)
 
 
-def _hunt(bug: Bug, seeds: int) -> Caught:
+def hunt(bug: Bug, seeds: int) -> Caught:
+    """Run the drills and `seeds` seeds against a copy of the package that has this bug."""
     with tempfile.TemporaryDirectory(prefix="lepton-bug-") as folder:
         root = Path(folder)
         package = Path(node.__file__).parent

@@ -86,6 +86,9 @@ def nothing_is_signed_below_a_fetched_block() -> None:
     """The member's round times out while its slow disk takes over a row of blocks."""
     simulation, kit, away, blocks = _behind()
     simulation.submit(away)
+    replica = simulation.members[away].replica
+    status = None if replica is None else replica.height_status
+    require(status is not None and status.deadline_ms is not None, f"{away} has work and runs no round")
     simulation.members[away].disk_ms = SLOW_DISK_MS
     say(simulation, kit, away, BlocksResponse(Height(1), tuple(blocks)))
     simulation.run(10 * SLOW_DISK_MS)
