@@ -4,7 +4,10 @@ import pytest
 
 from node.api import Member
 from node.app.amounts import AmountError, duration_ms, in_words_mb, in_words_ms, size_mb
+from node.app.programs import Programs
+from node.app.settings import Folder
 from node.app.taskfile import TaskFileError, prepare, read_task_file
+from node.edge.learning.recipe import Program
 from node.engine.tasks import Shelf
 from node.engine.tasks.documents import read_inputs
 
@@ -112,3 +115,16 @@ def test_an_item_that_runners_would_reject_is_reported_before_the_task_starts(tm
     monkeypatch.setattr("node.base.jsonreader.SPARSE_BYTES_MAX", 1 << 16)
     with pytest.raises(TaskFileError, match="put large values into `files`"):
         prepared(tmp_path, f'split = ["{"a" * (1 << 17)}"]\n')
+
+
+def test_a_crlf_program_that_an_earlier_release_allowed_stays_allowed_until_it_is_forbidden(tmp_path):
+    programs, released = Programs(Folder(tmp_path)), Program(kind="program", source=PROGRAM.replace("\n", "\r\n"))
+    programs.allow(released)
+    digest = digest_in_task(tmp_path, released.source)
+    assert programs.is_digest_allowed(digest)
+    assert programs.is_digest_allowed(released.digest)
+    programs.allow(Program(kind="program", source=PROGRAM))
+
+    programs.forbid(digest)
+
+    assert programs.allowed() == []
