@@ -38,6 +38,7 @@ def examine(seen: Snapshot) -> list[Finding]:
         clocks,
         links,
         quorum,
+        training,
         waiting,
         released_data,
         programs,
@@ -253,6 +254,13 @@ def waiting(seen: Snapshot) -> Iterator[Finding]:
         yield Finding("waiting", Severity.NOTE, says, f"read them, and vote: {seen.lepton} network motions")
     if daemon is not None and daemon.pending:
         yield Finding("waiting", Severity.NOTE, f"{counted(daemon.pending, 'transaction')} in the queue", "see quorum")
+
+
+def training(seen: Snapshot) -> Iterator[Finding]:
+    """Running jobs in which this member cannot train."""
+    for job, reason in {} if seen.daemon is None else seen.daemon.failing_jobs.items():
+        advice = f"fix the cause, and it rejoins within a minute; or leave the job: {seen.lepton} job leave {job[:16]}"
+        yield Finding("training", Severity.PROBLEM, f"this member cannot train in job {job[:16]}: {reason}", advice)
 
 
 def programs(seen: Snapshot) -> Iterator[Finding]:

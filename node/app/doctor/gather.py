@@ -316,6 +316,7 @@ def daemon_reading(status: dict[str, Any]) -> DaemonReading:
         unfit_because=status.get("unfit_because"),
         reached_by={peer: tuple(found) for peer, found in status.get("reached_by", {}).items()},
         failures=status.get("failures", {}),
+        failing_jobs=status.get("failing_jobs", {}),
     )
 
 

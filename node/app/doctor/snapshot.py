@@ -156,6 +156,8 @@ class DaemonReading:
     """At which of this member's addresses each peer that tried found it."""
     failures: dict[str, str] = field(default_factory=dict)
     """The last unexpected error of each part of the daemon."""
+    failing_jobs: dict[str, str] = field(default_factory=dict)
+    """By job id, why this member cannot train in a running job."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -278,6 +278,7 @@ TABLE = {
         "without a sandbox",
     ),
     "bug": (daemon(failures={"TaskEngine": "IndexError()"}), "daemon", P, "unexpected error in TaskEngine"),
+    "data file": (daemon(failing_jobs={"3f9a": "rows.csv is missing"}), "training", P, "job 3f9a: rows.csv is missing"),
     "other version": (peers(bob={"software": "0.2.0"}), "versions", N, "bob 0.2.0"),
 }
 
