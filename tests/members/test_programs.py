@@ -11,7 +11,10 @@ from node.app.continuing import continued
 from node.app.programs import Programs
 from node.app.proposing import ready_to_propose
 from node.base.codec import encode
+from node.edge.learning.model import load
+from node.edge.learning.modelfile import open_model
 from node.edge.learning.predict import judge
+from node.edge.learning.preparation import read_preparation
 from node.edge.learning.recipe import FILES_VARIABLE, program_in
 from node.edge.learning.shipped import shipped
 from node.engine.training.files import STARTS
@@ -101,3 +104,34 @@ async def test_a_member_runs_no_program_that_its_operator_did_not_allow():
         program = program_in(terms(source).recipe)
         Programs(other.folder).allow(program)
         Programs(other.folder).require_allowed(terms(source).recipe, "")
+
+
+BATCHNORM_FIRST = """
+from torch import nn
+
+def build_model(config):
+    return nn.Sequential(nn.BatchNorm1d(config["inputs"]), nn.Linear(config["inputs"], config["outputs"]))
+"""
+
+
+async def test_batchnorm_statistics_include_the_spread_between_members(monkeypatch, tmp_path):
+    """Column b is empty at m2, so its missing-value indicator is constant at each member but varies between them."""
+    async with Cluster(members=2, network="memory", settings={"learning": {"unconfined": True}}) as cluster:
+        job = await proposed(cluster, BATCHNORM_FIRST)
+        paths = [member.folder.root / "rows.csv" for member in cluster.running]
+        for member, path in zip(cluster.running, paths, strict=True):
+            source = random.Random(member.org)
+            rows = [(source.gauss(0, 1), source.gauss(0, 1) if member.org == "m1" else "") for _ in range(300)]
+            path.write_text("a,b,ill\n" + "".join(f"{a},{b},{int(a > 0)}\n" for a, b in rows))
+            Programs(member.folder).allow(program_in(terms(BATCHNORM_FIRST).recipe))
+            assert (await member.up.backend.approve(job, "rows.csv", "", b"")).accepted
+        await cluster.until(lambda: {one["state"] for one in seen(cluster, job)} == {"done"}, 60)
+        await cluster.until(lambda: all(one["model_path"] for one in seen(cluster, job)))
+        files = {await asyncio.to_thread(Path(one["model_path"]).read_bytes) for one in seen(cluster, job)}
+
+        (model,) = files
+        monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
+        preparation, parameters = open_model(model)
+        norm = load(read_preparation(preparation), parameters)[0]
+        assert (norm.running_mean[3].item(), norm.running_var[3].item()) == pytest.approx((0.5, 0.25), abs=1e-3)
+        assert judge(model, paths).accuracy > 0.9

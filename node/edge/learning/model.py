@@ -17,6 +17,7 @@ from torch import nn
 
 from node.base.ports import LearnerError
 from node.edge.learning.batches import Batches
+from node.edge.learning.batchnorm import adjusted_for_pooling
 from node.edge.learning.features import Matrix
 from node.edge.learning.hardware import prepare_for
 from node.edge.learning.instance import instance_of
@@ -114,7 +115,7 @@ def train(
         # For what a program draws itself, as dropout does.
         torch.manual_seed(int.from_bytes(hashlib.sha256(seed.encode()).digest()[:8], "big", signed=True))
         batches = Batches(recipe, features, labels, weights, seed, next(network.parameters()).device, progress)
-        with training_mode(network):
+        with training_mode(network), adjusted_for_pooling(network) if recipe.pools_statistics else nullcontext():
             if (own := own_function(recipe, "train")) is not None:
                 loss = _own_loop(own, recipe, network, batches, training_round)
             else:

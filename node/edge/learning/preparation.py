@@ -168,7 +168,7 @@ def width_of(recipe: Recipe) -> int:
 def pooled_layers(preparation: bytes) -> tuple[NormLayer, ...]:
     """The layers whose running statistics the job pools. Raises `LearnerError`."""
     plan = read_preparation(preparation)
-    if plan.recipe.start is None or plan.recipe.start.version == 1:
+    if not plan.recipe.pools_statistics:
         return ()
     lengths = {tensor.name: tensor.length for tensor in plan.layout}
     offsets = dict(zip(lengths, itertools.accumulate(lengths.values(), initial=0), strict=False))

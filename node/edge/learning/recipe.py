@@ -270,6 +270,11 @@ class Recipe(Part):
         return self.label.categories if isinstance(self.label, Categorical) else ()
 
     @property
+    def pools_statistics(self) -> bool:
+        """Whether the members pool their BatchNorm statistics rather than average them."""
+        return self.start is not None and self.start.version > 1
+
+    @property
     def reads_itself(self) -> bool:
         """Whether a program reads the data, in place of columns."""
         return not self.columns
