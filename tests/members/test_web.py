@@ -15,12 +15,12 @@ import pytest
 from node.app.entrance import Entrance, entrance_of
 from node.app.settings import Folder, Settings, SettingsError, Web, write_settings
 from node.base.codec import encode
-from node.base.types import OrgId
+from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.contracts.access import Ask, Grant
 from node.ledger.contracts.agreements import Operation, Terms
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose
-from node.ledger.contracts.training import JobTerms
+from node.ledger.contracts.training import Approve, JobTerms
 from node.local.plan import read_scenario
 from node.operator import OperatorServer
 from node.testing.cluster import Cluster
@@ -138,6 +138,24 @@ async def test_pages_show_the_ledger_escaped_under_a_strict_policy():
             assert EVIL not in text
             assert not re.search(r"<script(?![^>]* src=)|<style| style=| on[a-z]+=", text)
         assert html.escape(EVIL) in answers[2][2]
+
+
+async def test_a_job_of_three_at_version_1_names_the_absent_member_and_advises_the_upgrade():
+    async with Cluster(members=4, network="memory", protocol=1) as cluster, dashboard(cluster) as (member, _, browser):
+        terms = JobTerms("heart", "tests", ("m1", "m2", "m3"), 1, 2, b"{}", progress_deadline_ms=200)
+        id_ = (await member.submit("training", "propose", encode(terms))).receipt.transaction
+        approval = encode(Approve(id_, ZERO_DIGEST, 10))
+        await cluster["m3"].submit("training", "approve", approval)
+        await cluster.kill("m3")
+        assert "network upgrade" not in (await browser.open(f"/jobs/{id_.hex()}"))[2]
+        for org in ("m2", "m1"):
+            await cluster[org].submit("training", "approve", approval)
+        await cluster.until(lambda: member.up.backend.jobs(id_)[0]["upgrade_helps"])
+
+        _, _, text = await browser.open(f"/jobs/{id_.hex()}")
+
+        assert re.search("waits for [^<]*m3", text)
+        assert "lepton network upgrade" in text
 
 
 async def test_a_form_publishes_after_its_question_was_answered():
