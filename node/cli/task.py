@@ -217,7 +217,8 @@ async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:
                     told[org] = why
                     typer.echo(legible(f"without {org}: {why}", lines=False), err=True)
             await asyncio.sleep(WATCH_INTERVAL_S)
-        progress.update(bar, total=end["items"]["all"], completed=end["items"]["done"])
+        by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
+        progress.update(bar, total=end["items"]["all"], completed=end["items"]["done"], by=by)
     return end
 
 

@@ -271,4 +271,5 @@ def _seed(id_: Digest, task: Task, item: int) -> int | None:
 
 
 def _resources(amount: Amount) -> Resources:
-    return Resources(amount.cpu, amount.memory_mb << 20, amount.gpu)
+    # A member's own pool is negative when it has leased out more than its machines have now.
+    return Resources(max(0, amount.cpu), max(0, amount.memory_mb) << 20, max(0, amount.gpu))

@@ -1,5 +1,6 @@
 """The incremental JSON reader agrees with the strict one, wherever its window ends."""
 
+import gc
 import json
 
 import pytest
@@ -55,3 +56,13 @@ def test_a_number_is_not_cut_at_the_end_of_the_window(shift):
 def test_invalid_documents_are_rejected(content):
     with pytest.raises(ValueError, match=r"\w"):
         read(content)
+
+
+def test_validating_many_small_containers_starts_no_garbage_collections():
+    content = b'{"a":[%s]}' % b",".join([b"[%s[]]" % (b"[]," * 50_000)] * 2)
+    before = sum(generation["collections"] for generation in gc.get_stats())
+
+    read(content)
+
+    assert sum(generation["collections"] for generation in gc.get_stats()) - before < 10
+    assert gc.isenabled()

@@ -217,7 +217,8 @@ def _judge(context: Context, call: Judge) -> None:
             raise Rejected("bad-price", "An item takes up to a year, and some hundred ranges are run again at most.")
         if not is_text(one.fault, REASON_CHARACTERS_MAX):
             raise Rejected("bad-reason", "Say in one line what is wrong.")
-        if context.protocol >= 2 and not all(ranges.is_within(found, *span) for span in one.again):
+        # The codec decodes a tuple of any length.
+        if context.protocol >= 2 and not all(len(span) == 2 and ranges.is_within(found, *span) for span in one.again):
             raise Rejected("bad-range", f"A range to run again must be within the task's {found.terms.items} items.")
         place = RangeId(call.task, one.start)
         known = item_range(context, place)

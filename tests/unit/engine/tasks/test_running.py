@@ -30,7 +30,7 @@ class Hospital:
     def opened(self, key, data):
         return nullcontext(self._rows)
 
-    async def run(self, body, bytes_max=1 << 20):
+    async def run(self, body, bytes_max=1 << 20, pool=MACHINE):
         """Run ada's program, and return the result that she can fetch."""
         inputs = Inputs(name="p", source=f"import random, shutil\ndef run(item, data, config):\n    {body}")
         digests = map(bytes.fromhex, (inputs.program.digest, self.shelf.keep_input(inputs.model_dump_json().encode())))
@@ -40,7 +40,7 @@ class Hospital:
         store = InputStore(BOB, self.shelf, None, lambda _id: task)
         runner = RangeRunner(BOB, engine, store, self.shelf, self, Leaving(bytes_max, False), self.log.append)
         try:
-            await runner.run(RANGE, 1, task, Place("own", MACHINE), lambda _ms: None)
+            await runner.run(RANGE, 1, task, Place("own", pool), lambda _ms: None)
         finally:
             await engine.close()
         return self.shelf.run_result(RANGE).read_text()
@@ -83,3 +83,8 @@ async def test_noise_added_to_a_result_cannot_be_predicted_from_the_task(tmp_pat
         values.add(json.loads(await Hospital(tmp_path / name).run("return random.random()"))["items"][0]["value"])
 
     assert len(values) == 2
+
+
+async def test_a_member_that_leased_out_more_than_it_has_says_that_an_item_does_not_fit(hospital):
+    assert "An item needs 1 core" in await hospital.run("return 1", pool=Amount(-3, -500))
+    assert hospital.log == []

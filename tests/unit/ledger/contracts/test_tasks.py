@@ -300,7 +300,9 @@ def reported(protocol: int, items: int = 4, **changes: object) -> tuple[Contract
     return made, id_
 
 
-@pytest.mark.parametrize("span", [(-9, 1), (-1, 1), (0, 0), (2, -1), (4, 1), (0, 5), (2**63 - 1, 2**63 - 1)])
+@pytest.mark.parametrize(
+    "span", [(-9, 1), (-1, 1), (0, 0), (2, -1), (4, 1), (0, 5), (2**63 - 1, 2**63 - 1), (), (1,), (0, 1, 1)]
+)
 def test_a_range_to_run_again_must_be_within_the_task(span):
     made, id_ = reported(protocol=2)
     assert made.refused("ada", "judge", Judge(id_, (Judgement(1, BOB, 0, "wrong", (span,)),))) == "bad-range"
