@@ -1,4 +1,4 @@
-"""The upper levels of the state's Merkle tree, called the crown, which are held in memory.
+"""The top-level cache of the state's Merkle tree: the digests of its upper levels, held in memory.
 
 This module only stores digests; `node.ledger.tree` computes them.
 """
@@ -6,21 +6,21 @@ This module only stores digests; `node.ledger.tree` computes them.
 from collections.abc import Iterable
 
 LEVEL_BITS = 4
-"""How many bits of a key's hash select a part of a node."""
+"""How many bits of a key's hash select a node's child."""
 PARTS = 1 << LEVEL_BITS
 CROWN_LEVELS = 4
-"""With four levels, there are 65,536 nodes at the lowest, each with about fifteen of a million keys. It takes 2 MB."""
+"""The lowest of four levels has 65,536 nodes, with about 15 keys each per million keys. The cache takes 2 MB."""
 FIRST_BELOW = (PARTS**CROWN_LEVELS - 1) // (PARTS - 1)
 """The index of the first node at the lowest level. All nodes before it are branches."""
 _DIGEST_BYTES = 32
 CROWN_BYTES = _DIGEST_BYTES * (FIRST_BELOW + PARTS**CROWN_LEVELS)
 """The size of all digests."""
 CrownEntry = tuple[int, bytes]
-"""A node of the crown: its index and its digest."""
+"""A cached node: its index and digest."""
 
 
 class Crown:
-    """The upper levels of the state's tree. The root has index 0; the parts of node i begin at index 16 i + 1."""
+    """The upper levels of the state tree. The root has index 0; the children of node i start at index 16 i + 1."""
 
     __slots__ = ("digests",)
 
@@ -35,7 +35,7 @@ class Crown:
         return bytes(self.digests[at : at + _DIGEST_BYTES])
 
     def parts(self, index: int) -> bytes:
-        """The digests of a branch's parts, concatenated."""
+        """The concatenated digests of a branch's children."""
         at = _DIGEST_BYTES * (PARTS * index + 1)
         return bytes(self.digests[at : at + _DIGEST_BYTES * PARTS])
 

@@ -1,7 +1,7 @@
-"""Collects the transactions that a proposal names, and makes the whole block.
+"""Reassembles a block from a proposal by collecting the transactions that it lists.
 
-A transaction's id does not cover its signature, so the collected transactions can differ from those in the header's
-root. Then all are requested again, from the proposer only: another member could keep sending wrong ones.
+A transaction's id does not cover its signature, so the collected transactions may not match the header's root. In that
+case all are requested again, from the proposer only, because another member could keep sending wrong ones.
 """
 
 from collections.abc import Callable, Iterable
@@ -14,7 +14,7 @@ ATTEMPTS_MAX = 3
 
 
 @dataclass(slots=True)
-class _Wanted:
+class _PartialBlock:
     proposal: Proposal
     missing: dict[Digest, None] = field(default_factory=dict)
     """Ids, in the proposal's order."""
@@ -29,7 +29,7 @@ class Assembly:
         """`find` looks up transactions that this member already has."""
         self._find = find
         self._transactions_max = transactions_max
-        self._wanted: _Wanted | None = None
+        self._wanted: _PartialBlock | None = None
 
     @property
     def proposer(self) -> OrgId | None:
@@ -38,7 +38,7 @@ class Assembly:
 
     @property
     def is_misled(self) -> bool:
-        """Whether wrong transactions came, so that only the proposer's are accepted."""
+        """Whether mismatching transactions arrived, so that only the proposer's are accepted."""
         return self._wanted is not None and self._wanted.attempts > 0
 
     @property
@@ -55,10 +55,10 @@ class Assembly:
         """Start with a new proposal. Returns a description of the fault if it cannot be a block."""
         self._wanted = None
         if len(proposal.transactions) > self._transactions_max:
-            return f"names {len(proposal.transactions)} transactions, {self._transactions_max} at most fit a block"
+            return f"lists {len(proposal.transactions)} transactions; the limit is {self._transactions_max}"
         if len(set(proposal.transactions)) < len(proposal.transactions):
-            return "names a transaction twice"
-        self._wanted = _Wanted(proposal)
+            return "lists a transaction twice"
+        self._wanted = _PartialBlock(proposal)
         for id_ in proposal.transactions:
             held = self._find(id_)
             if held is not None:

@@ -1,7 +1,6 @@
-"""The shape of everything that runs beside consensus: training, transfers, snapshots, duties.
+"""The base class of services that run alongside consensus: training, transfers, snapshots and duties.
 
-The assembly keeps a member's capabilities in one list. It runs them, tells each of new blocks, lets peers ask what they
-serve, and shows their status.
+The daemon runs each capability, notifies it of new blocks, routes peers' requests to it, and reports its status.
 """
 
 import asyncio
@@ -14,7 +13,7 @@ from node.engine.exchange import Served
 
 
 class Capability:
-    """Does nothing by itself: a capability overrides what it needs."""
+    """All methods are no-ops by default; subclasses override what they need."""
 
     async def run(self) -> None:
         """Work until cancelled. Raises `OSError` if the disk fails, which ends the daemon.
@@ -24,15 +23,15 @@ class Capability:
         await asyncio.Event().wait()
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
-        """Look at a committed block. Must be quick, because votes wait; real work belongs in `run`.
+        """Handle a committed block. Must return quickly, because it delays voting; do slow work in `run`.
 
-        `writes` are the block's changes of the state; None if anything may have changed, as after a snapshot.
+        `writes` are the block's state changes, or None if anything may have changed, such as after a snapshot.
         """
 
     def served(self) -> Iterable[Served[Any]]:
-        """What peers may ask of it, and the rule that allows each request."""
+        """The peer requests that this capability handles, each with its authorisation check."""
         return ()
 
     def status(self) -> Mapping[str, Any]:
-        """Its part of `lepton status --json`: JSON values by names that no other capability uses."""
+        """JSON fields for `lepton status --json`. Keys must be unique across capabilities."""
         return {}

@@ -51,7 +51,7 @@ class ChainHead:
         self.time_ms = genesis.body.time_ms
         self._entries = view(state, membership.NAME)
         self._epoch = -1
-        self._take_over_members()
+        self._load_members()
         self.state_root = state_root(state)
         if chain.height() > 0:
             last = chain.block(chain.height())
@@ -64,13 +64,13 @@ class ChainHead:
         self._last = certified
         self._executed, self._bodies = {}, {}
         self.height, self.digest, self.time_ms = header.height, certified.block.digest, header.time_ms
-        self._take_over_members()
+        self._load_members()
         self.base = self._chain.base()
         # Do not read the database here: it may already be one block ahead.
         self.state_root = header.state_root
 
     def look_at_base(self) -> None:
-        """Read the lowest whole block again, after old blocks were deleted."""
+        """Reload the lowest unpruned height after pruning."""
         self.base = self._chain.base()
 
     @property
@@ -87,16 +87,16 @@ class ChainHead:
         return self.members if is_known else None
 
     def is_named(self, org: OrgId, height: Height) -> bool:
-        """Whether the ledger names the organisation for a fault at this height or above."""
+        """Whether the ledger records a fault of the organisation at this height or above."""
         prefix = f"evidence/fault/{org}/".encode()
         return any(int(key[len(prefix) :].split(b"/")[0]) >= height for key, _ in self._state.scan(prefix))
 
     @property
     def cel_version(self) -> str:
-        """The version of CEL that decides the conditions of contracts in the next block."""
+        """The CEL version that evaluates contract conditions in the next block."""
         return self._adopted or self.parameters.cel_version
 
-    def _take_over_members(self) -> None:
+    def _load_members(self) -> None:
         self._adopted = membership.cel_version_at(self._entries, Height(self.height + 1))
         self.protocol = protocol.in_force(self._state)
         self.members: MemberSet = members_at_head(self._state)
@@ -144,8 +144,8 @@ class ChainHead:
     def find_transaction(self, id_: Digest) -> Transaction | None:
         """A transaction in one of the executed candidates."""
         for bodies in self._bodies.values():
-            if (found := bodies.get(id_)) is not None:
-                return found
+            if (transaction := bodies.get(id_)) is not None:
+                return transaction
         return None
 
     def _position(self, time_ms: int, author: OrgId) -> Position:

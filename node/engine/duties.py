@@ -1,7 +1,7 @@
-"""Submits what this member owes the ledger without being asked.
+"""Submits the transactions that a member sends automatically.
 
-That a candidate has caught up with the chain, and that the operator recovered a member whose vote log was lost, is told
-until the ledger shows it. Evidence of others' faults and their newer cards are told once.
+Two are retried until the ledger records them: that a candidate has caught up, and that the operator recovered a member
+after its vote log was lost. Evidence of other members' faults, and their newer cards, are submitted once.
 """
 
 import asyncio
@@ -21,19 +21,19 @@ from node.ledger.system import quorums
 
 WAITING_MAX = 64
 LOOK_S = 2.0
-"""Time between two checks when no blocks come: what a peer says of its chain is told by no block."""
+"""The polling interval. Peers' tips can change without a new block."""
 
 
 class Tell(Protocol):
-    """`Submitter.tell`."""
+    """The signature of `Submitter.tell`."""
 
     def __call__(self, contract: str, method: str, payload: bytes, about: Hashable = None) -> Awaitable[None]:
-        """Submit what the ledger does not show."""
+        """Submit a call that the ledger has not recorded yet."""
         ...
 
 
 class Duties(Capability):
-    """The duties of one member."""
+    """The capability that submits these transactions."""
 
     def __init__(
         self,
@@ -60,41 +60,41 @@ class Duties(Capability):
         self._changed = asyncio.Event()
 
     def owe(self, contract: str, method: str, call: Any) -> None:
-        """Submit a call soon, once. Where too many wait, the oldest is dropped."""
+        """Queue a call to be submitted once. If the queue is full, the oldest call is dropped."""
         self._waiting.append((contract, method, encode(call)))
         self._changed.set()
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
-        """Look again."""
+        """Wake `run`."""
         self._changed.set()
 
     async def run(self) -> None:
-        """Look after each block, until cancelled."""
+        """Submit whatever is due after each block, until cancelled."""
         while True:
             self._changed.clear()
             while self._waiting:
                 await self._tell(*self._waiting.popleft())
-            await self._tell_recovery()
-            await self._tell_ready()
+            await self._report_recovery()
+            await self._report_ready()
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_S):
                     await self._changed.wait()
 
-    async def _tell_recovery(self) -> None:
+    async def _report_recovery(self) -> None:
         silence = self._silence()
         if silence is None or silence.recovered_at is None:
             return
         if self._membership.get(f"recovered/{self._org}/{silence.recovered_at:020d}") is None:
             await self._tell(membership.NAME, "recovered", encode(Recovered(silence.recovered_at)))
 
-    async def _tell_ready(self) -> None:
+    async def _report_ready(self) -> None:
         admitted = candidate_since(self._state, self._org)
         if admitted is not None and not self._is_behind():
             await self._tell(membership.NAME, "ready", encode(Ready(*self._head())), about=admitted)
 
 
 def candidate_since(state: StateReader, org: OrgId) -> Height | None:
-    """Since when the organisation is a candidate that has not told that it is ready; None if it is not."""
+    """The height at which the organisation became a candidate; None unless it has yet to report that it is ready."""
     entries = view(state, membership.NAME)
     standing = membership.standing_of(entries, org)
     if standing is None or standing.state is not State.CANDIDATE:

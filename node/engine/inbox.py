@@ -15,13 +15,13 @@ from node.engine.replica_io import Input, OwnInput, PeerSent
 
 MESSAGES_PER_PEER_MAX = 4_096
 BYTES_PER_PEER_MAX = 16 << 20
-"""More messages of one peer are dropped. Peers repeat what matters."""
+"""A peer's messages beyond these limits are dropped. Peers resend important messages."""
 WINDOW = 256
 
 _VOTES = frozenset(get_args(PeerMessage).index(kind) for kind in (Vote, RoundChange))
 
 
-class _Row:
+class _FairQueue:
     """A queue with a window for each peer."""
 
     def __init__(self) -> None:
@@ -65,8 +65,8 @@ class Inbox:
     """The inputs that the replica has not processed yet."""
 
     def __init__(self) -> None:
-        self._votes = _Row()
-        self._rest = _Row()
+        self._votes = _FairQueue()
+        self._rest = _FairQueue()
         self._messages: dict[OrgId, int] = {}
         self._bytes: dict[OrgId, int] = {}
 
@@ -79,16 +79,16 @@ class Inbox:
         if messages >= MESSAGES_PER_PEER_MAX or size > BYTES_PER_PEER_MAX:
             return False
         self._messages[peer], self._bytes[peer] = messages + 1, size
-        row = self._votes if message and message[0] in _VOTES else self._rest
-        row.put(PeerSent(peer, message))
+        queue = self._votes if message and message[0] in _VOTES else self._rest
+        queue.put(PeerSent(peer, message))
         return True
 
     def put_own(self, item: OwnInput) -> None:
-        """Add an input of this member itself. These have no limit."""
+        """Add a local input. Local inputs are not limited."""
         self._rest.put_own(item)
 
     def take(self) -> Input:
-        """The next one. Raises `IndexError` when there is none."""
+        """Remove and return the next input. Raises `IndexError` if there is none."""
         item = (self._votes or self._rest).take()
         if isinstance(item, PeerSent):
             self._messages[item.peer] -= 1
@@ -97,7 +97,7 @@ class Inbox:
 
     def drop(self, peer: OrgId) -> None:
         """Drop all messages of a peer."""
-        for row in (self._votes, self._rest):
-            row.drop(peer)
+        for queue in (self._votes, self._rest):
+            queue.drop(peer)
         self._messages.pop(peer, None)
         self._bytes.pop(peer, None)

@@ -68,7 +68,7 @@ OnEvidence = Callable[[Statement, Statement], None]
 
 
 class SubmissionRefused(Exception):
-    """The mempool refused a transaction, or dropped it for good. `code` and the text say why."""
+    """The mempool rejected a transaction or dropped it permanently. `code` is the error code."""
 
     def __init__(self, code: str, reason: str) -> None:
         super().__init__(reason)
@@ -108,8 +108,8 @@ class Engine:
         self._alarm: asyncio.TimerHandle | None = None
         self._alarm_at: int | None = None
         """The `wake_at` for which the alarm is set."""
-        self._rung = False
-        self._words: deque[asyncio.Future[None]] = deque()
+        self._tick_due = False
+        self._commands: deque[asyncio.Future[None]] = deque()
         self._admission: dict[Digest, list[asyncio.Future[SubmissionRefused | None]]] = {}
         self._finality: dict[Digest, list[asyncio.Future[TransactionRecord | SubmissionRefused]]] = {}
         self._new_base: tuple[NewBase, asyncio.Future[bool]] | None = None
@@ -118,7 +118,7 @@ class Engine:
         """The transport's `OnMessage`."""
         if not self._guard.admits(peer, message):
             verdict = self._guard.judge(peer, message, self._clock.now().mono_ms)
-            self._carry_out(verdict.cut)
+            self._ban(verdict.cut)
             if not verdict.admitted:
                 return
         if self._inbox.put(peer, message):
@@ -127,12 +127,12 @@ class Engine:
     def peer_broke(self, peer: OrgId, reason: str) -> None:
         """The transport closed the peer's stream because of a violation of the framing protocol."""
         now_ms = self._clock.now().mono_ms
-        self._carry_out(self._guard.fault(peer, guard.BROKE_PROTOCOL_SCORE, reason, now_ms))
+        self._ban(self._guard.fault(peer, guard.BROKE_PROTOCOL_SCORE, reason, now_ms))
 
     def blame(self, peer: OrgId, reason: str) -> None:
-        """A peer sent false data on the bulk connection."""
+        """Record that a peer sent invalid data on the bulk connection."""
         self._on_fault(peer, reason)
-        self._carry_out(self._guard.fault(peer, guard.FAULT_SCORE, reason, self._clock.now().mono_ms))
+        self._ban(self._guard.fault(peer, guard.FAULT_SCORE, reason, self._clock.now().mono_ms))
 
     def conduct(self, peer: OrgId) -> guard.Conduct | None:
         """The peer's faults since the start; None if there are none."""
@@ -142,7 +142,7 @@ class Engine:
         """The transport's `OnLink`."""
         self._put(LinkChanged(peer, up))
         if up:
-            self._carry_out(self._guard.linked(peer, self._clock.now().mono_ms))
+            self._ban(self._guard.linked(peer, self._clock.now().mono_ms))
 
     async def submit(self, transactions: tuple[Transaction, ...]) -> list[SubmissionRefused | None]:
         """Give signed transactions to the mempool. Returns for each the refusal, or None if it was accepted."""
@@ -153,12 +153,12 @@ class Engine:
         self._put(Submitted(transactions))
         return await asyncio.gather(*waiters)
 
-    async def tell(self, word: HaltAt | EndSilence) -> None:
+    async def tell(self, command: HaltAt | EndSilence) -> None:
         """Give the replica an operator's command. Returns when it has been processed."""
-        followed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._words.append(followed)
-        self._put(word)
-        await followed
+        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._commands.append(done)
+        self._put(command)
+        await done
 
     async def final(self, id_: Digest) -> TransactionRecord:
         """Wait until the transaction is in a block. Use a time-out, because that may never happen.
@@ -211,8 +211,8 @@ class Engine:
             self._set_alarm(now)
             while True:
                 for _ in range(INPUTS_PER_TURN):
-                    if self._rung:
-                        self._rung = False
+                    if self._tick_due:
+                        self._tick_due = False
                         item: Input = Tick()
                     elif self._inbox:
                         item = self._inbox.take()
@@ -244,12 +244,12 @@ class Engine:
         self._alarm_at, self._alarm = wake_at, None
         if wake_at is not None:
             after_s = max(0, wake_at - now.mono_ms) / 1000
-            self._alarm = asyncio.get_running_loop().call_later(after_s, self._ring)
+            self._alarm = asyncio.get_running_loop().call_later(after_s, self._on_alarm)
 
-    def _ring(self) -> None:
+    def _on_alarm(self) -> None:
         # The timer can fire slightly early. Then nothing is due yet, and it is set again.
         self._alarm = self._alarm_at = None
-        self._rung = True
+        self._tick_due = True
         self._ready.set()
 
     async def _take(self, item: Input, now: Instant) -> bool:
@@ -265,7 +265,7 @@ class Engine:
             given, written = inputs.popleft()
             effects = self.replica.step(given, now=now)
             if written is not None:
-                await self._tell(written)
+                await self._notify(written)
             for effect in effects:
                 if isinstance(effect, Send):
                     self._transport.send(effect.peer, effect.message)
@@ -284,7 +284,7 @@ class Engine:
         if isinstance(item, Rebased):
             self._on_commit(self.replica.height, None)
         if isinstance(item, HaltAt | EndSilence):
-            _resolve(self._words.popleft(), None)
+            _resolve(self._commands.popleft(), None)
         return sent
 
     async def _replace(self) -> bool:
@@ -308,9 +308,9 @@ class Engine:
         passed_on = isinstance(item, PeerSent) and guard.kind_of(item.message) == guard.TRANSACTIONS
         score = guard.PASSED_ON_SCORE if passed_on else guard.FAULT_SCORE
         self._on_fault(fault.peer, fault.reason)
-        self._carry_out(self._guard.fault(fault.peer, score, fault.reason, self._clock.now().mono_ms))
+        self._ban(self._guard.fault(fault.peer, score, fault.reason, self._clock.now().mono_ms))
 
-    def _carry_out(self, cut: guard.Cut | None) -> None:
+    def _ban(self, cut: guard.Cut | None) -> None:
         if cut is not None:
             self._inbox.drop(cut.peer)
             self._on_cut(cut)
@@ -336,10 +336,10 @@ class Engine:
 
     def _refuse(self, refused: Refused, *, is_lost: bool) -> None:
         refusal = SubmissionRefused(refused.code, refused.reason)
-        handing_in = self._admission.pop(refused.transaction, [])
-        for waiter in handing_in:
+        submitters = self._admission.pop(refused.transaction, [])
+        for waiter in submitters:
             _resolve(waiter, refusal)
-        if is_lost and not handing_in:
+        if is_lost and not submitters:
             for included in self._finality.get(refused.transaction, ()):
                 _resolve(included, refusal)
 
@@ -348,8 +348,8 @@ class Engine:
         if block.durable:
             await self._vote_log.forget(block.certified.block.header.height)
 
-    async def _tell(self, block: CommitBlock) -> None:
-        """Notify those that wait for the block's transactions, and call `on_commit`."""
+    async def _notify(self, block: CommitBlock) -> None:
+        """Resolve the futures that wait for the block's transactions, and call `on_commit`."""
         height = block.certified.block.header.height
         for index, receipt in enumerate(block.receipts):
             for waiter in self._finality.get(receipt.transaction, ()):

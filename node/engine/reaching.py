@@ -1,7 +1,7 @@
-"""Finds out whether others can dial this member: from inside its own network nobody can tell.
+"""Checks whether peers can connect to this member, which it cannot test from inside its own network.
 
-The member asks a peer to try. The peer dials only the addresses on the asker's card, and tells only at which of them
-somebody proved to be the asker.
+The member asks a peer to dial back. The peer dials only the addresses on the requester's card, and reports only those
+that authenticated as the requester.
 """
 
 import asyncio
@@ -20,34 +20,34 @@ from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
 
 FIRST_S = 5.0
-"""The links need a moment after the start."""
+"""The delay before the first check, so that links can come up."""
 ASK_S = 60.0
 ASK_AGAIN_S = 3_600.0
-"""Time until the next question, after one that found this member."""
+"""The interval after a successful check."""
 EACH_MS = 30_000
-"""A peer that asks again sooner is refused."""
+"""The minimum interval between two requests from one peer."""
 DIAL_S = 3.0
 ADDRESSES_MAX = 4
 ANSWER_BYTES_MAX = 4 << 10
 
 Proves = Callable[[str, Collection[bytes], float], Awaitable[bool]]
-"""(address, certificates, timeout_s): whether who answers there proves to hold one of the certificates."""
+"""(address, certificates, timeout_s): whether the server at the address authenticates with one of the certificates."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReachRequest:
-    """Asks a peer to dial the sender. One chunk: `Reached`."""
+    """Asks a peer to dial the sender. The response is a single `Reached`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reached:
-    """The addresses at which the peer found the asker."""
+    """The addresses at which the peer reached the requester."""
 
     addresses: tuple[str, ...]
 
 
 class Reaching(Capability):
-    """Asks whether this member can be reached, and answers others."""
+    """Runs reachability checks for this member, and serves those of its peers."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class Reaching(Capability):
         self._fetcher = fetcher
         self._peers = peers
         self._proves = proves
-        self._found: dict[OrgId, tuple[str, ...]] = {}
+        self._reached_by: dict[OrgId, tuple[str, ...]] = {}
         self._until_ms: dict[OrgId, int] = {}
 
     def served(self) -> Iterable[Served[Any]]:
@@ -71,30 +71,30 @@ class Reaching(Capability):
         return [Served(ReachRequest, lambda asker, request: None, self._dial)]
 
     def status(self) -> Mapping[str, Any]:
-        """At which of this member's addresses each peer found it, by the peers' last answers."""
-        return {"reached_by": {peer: list(addresses) for peer, addresses in self._found.items()}}
+        """The addresses at which each peer last reached this member."""
+        return {"reached_by": {peer: list(addresses) for peer, addresses in self._reached_by.items()}}
 
     async def run(self) -> None:
-        """Ask one peer after the other."""
+        """Ask the peers in turn, until cancelled."""
         await asyncio.sleep(FIRST_S)
         for turn in count():
             peers = sorted(self._peers())
-            found = bool(peers) and await self.ask(peers[turn % len(peers)])
-            await asyncio.sleep(ASK_AGAIN_S if found else ASK_S)
+            reached = bool(peers) and await self.ask(peers[turn % len(peers)])
+            await asyncio.sleep(ASK_AGAIN_S if reached else ASK_S)
 
     async def ask(self, peer: OrgId) -> bool:
-        """Ask this peer to dial. Returns whether it found this member."""
+        """Ask a peer to dial back. Returns whether it reached this member."""
         try:
             answer = await self._fetcher.ask(ChunkSource(peer), ReachRequest(), ANSWER_BYTES_MAX)
-            self._found[peer] = decode(Reached, answer).addresses
+            self._reached_by[peer] = decode(Reached, answer).addresses
         except (LinkError, BadChunk, DecodeError):
-            self._found.pop(peer, None)
-        return bool(self._found.get(peer))
+            self._reached_by.pop(peer, None)
+        return bool(self._reached_by.get(peer))
 
     async def _dial(self, asker: OrgId, request: ReachRequest) -> Chunks:
         now_ms = self._clock.now().mono_ms
         if now_ms < self._until_ms.get(asker, now_ms):
-            raise BulkRefused(f"this member dials {asker} once in {EACH_MS // 1000} s")
+            raise BulkRefused(f"{asker} may request only one reachability check every {EACH_MS // 1000} s")
         self._until_ms[asker] = now_ms + EACH_MS
         card = membership.card_of(self._membership, asker)
         addresses = () if card is None else card.body.addresses[:ADDRESSES_MAX]

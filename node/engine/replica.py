@@ -155,10 +155,10 @@ class Replica(ReplicaMessages):
             self._tell_mempool(mempool.OwnTransaction(transaction))
 
     def _hold_against_log(self, certified: CertifiedBlock) -> None:
-        """Stop signing if the block has a signature of this member that is missing from its vote log.
+        """Stop signing if the block has a signature by this member that is missing from its vote log.
 
-        Then an old log was restored, or another daemon uses the same key. Other votes may be missing, too, so this is
-        treated like a lost log.
+        This means that an old log was restored, or that another daemon uses the same key. Other votes may be missing
+        too, so the log is treated as lost.
         """
         for certificate in (certified.block.last_certificate, certified.certificate):
             if certificate is None or self._permit.knows(certificate.height):

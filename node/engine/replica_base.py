@@ -161,7 +161,7 @@ class ReplicaBase(ABC):
 
     @property
     def tips(self) -> Mapping[OrgId, Tip]:
-        """What each linked peer last said of its chain."""
+        """The latest tip announced by each linked peer."""
         return self._gossip.tips
 
     def is_behind(self, blocks: int) -> bool:
@@ -205,12 +205,12 @@ class ReplicaBase(ABC):
 
     @property
     def recovery_refusal(self) -> str | None:
-        """Why `EndSilence` would be ignored now; None if it would be followed."""
+        """Why `EndSilence` would be ignored now; None if it would take effect."""
         return self._permit.recovery_refusal(self.height, self.tips)
 
     @property
     def halt_at(self) -> Height | None:
-        """The height above which this member agrees on nothing."""
+        """The height after which this member stops applying and voting on blocks."""
         return self._permit.halt_at
 
     def may_reach(self, height: Height) -> bool:
@@ -219,7 +219,7 @@ class ReplicaBase(ABC):
 
     @property
     def is_halted(self) -> bool:
-        """Whether no block may follow the last one here: the operator's halt, or rules that this software lacks."""
+        """Whether this member accepts no further blocks, because of the operator's halt or an unsupported version."""
         return self._permit.is_halted(self._head.height) or self.why_unfit is not None
 
     @property
@@ -229,7 +229,7 @@ class ReplicaBase(ABC):
 
     @property
     def why_unfit(self) -> str | None:
-        """Why this member does not vote though nobody halted it, for its operator."""
+        """Why this software cannot execute the next block, for the operator; None if it can."""
         return self._permit.why_unfit(self._head.cel_version, self._head.protocol)
 
     def _tell_consensus(self, item: consensus.Input) -> None:
@@ -243,7 +243,7 @@ class ReplicaBase(ABC):
 
     @abstractmethod
     def _step_consensus(self, item: consensus.Input) -> None:
-        """Give the consensus this input and perform its effects; a layer above does."""
+        """Step the consensus and perform its effects. Implemented by `ReplicaEffects`."""
 
     @abstractmethod
     def _step_gossip(self, item: gossip.Input) -> None: ...
@@ -254,7 +254,7 @@ class ReplicaBase(ABC):
     def _make_mempool(self) -> mempool.Mempool:
         return mempool.Mempool(
             check=self._check_transaction,
-            renew=self._signed_anew,
+            renew=self._resign,
             companions=lambda transaction: companions(self._state, transaction),
         )
 
@@ -270,7 +270,7 @@ class ReplicaBase(ABC):
     def _find_transaction(self, id_: Digest) -> Transaction | None:
         return self._mempool.get(id_) or self._assembly.find(id_) or self._head.find_transaction(id_)
 
-    def _signed_anew(self, transaction: Transaction) -> Transaction | None:
+    def _resign(self, transaction: Transaction) -> Transaction | None:
         """Sign this member's transaction again with its current key. The id stays: it does not cover the signature."""
         key = self._head.members.keys.get(self._org)
         signer = None if key is None or transaction.body.org != self._org else self.keyring.signer(key)

@@ -43,7 +43,7 @@ class ReplicaBlocks(ReplicaBase):
         try:
             self._head.execute(block)
         except InvalidBlock as error:
-            self._effects.append(PeerFault(author, f"its block of height {block.header.height} is false: {error}"))
+            self._effects.append(PeerFault(author, f"its block {block.header.height} is invalid: {error}"))
             return
         self._tell_consensus(consensus.BlockExecuted(block))
 
@@ -55,7 +55,7 @@ class ReplicaBlocks(ReplicaBase):
         try:
             executed = self._head.check_certified(certified)
         except InvalidBlock as error:
-            reason = f"its block {certified.block.header.height} is false: {error}"
+            reason = f"its block {certified.block.header.height} is invalid: {error}"
             self._tell_gossip(gossip.BlockRefused(apply.peer, reason))
             return
         self._commit(executed, certified.certificate, durable=not apply.followed)

@@ -70,7 +70,7 @@ class EndSilence:
 
 
 OwnInput = Submitted | LinkChanged | HaltAt | EndSilence | HoldBlocks | Rebased | Pruned
-"""Inputs from this member itself, as opposed to peers, disk and clock."""
+"""Local inputs, as opposed to those from peers, the disk and the clock."""
 Input = Started | PeerSent | BlockStored | Tick | OwnInput
 
 
@@ -91,7 +91,7 @@ class KeepSilent:
 
 @dataclass(frozen=True, slots=True)
 class LoseVotes:
-    """Move the vote log away before any later effect, because it lacks votes that this member has signed."""
+    """Set the vote log aside before any later effect, because it lacks votes that this member has signed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +115,7 @@ class CommitBlock:
 
 @dataclass(frozen=True, slots=True)
 class SyncBlocks:
-    """Sync the committed blocks before any later effect: the last of them came with `durable` unset."""
+    """Sync the committed blocks before any later effect. Needed when the last one was not `durable`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,15 +43,15 @@ class ReplicaMessages(ReplicaEffects):
     """Processes the messages of peers."""
 
     def _receive(self, peer: OrgId, data: bytes) -> None:
-        if self._is_unasked(peer, data):
+        if self._is_unsolicited(peer, data):
             return
-        if _is_padded(data):
-            self._effects.append(PeerFault(peer, "sent more transactions than so many bytes can be"))
+        if _overstates_count(data):
+            self._effects.append(PeerFault(peer, "sent a transaction count too large for the message"))
             return
         try:
             message: PeerMessage = self._read(MESSAGE, data)
         except DecodeError as error:
-            self._effects.append(PeerFault(peer, f"sent bytes that are no message: {error}"))
+            self._effects.append(PeerFault(peer, f"sent a malformed message: {error}"))
             return
         match message:
             case Proposal() | Vote() | RoundChange() | PreparedBlock():
@@ -80,7 +80,7 @@ class ReplicaMessages(ReplicaEffects):
             case _:
                 assert_never(message)
 
-    def _is_unasked(self, peer: OrgId, data: bytes) -> bool:
+    def _is_unsolicited(self, peer: OrgId, data: bytes) -> bool:
         """Whether these are blocks or transactions that were not requested.
 
         They are dropped without decoding. Decoding 2 MiB takes a quarter of a second, so a flood of them would leave no
@@ -100,7 +100,7 @@ class ReplicaMessages(ReplicaEffects):
             try:
                 transaction = self._read(Transaction, form)
             except DecodeError as error:
-                self._effects.append(PeerFault(peer, f"sent bytes that are no transaction: {error}"))
+                self._effects.append(PeerFault(peer, f"sent a malformed transaction: {error}"))
                 return
             self._tell_mempool(mempool.PeerTransaction(peer, transaction))
 
@@ -148,7 +148,7 @@ class ReplicaMessages(ReplicaEffects):
         if not self._quota.has(peer, now_ms):
             # Without an answer the peer soon asks another member.
             return
-        found: list[Transaction] = []
+        bodies: list[Transaction] = []
         size = 0
         for id_ in dict.fromkeys(request.ids[: self._head.parameters.block_transactions_max]):
             # Two transactions with one id can have different signatures. Prefer the one in a proposed block.
@@ -156,12 +156,12 @@ class ReplicaMessages(ReplicaEffects):
             if transaction is None:
                 continue
             size += len(transaction.encoded)
-            if found and size > ANSWER_BYTES_MAX:
+            if bodies and size > ANSWER_BYTES_MAX:
                 break
-            found.append(transaction)
-        if found:
-            self._quota.take(peer, len(found), size, now_ms)
-            self._send(peer, BodiesResponse(tuple(found)))
+            bodies.append(transaction)
+        if bodies:
+            self._quota.take(peer, len(bodies), size, now_ms)
+            self._send(peer, BodiesResponse(tuple(bodies)))
 
     def _search(self, input: consensus.RecoveryInput) -> None:
         """Continue the search for the first height at which this member may sign, if it has lost its vote log."""
@@ -184,7 +184,7 @@ class ReplicaMessages(ReplicaEffects):
         self._tell_consensus(consensus.SignFrom(silence.until))
 
 
-def _is_padded(data: bytes) -> bool:
+def _overstates_count(data: bytes) -> bool:
     """Whether a message claims more transactions than fit its size.
 
     Otherwise 2 MiB could claim half a million empty ones, which take a second to decode.

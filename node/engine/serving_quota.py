@@ -8,10 +8,10 @@ slow down members that catch up, because applying a block takes them several tim
 from node.base.types import OrgId
 
 WORK_PER_S = 20_000
-"""Blocks and transactions for each peer in the long run. They take a fifth of a slow CPU core; a member that catches up
-applies a quarter of that."""
+"""The sustained rate of blocks plus transactions per peer. It costs a fifth of a slow CPU core, and is four times what
+a member can apply while catching up."""
 BYTES_PER_WORK = 2 << 10
-"""This many bytes count like one more transaction, because long ones take longer to send."""
+"""This many bytes count as one more transaction, because large ones take longer to send."""
 AHEAD_MS_MAX = 1_000
 """A peer may use its quota this far in advance."""
 

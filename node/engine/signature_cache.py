@@ -16,7 +16,7 @@ class VerifiedSignatures:
         self._good: dict[bytes, None] = {}
 
     def __call__(self, public_key: bytes, message: bytes, signature: bytes) -> bool:
-        """Whether the signature holds."""
+        """Whether the signature is valid."""
         # The mark is unique only for parts of fixed size, so check the sizes first.
         if len(public_key) != 32 or len(signature) != 64:
             return False
@@ -29,7 +29,7 @@ class VerifiedSignatures:
         return True
 
     def signed_here(self, public_key: bytes, message: bytes, signature: bytes) -> None:
-        """This member has made the signature with the private half of the key."""
+        """Cache a signature that this member has just made."""
         self._remember(signature_mark(public_key, message, signature))
 
     def _remember(self, mark: bytes) -> None:
@@ -46,7 +46,7 @@ class OwnSignatures:
         self._verified = verified
 
     def signer(self, public_key: PublicKey) -> Signer | None:
-        """What signs as this public key."""
+        """The signer for this public key; None if the keyring lacks it."""
         signer = self._keyring.signer(public_key)
         return None if signer is None else _OwnSigner(signer, self._verified)
 

@@ -1,7 +1,7 @@
 """Decides whether this member may sign at a height.
 
-It may not after it has lost its vote log, until it is certain that it signed nothing there (`core.consensus.recovery`),
-nor above the height at which the operator halts it.
+Signing is forbidden above the operator's halt height. After the vote log is lost, it is also forbidden at every height
+where the member may already have signed (see `core.consensus.recovery`).
 """
 
 from collections.abc import Mapping
@@ -62,8 +62,8 @@ class SigningPermit:
         if cel_version == self._cel_version:
             return None
         return (
-            f"the network decides contracts by CEL {cel_version}, and here {self._cel_version} is installed; "
-            f"another version may decide otherwise: install cel-expr-python {cel_version} and start the daemon again"
+            f"the network evaluates contracts with CEL {cel_version}, but {self._cel_version} is installed "
+            f"and may give different results: install cel-expr-python {cel_version} and start the daemon again"
         )
 
     def search(self, input: consensus.RecoveryInput, now: Instant) -> list[consensus.RecoveryEffect]:
@@ -82,8 +82,8 @@ class SigningPermit:
         """Treat the vote log as missing, because it lacks votes that this member has signed."""
         self.silence, self._recovery = None, self._begin_search()
         self._lost = (
-            "lacked own signatures that are on the chain, and is put aside (it came from a backup, or another daemon "
-            "has these keys: end one)"
+            "was set aside because it lacks votes by this member that are on the ledger (either it came from a "
+            "backup, or another daemon uses the same keys and must be stopped)"
         )
 
     def fall_silent(self, silence: Silence) -> None:
@@ -97,10 +97,10 @@ class SigningPermit:
         A single peer with a higher tip is reason enough: if it is right, this member could sign a height twice.
         """
         if not self.is_silent(Height(head + 1)):
-            return "this member is not silent: there is nothing to recover"
+            return "this member is already allowed to vote: there is nothing to recover"
         org = max(tips, key=lambda org: tips[org].height, default=None)
         if org is not None and tips[org].height > head:
-            return f"this member is at height {head}, and {org} says {tips[org].height}: wait until it has caught up"
+            return f"this member is at height {head}, but {org} reports {tips[org].height}: wait until it catches up"
         return None
 
     def why_silent(self, head: Height, members: MemberSet, tips: Mapping[OrgId, Tip]) -> str | None:
@@ -109,10 +109,10 @@ class SigningPermit:
             return None
         stuck = self._recovery_advice(head, members, tips)
         if self.silence is not None:
-            return f"the vote log was lost, and below height {self.silence.until} this member may have signed{stuck}"
+            return f"the vote log was lost; to avoid voting twice, voting resumes at height {self.silence.until}{stuck}"
         answered = 0 if self._recovery is None else self._recovery.answered
         needed = members.quorum - 1
-        return f"the vote log {self._lost}: {answered} of {needed} other members have said how far they are{stuck}"
+        return f"the vote log {self._lost}: {answered} of {needed} required peers have reported their height{stuck}"
 
     def _recovery_advice(self, head: Height, members: MemberSet, tips: Mapping[OrgId, Tip]) -> str:
         """Suggest `lepton recover`, which risks a double vote, only if the chain is known to wait for this member.
@@ -129,5 +129,5 @@ class SigningPermit:
                 "import a newer ledger (lepton chain import); use lepton recover only if nobody did"
             )
         if all(org in tips for org in others):
-            return "; the chain cannot go on without this member: lepton recover"
+            return "; the network has no quorum without this member. To resume voting, run: lepton recover"
         return ""

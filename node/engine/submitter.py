@@ -1,7 +1,7 @@
-"""Creates and signs this member's transactions, and submits again what the ledger does not show.
+"""Creates and signs this member's transactions, and retries calls that the ledger has not recorded.
 
-Nonces continue from the last used one, which is kept on disk: a transaction that was pending when the process died must
-not share its nonce with a new one. Each start also skips some nonces, because a power loss may undo the last write.
+The last used nonce is persisted, so that a transaction that was pending when the process died does not share its nonce
+with a new one. Each start also skips some nonces, because a power loss may undo the last write.
 """
 
 from collections.abc import Awaitable, Callable, Hashable, Sequence
@@ -23,18 +23,18 @@ from node.engine.loop import SubmissionRefused
 VALID_MS = 600_000
 AGAIN_FIRST_MS = 4_000
 AGAIN_MAX_MS = VALID_MS // 2
-"""A call that was refused is submitted again after `AGAIN_FIRST_MS`. The time doubles up to this."""
+"""A rejected call is retried after `AGAIN_FIRST_MS`, with exponential back-off up to this limit."""
 
 
 @dataclass(slots=True)
-class _Told:
-    """The last transaction about something that the ledger should show."""
+class _Attempt:
+    """The latest attempt to get a call onto the ledger."""
 
     at_ms: int
     again_ms: int
     """How long to wait after a refusal."""
     id: Digest | None = None
-    """None where the transaction was not taken."""
+    """None if the mempool rejected the transaction."""
 
 
 class Submitter:
@@ -57,11 +57,13 @@ class Submitter:
         last: int,
         keep: Callable[[int], None],
     ) -> None:
-        """`key_in_force()` is this organisation's node key on the ledger, `highest_nonce()` its highest nonce there.
+        """Create a submitter.
 
-        `head_time_ms()` is the last block's time. `hand_in` says of each transaction why it was not taken, or None.
-        `find` returns the chain's record of a transaction; `is_waiting` says whether it may still get into a block.
-        `last` is the highest nonce that was given to `keep` before this start, 0 for none.
+        - `key_in_force()` and `highest_nonce()` return this organisation's node key and highest nonce on the ledger.
+        - `head_time_ms()` returns the last block's time.
+        - `hand_in` submits transactions, and returns a refusal or None for each.
+        - `find` returns a committed transaction's record, and `is_waiting` whether a transaction is still pending.
+        - `keep` persists the last used nonce. `last` is the value persisted before this start, or 0.
         """
         self._org = org
         self._chain = chain
@@ -75,53 +77,53 @@ class Submitter:
         self._find = find
         self._is_waiting = is_waiting
         self._log = log
-        self._told: dict[Hashable, _Told] = {}
+        self._attempts: dict[Hashable, _Attempt] = {}
         highest = highest_nonce()
         self._last = max(highest, last)
-        # Half of the window is left to what is signed from now on, before it outruns what waits.
+        # Skip at most half of the remaining window, so that new nonces do not push pending ones out of it.
         left = NONCE_WINDOW - (self._last - highest)
         self._last += clock.now().wall_ms % max(1, left // 2)
 
     async def submit(self, contract: str, method: str, payload: bytes) -> Digest:
-        """Sign one call and hand it in; returns the transaction's id. Raises `SubmissionRefused`."""
+        """Sign and submit one call. Returns the transaction's id, or raises `SubmissionRefused`."""
         (outcome,) = await self.submit_many([(contract, method, payload)])
         if isinstance(outcome, SubmissionRefused):
             raise outcome
         return outcome
 
     async def tell(self, contract: str, method: str, payload: bytes, about: Hashable = None) -> None:
-        """Submit what the ledger does not show. Callers repeat this, after each block or so, until it does.
+        """Submit a call unless an earlier attempt is pending or backing off.
 
-        Nothing is signed while an earlier transaction about the same may still get into a block. `about` is by default
-        the payload. A refusal is logged.
+        Callers repeat this, typically after each block, until the ledger records the call. `about` identifies attempts
+        at the same call, and defaults to the payload. Refusals are logged.
         """
         now_ms = self._clock.now().mono_ms
-        self._told = {key: told for key, told in self._told.items() if now_ms < told.at_ms + VALID_MS}
+        self._attempts = {key: attempt for key, attempt in self._attempts.items() if now_ms < attempt.at_ms + VALID_MS}
         key = (contract, method, payload if about is None else about)
-        last, again_ms = self._told.get(key), AGAIN_FIRST_MS
+        last, again_ms = self._attempts.get(key), AGAIN_FIRST_MS
         record = None if last is None or last.id is None else self._find(last.id)
-        # The ledger may have shown it, and not any more. Then it is new.
+        # If the last attempt was accepted, the state has changed since, and this is a new call.
         if last is not None and (record is None or not record.receipt.accepted):
             is_pending = last.id is not None and self._is_waiting(last.id)
             if is_pending or now_ms < last.at_ms + last.again_ms:
                 return
             again_ms = min(2 * last.again_ms, AGAIN_MAX_MS)
-        told = self._told[key] = _Told(now_ms, again_ms)
+        attempt = self._attempts[key] = _Attempt(now_ms, again_ms)
         try:
-            told.id = await self.submit(contract, method, payload)
+            attempt.id = await self.submit(contract, method, payload)
         except SubmissionRefused as refused:
-            self._log(f"{contract}.{method} was not taken: {refused} ({refused.code})")
+            self._log(f"{contract}.{method} was rejected: {refused} ({refused.code})")
 
     async def submit_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Digest | SubmissionRefused]:
-        """Sign calls (contract, method, payload) and hand them in at once; each one's id, or why it was not taken.
+        """Sign and submit (contract, method, payload) calls as a batch. Returns an id or a refusal for each.
 
-        Raises `SubmissionRefused` where this member can sign nothing now.
+        Raises `SubmissionRefused` if this member cannot sign at all.
         """
         signer = self._signer()
         bodies = self._bodies(calls)
         outcomes = await self._offer(signer, bodies)
         again = [index for index, outcome in enumerate(outcomes) if isinstance(outcome, SubmissionRefused)]
-        # A block in between may have brought another key into force; nothing else is worth a second try.
+        # Retry only if a block has changed the node key in the meantime.
         if again and (other := self._signer()).public_key != signer.public_key:
             for index, outcome in zip(again, await self._offer(other, [bodies[at] for at in again]), strict=True):
                 outcomes[index] = outcome
@@ -131,7 +133,7 @@ class Submitter:
         first = max(self._last, self._highest_nonce()) + 1
         self._last = first + len(calls) - 1
         self._keep(self._last)
-        # Terms end by block time, of which this clock may be behind.
+        # Expiry is measured in block time, which may be ahead of the local clock.
         valid_until_ms = max(self._clock.now().wall_ms, self._head_time_ms()) + VALID_MS
         return [
             TransactionBody(self._chain, self._org, nonce, valid_until_ms, contract, method, payload)
@@ -150,13 +152,13 @@ class Submitter:
         if key is None:
             raise SubmissionRefused(
                 "not-a-member",
-                f"{self._org} may not sign transactions of this network: its members must admit it. If its node key "
-                "was revoked, hand them a new card: lepton keys rotate node --card-out FILE",
+                f"{self._org} cannot sign transactions until the network's members admit it. If its node key "
+                "was revoked, send them a new card: lepton keys rotate node --card-out FILE",
             )
         signer = self._keyring.signer(key)
         if signer is None:
             raise SubmissionRefused(
                 "no-key",
-                f"the ledger names the node key {key.hex()}, and this member does not hold it: restore it",
+                f"this member does not have its current node key {key.hex()}; restore the key from a backup",
             )
         return signer

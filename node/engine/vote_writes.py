@@ -13,18 +13,18 @@ def merge_vote_writes(effects: Iterable[Effect]) -> list[Effect]:
     This happens when a member gets a proposal after the others' prepares: it prepares and commits in one step. Writing
     a vote earlier than necessary is safe, because it is then sent after a restart. Other writes keep their place.
     """
-    found: list[Effect] = []
+    merged: list[Effect] = []
     last: int | None = None
     for effect in effects:
         if isinstance(effect, AppendVotes):
             if last is not None:
-                before = found[last]
+                before = merged[last]
                 assert isinstance(before, AppendVotes), "noted below"
                 if before.height == effect.height:
-                    found[last] = AppendVotes(effect.height, before.entries + effect.entries)
+                    merged[last] = AppendVotes(effect.height, before.entries + effect.entries)
                     continue
-            last = len(found)
+            last = len(merged)
         elif not isinstance(effect, Send | PeerFault | SubmissionAccepted | Refused):
             last = None
-        found.append(effect)
-    return found
+        merged.append(effect)
+    return merged

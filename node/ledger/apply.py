@@ -50,7 +50,7 @@ BAD_PAYLOAD = "The payload is not the byte form that this method takes."
 CONTRACT_FAILED = "The contract failed by a fault of its own and changed nothing; report it with the transaction's id."
 
 _FAULTS = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
-"""Exceptions by bugs in a contract. All members get the same ones, because code, state and transaction are the same."""
+"""Exceptions caused by bugs in a contract. They are deterministic, so all members get the same receipt."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,10 +118,10 @@ def execute_block(reader: StateReader, position: Position, block: Block, verify:
     that the author was the proposer, because both concern new proposals only.
     """
     header = block.header
-    _check_place(reader, position, header)
+    _check_position(reader, position, header)
     _check_last_certificate(reader, position, block, verify)
     if header.transactions_root != transactions_root(block.transactions):
-        raise InvalidBlock("the header's transaction root is not that of the transactions")
+        raise InvalidBlock("the header's transaction root does not match the transactions")
     execution = _Execution(reader, position, header.time_ms, verify)
     for index, transaction in enumerate(block.transactions):
         if execution.is_full:
@@ -131,11 +131,11 @@ def execute_block(reader: StateReader, position: Position, block: Block, verify:
         except Unacceptable as error:
             raise InvalidBlock(f"transaction {index} may not be included: {error}") from error
     executed = execution.finish(block.last_certificate)
-    found = executed.block.header
-    for field, words in _RESULTS:
-        if getattr(header, field) != getattr(found, field):
-            raise InvalidBlock(f"the header's {words} is not what executing the block gives")
-    assert found == header, "a header field is compared nowhere"
+    computed = executed.block.header
+    for field, label in _RESULTS:
+        if getattr(header, field) != getattr(computed, field):
+            raise InvalidBlock(f"the header's {label} does not match the result of executing the block")
+    assert computed == header, "a header field is compared nowhere"
     return Executed(block, executed.receipts, executed.writes, executed.next_members)
 
 
@@ -166,7 +166,9 @@ def check_transaction(
         _check_signature(right, transaction, verify)
     except Unacceptable:
         if is_other_key(reader, transaction, verify):
-            raise Unacceptable("other-key", f"{body.org}'s node key is changing; it signs what waits anew.") from None
+            raise Unacceptable(
+                "other-key", f"{body.org}'s node key is being rotated; it will re-sign its pending transactions."
+            ) from None
         raise
 
 
@@ -254,9 +256,12 @@ class _Execution:
         body, limits = transaction.body, self._position.parameters
         right = _check_body(self._position.chain, self._time_ms, self._right(body.org), transaction)
         if self._counts.get(body.org, 0) >= limits.organisation_transactions_max:
-            raise Unacceptable("quota", f"{body.org} has {limits.organisation_transactions_max} in this block already.")
+            raise Unacceptable(
+                "quota",
+                f"{body.org} is at its limit of transactions per block ({limits.organisation_transactions_max}).",
+            )
         if self._bytes + len(transaction.encoded) > limits.block_bytes_max:
-            raise Unacceptable("block-full", f"A block's transactions have at most {limits.block_bytes_max} bytes.")
+            raise Unacceptable("block-full", f"The block would exceed its limit of {limits.block_bytes_max} bytes.")
         window = self._windows.get(body.org) or system.nonce_window(self._reader, body.org)
         if refusal := window.refusal(body.nonce):
             raise Unacceptable(*refusal)
@@ -344,19 +349,19 @@ def _check_body(chain: Digest, time_ms: int, right: SigningRight | None, transac
     if right.limited is not None and body.contract != membership.NAME:
         raise Unacceptable(*right.limited)
     if len(transaction.encoded) > TRANSACTION_BYTES_MAX:
-        raise Unacceptable("too-large", f"A transaction has at most {TRANSACTION_BYTES_MAX} bytes.")
+        raise Unacceptable("too-large", f"The transaction exceeds the limit of {TRANSACTION_BYTES_MAX} bytes.")
     if body.valid_until_ms < time_ms:
-        raise Unacceptable("expired", "The transaction's term is over; sign it again with a later one.")
+        raise Unacceptable("expired", "The transaction has expired; submit it again.")
     return right
 
 
 def _check_signature(right: SigningRight, transaction: Transaction, verify: Verifier) -> None:
     body = transaction.body
     if not verify(right.key, transaction.signed, transaction.signature):
-        raise Unacceptable("bad-signature", f"The signature is not that of {body.org}'s node key in force.")
+        raise Unacceptable("bad-signature", f"The signature does not match {body.org}'s current node key.")
 
 
-def _check_place(reader: Readable, position: Position, header: Header) -> None:
+def _check_position(reader: Readable, position: Position, header: Header) -> None:
     """Check the header's fields that are known before execution."""
     expected = (
         ("version", header.version, HEADER_VERSION),
@@ -368,9 +373,9 @@ def _check_place(reader: Readable, position: Position, header: Header) -> None:
         ("member set", header.members, member_set_digest(position.members)),
         ("parameters", header.parameters, parameters_digest(position.parameters)),
     )
-    for words, found, wanted in expected:
-        if found != wanted:
-            raise InvalidBlock(f"the header's {words} is not the one of this place in the chain")
+    for label, actual, wanted in expected:
+        if actual != wanted:
+            raise InvalidBlock(f"the header's {label} field is wrong for height {position.height}")
     if header.author not in position.members.keys:
         raise InvalidBlock(f"the author {header.author} is not a member")
     parent_time_ms = system.head(reader).time_ms
@@ -381,9 +386,9 @@ def _check_place(reader: Readable, position: Position, header: Header) -> None:
 def _check_last_certificate(reader: Readable, position: Position, block: Block, verify: Verifier) -> None:
     certificate = block.last_certificate
     if block.header.last_certificate != certificate_digest(certificate):
-        raise InvalidBlock("the header's last certificate is not the one that the block carries")
+        raise InvalidBlock("the block's last certificate does not match its header")
     if (certificate is None) != (position.height == 1):
-        raise InvalidBlock("every block but the first, and only they, carry the parent's certificate")
+        raise InvalidBlock("a block must carry its parent's certificate if and only if its height is above 1")
     if certificate is None:
         return
     if certificate.height != position.height - 1 or certificate.block != position.parent:
@@ -392,4 +397,4 @@ def _check_last_certificate(reader: Readable, position: Position, block: Block, 
         return
     signers = system.quorums(reader).head
     if reason := verify_final(position.chain, signers, certificate, verify):
-        raise InvalidBlock(f"of the parent, {reason}")
+        raise InvalidBlock(f"invalid parent certificate: {reason}")

@@ -44,18 +44,18 @@ def verify_based(
     chain = chain_id(genesis.body)
     height, base = read_stored(0, stored.height), read_stored(0, stored.base)
     if read_stored(0, stored.chain_id) != chain:
-        raise ChainBroken(0, "the database holds the chain of another genesis file")
+        raise ChainBroken(0, "the database belongs to another genesis file")
     if not 1 <= base <= height:
-        raise ChainBroken(height, f"the lowest whole block is said to be {base}, the highest {height}")
+        raise ChainBroken(height, f"the stored block range, {base} to {height}, is invalid")
     state, root = _state(height, stored)
-    kept = _Kept(chain, stored, list(_sets(height, state)), verify)
+    kept = _StoredBlocks(chain, stored, list(_sets(height, state)), verify)
     try:
         path = build_path(kept.sets, kept.certified_header, Height(height))
         trusted = verify_path(genesis, path, verify)
     except (Untrusted, Unprovable) as error:
-        raise ChainBroken(height, f"the head does not follow from the genesis: {error}") from error
+        raise ChainBroken(height, f"the latest block cannot be verified from the genesis: {error}") from error
     if trusted.header.state_root != root:
-        raise ChainBroken(height, "the state is not the one that the head's header covers")
+        raise ChainBroken(height, "the state does not match the latest block's state root")
     check_rows(height, "state tree", stored.stored_tree, tree_rows(sorted(state.pages.items())))
     transactions = kept.check_from(base, height, header_digest(trusted.header), progress)
     kept.check_headers_below(base)
@@ -80,7 +80,7 @@ def _sets(height: int, state: MemoryState) -> list[tuple[Height, MemberSet]]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Kept:
+class _StoredBlocks:
     """Reads and verifies stored blocks and headers."""
 
     chain: Digest
@@ -114,24 +114,24 @@ class _Kept:
         """Verify all blocks from the head down to `base`. Returns the number of their transactions."""
         expected, transactions = head, 0
         for at in range(height, base - 1, -1):
-            found = self.block(at)
-            if found is None:
+            loaded = self.block(at)
+            if loaded is None:
                 raise ChainBroken(at, "the block is missing")
-            certified, receipts, digest = found
+            certified, receipts, digest = loaded
             if certified.block.digest != expected or digest != expected or certified.block.header.height != at:
-                raise ChainBroken(at, "the block is not the one that the chain above it leads to")
+                raise ChainBroken(at, "the block does not match the digest that later blocks commit to")
             try:
                 check_body(certified, receipts)
             except Untrusted as error:
                 raise ChainBroken(at, str(error)) from error
             self._check_certificate(at, CertifiedHeader(certified.block.header, certified.certificate))
-            self._check_places(at, certified, receipts)
+            self._check_index(at, certified, receipts)
             expected = certified.block.header.parent
             transactions += len(receipts)
             progress(height - at + 1)
         below = self.certified_header(Height(base - 1)) if base > 1 else None
         if below is not None and header_digest(below.header) != expected:
-            raise ChainBroken(base - 1, "the header is not the one that the chain above it leads to")
+            raise ChainBroken(base - 1, "the header does not match the next block's parent digest")
         return transactions
 
     def check_headers_below(self, base: int) -> None:
@@ -139,27 +139,27 @@ class _Kept:
         above: Header | None = None
         for height in reversed(read_stored(base, lambda: list(self.stored.stored_header_heights()))):
             if not 1 <= height < base:
-                raise ChainBroken(height, "a header is kept beside whole blocks")
+                raise ChainBroken(height, "a pruned header is stored outside the pruned range")
             certified = self.certified_header(Height(height))
             assert certified is not None, "its height was listed"
             self._check_certificate(height, certified)
             linked = above is not None and above.height == height + 1
             if linked and above is not None and above.parent != header_digest(certified.header):
-                raise ChainBroken(height, "the header is not the one that the chain above it leads to")
+                raise ChainBroken(height, "the header does not match the next block's parent digest")
             above = certified.header
 
     def _check_certificate(self, height: int, certified: CertifiedHeader) -> None:
         members = [members for first, members in self.sets if first <= height]
         header, certificate = certified.header, certified.certificate
         if not members or header.members != member_set_digest(members[-1]) or header.height != height:
-            raise ChainBroken(height, "the header does not name the member set of its height")
+            raise ChainBroken(height, "the header has the wrong member set for its height")
         if certificate.height != height or certificate.block != header_digest(header):
             raise ChainBroken(height, "the certificate is not for this block")
         if reason := verify_final(self.chain, members[-1], certificate, self.verify):
             raise ChainBroken(height, reason)
 
-    def _check_places(self, height: int, certified: CertifiedBlock, receipts: tuple[Receipt, ...]) -> None:
+    def _check_index(self, height: int, certified: CertifiedBlock, receipts: tuple[Receipt, ...]) -> None:
         for index, transaction in enumerate(certified.block.transactions):
             place = read_stored(height, lambda id_=transaction.id: self.stored.stored_place(id_))  # type: ignore[misc]
             if place != (height, index) or receipts[index].transaction != transaction.id:
-                raise ChainBroken(height, "the index of transactions is not what the block holds")
+                raise ChainBroken(height, "the transaction index does not match the block")

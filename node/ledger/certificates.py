@@ -15,7 +15,7 @@ def verify_final(chain: Digest, members: MemberSet, certificate: Certificate, ve
     kind, round_ = final_votes(certificate)
     signed, needed = len(certificate.signatures), signers_needed(members, certificate)
     if signed < needed:
-        return f"the certificate has {signed} signatures, {needed} make a block final"
+        return f"the certificate has {signed} of the {needed} signatures needed to make a block final"
     return verify_certificate(chain, members, replace(certificate, round=round_), kind, verify)
 
 
@@ -36,14 +36,14 @@ def verify_certificate(
     if certificate.round < 0 or certificate.height < 1:
         return f"the certificate is for round {certificate.round} of height {certificate.height}"
     if any(first >= second for first, second in pairwise(names)):
-        return "the certificate's signatures are not in ascending order of organisation, each once"
+        return "the certificate's signatures are not in ascending order of organisation, or contain duplicates"
     strangers = [org for org in names if org not in members.keys]
     if strangers:
-        return f"{strangers[0]} signed the certificate and is not in the member set of height {certificate.height}"
+        return f"{strangers[0]} signed the certificate but is not in the member set at height {certificate.height}"
     if len(names) < members.quorum:
-        return f"the certificate has {len(names)} signatures, the quorum is {members.quorum}"
+        return f"the certificate has {len(names)} of the {members.quorum} signatures needed for a quorum"
     message = vote_signing_bytes(chain, kind, certificate.height, certificate.round, certificate.block)
     for signed in certificate.signatures:
         if not verify(members.keys[signed.org], message, signed.signature):
-            return f"the certificate's signature of {signed.org} does not hold"
+            return f"the certificate has an invalid signature for {signed.org}"
     return None

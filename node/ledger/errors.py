@@ -7,8 +7,8 @@
         ChainBroken      a stored chain that is wrong at some height
         OtherCel         a chain that needs another version of CEL than the installed one
         NewerProtocol    a chain that needs a newer version of Lepton
-        Unprovable       something that this member does not store (any more)
-        Untrusted        a proof, snapshot or backup that does not follow from the genesis
+        Unprovable       something that this member does not store, or has pruned
+        Untrusted        a proof, snapshot or backup that cannot be verified from the genesis
 
 A contract that refuses a transaction in a valid block raises `Rejected`: see `node.ledger.contracts.contract`.
 """
@@ -28,7 +28,7 @@ class Unacceptable(LedgerError):
     """The transaction cannot be in a block now."""
 
     def __init__(self, code: str, reason: str) -> None:
-        """`code` is a short name like `expired`; `reason` one sentence for the operator."""
+        """`code` is an error code such as `expired`; `reason` is the message for the operator."""
         super().__init__(f"{code}: {reason}")
         self.code = code
         self.reason = reason
@@ -62,9 +62,9 @@ class OtherCel(LedgerError):
     def __init__(self, height: int, decided_by: str, installed: str) -> None:
         """`height` is the first such block; the others are versions of cel-expr-python."""
         super().__init__(
-            f"the chain holds below height {height}; there contracts are decided by CEL {decided_by}, and here "
-            f"{installed} is installed, which may decide otherwise: nothing from there on is executed again unless "
-            f"cel-expr-python {decided_by} is installed"
+            f"the chain is valid below height {height}, but from there on contracts use CEL {decided_by}, and the "
+            f"installed {installed} may give different results: to verify the rest, install "
+            f"cel-expr-python {decided_by}"
         )
         self.height = height
 
@@ -82,8 +82,8 @@ class NewerProtocol(LedgerError):
 
 
 class Unprovable(LedgerError):
-    """This member does not store what is needed for the proof; the message says who may."""
+    """This member does not store the data that the proof needs."""
 
 
 class Untrusted(LedgerError):
-    """A proof, snapshot or backup does not follow from the genesis; the message names the first rule that it breaks."""
+    """A proof, snapshot or backup cannot be verified from the genesis. The message names the first failed check."""

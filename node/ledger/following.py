@@ -25,7 +25,7 @@ def follow(
     block, certificate = certified.block, certified.certificate
     height = system.head(reader).height + 1
     if block.header.height != height:
-        raise ChainBroken(height, f"block {block.header.height} stands here")
+        raise ChainBroken(height, f"found block {block.header.height} instead")
     if (version := protocol.in_force(reader)) > protocol.LATEST:
         raise NewerProtocol(height, version, protocol.LATEST)
     adopted = membership.cel_version_at(view(reader, membership.NAME), Height(height))

@@ -57,7 +57,7 @@ def verify_genesis(genesis: Genesis, verify: Verifier = crypto.verify) -> None:
     if not body.cards:
         raise InvalidGenesis("a network needs at least one member")
     if any(first.body.org >= second.body.org for first, second in pairwise(body.cards)):
-        raise InvalidGenesis("the cards are not in ascending order of organisation, each once")
+        raise InvalidGenesis("the cards are not in ascending order of organisation, or contain duplicates")
     for card in body.cards:
         if fault := card_fault(card, body.time_ms, verify):
             raise InvalidGenesis(fault[1])
@@ -69,7 +69,7 @@ def verify_genesis(genesis: Genesis, verify: Verifier = crypto.verify) -> None:
     message = genesis_signing_bytes(body)
     for card, signature in zip(body.cards, genesis.signatures, strict=True):
         if not verify(card.body.organisation_key, message, signature):
-            raise InvalidGenesis(f"the signature of {card.body.org} on the genesis does not hold")
+            raise InvalidGenesis(f"the signature of {card.body.org} on the genesis is invalid")
 
 
 def genesis_members(genesis: Genesis) -> MemberSet:
@@ -105,4 +105,4 @@ def _check_parameters(parameters: Parameters) -> None:
         and is_cel_version(parameters.cel_version)
     )
     if not sane:
-        raise InvalidGenesis(f"the parameters make no sense together: {parameters}")
+        raise InvalidGenesis(f"the parameters are out of range or inconsistent: {parameters}")

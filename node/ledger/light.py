@@ -1,8 +1,8 @@
-"""Proves the header of any height with nothing but the genesis, like a light client.
+"""Light client verification: proves the header at any height from the genesis alone.
 
-A trust path contains a certified header for every change of the member set (admissions, removals, new keys), and
-finally the header to prove. Each header names the next member set, and is signed by a quorum of the set that the step
-before it established.
+A trust path contains a certified header for every change of the member set (admissions, removals, new keys), followed
+by the target header. Each header commits to the next member set, and is signed by a quorum of the set that the previous
+step established.
 """
 
 from collections import deque
@@ -29,7 +29,7 @@ from node.ledger.errors import InvalidGenesis, Unprovable, Untrusted
 from node.ledger.genesis import genesis_members, verify_genesis
 
 STEPS_MAX = 10_000
-"""The most changes of the member set in a path."""
+"""The maximum number of member set changes in a path."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,29 +101,29 @@ def verify_headers(
     try:
         verify_genesis(genesis, verify)
     except InvalidGenesis as error:
-        raise Untrusted(f"the genesis file cannot found a chain: {error}") from error
+        raise Untrusted(f"the genesis file is invalid: {error}") from error
     if len(steps) > STEPS_MAX:
-        raise Untrusted(f"the path has {len(steps)} steps; {STEPS_MAX} is the most")
+        raise Untrusted(f"the path has {len(steps)} steps; the limit is {STEPS_MAX}")
     chain, members, height = chain_id(genesis.body), genesis_members(genesis), 0
     parameters = parameters_digest(genesis.body.parameters)
-    found: list[Trusted] = []
-    left = deque(steps)
+    trusted: list[Trusted] = []
+    remaining = deque(steps)
     for certified in headers:
-        while left and left[0].certified.header.height < certified.header.height:
-            step = left.popleft()
+        while remaining and remaining[0].certified.header.height < certified.header.height:
+            step = remaining.popleft()
             _check(chain, parameters, members, height, step.certified, verify)
             if not step.next.members or step.next == members:
-                raise Untrusted(f"the step at height {step.certified.header.height} changes no member set")
+                raise Untrusted(f"the step at height {step.certified.header.height} does not change the member set")
             if step.certified.header.next_members != member_set_digest(step.next):
-                raise Untrusted(f"the set after height {step.certified.header.height} is not the one its header names")
+                raise Untrusted(f"the member set after height {step.certified.header.height} does not match its header")
             members, height = step.next, step.certified.header.height
-        if found and certified.header.height <= found[-1].header.height:
+        if trusted and certified.header.height <= trusted[-1].header.height:
             raise Untrusted(f"height {certified.header.height} does not come after the header before it")
         _check(chain, parameters, members, height, certified, verify)
-        found.append(Trusted(chain, certified.header, members))
-    if left:
-        raise Untrusted(f"the last height does not come after height {left[0].certified.header.height}")
-    return found
+        trusted.append(Trusted(chain, certified.header, members))
+    if remaining:
+        raise Untrusted(f"the last height does not come after height {remaining[0].certified.header.height}")
+    return trusted
 
 
 def kept_header(
@@ -132,7 +132,7 @@ def kept_header(
     """The header of this height with exactly as many signatures as needed. Raises `Unprovable`."""
     certified = header_at(height)
     if certified is None:
-        raise Unprovable(f"this member does not keep the header of height {height}; ask one that does")
+        raise Unprovable(f"this member does not store the header at height {height}; ask another member")
     # Members may have certificates with more signatures, but equal paths must have equal bytes.
     certificate = certified.certificate
     signatures = certificate.signatures[: signers_needed(members, certificate)]
@@ -146,14 +146,14 @@ def _check(
     height = header.height
     if header.version != HEADER_VERSION:
         raise Untrusted(
-            f"a header has version {header.version}, and this program knows {HEADER_VERSION}: use the one that made it"
+            f"a header has version {header.version}, not {HEADER_VERSION}: use the Lepton release that created it"
         )
     if header.chain != chain or header.parameters != parameters:
-        raise Untrusted(f"the header of height {height} is not of the genesis file's chain")
+        raise Untrusted(f"the header at height {height} does not belong to the genesis file's chain")
     if height <= above:
         raise Untrusted(f"height {height} does not come after height {above}")
     if header.members != member_set_digest(members):
-        raise Untrusted(f"the header of height {height} does not name the member set that the path leads to")
+        raise Untrusted(f"the member set in the header at height {height} does not match the trust path")
     if certificate.height != height or certificate.block != header_digest(header):
         raise Untrusted(f"the certificate at height {height} is for another block")
     needed = signers_needed(members, certificate)

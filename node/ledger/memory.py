@@ -8,7 +8,7 @@ from node.base.ports import Writes
 
 
 class MemoryState:
-    """Implements the port `StateReader`."""
+    """Implements `StateReader`."""
 
     def __init__(self) -> None:
         self.values: dict[bytes, bytes] = {}

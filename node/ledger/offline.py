@@ -18,7 +18,7 @@ from node.ledger.light import Trusted, TrustPath, build_path, verify_path
 from node.ledger.tree import StateProof, prove_key, verify_key
 
 DEPTH_MAX = 64
-"""The most siblings between a leaf and the root, more than any real tree has."""
+"""The maximum length of a Merkle path, more than any real tree needs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,10 +65,10 @@ def prove_transaction(state: StateReader, chain: ChainReader, id_: Digest) -> Tr
     """Raises `Unprovable` if the transaction, its block or a header of the path is not stored."""
     record = chain.transaction(id_)
     if record is None:
-        raise Unprovable(f"transaction {id_.hex()} is in no block that this member keeps")
+        raise Unprovable(f"transaction {id_.hex()} is not in any block that this member stores")
     certified, receipts = chain.block(record.height), chain.receipts(record.height)
     if certified is None or receipts is None:
-        raise Unprovable(f"this member does not keep block {record.height}; ask one that does")
+        raise Unprovable(f"this member does not store block {record.height}; ask another member")
     (entry,) = entries_of(certified.block.transactions, receipts, [record.index])
     return TransactionProof(build_path(system.set_history(state), chain.certified_header, record.height), entry)
 
@@ -89,7 +89,7 @@ def prove_state(state: StateReader, chain: ChainReader, key: bytes) -> StateKeyP
     """Prove the key's value after the newest block. Raises `Unprovable` if there is no block yet."""
     height = chain.height()
     if height == 0:
-        raise Unprovable("there is no block yet, so nobody has signed a state")
+        raise Unprovable("there is no block yet, so there is no signed state to prove")
     path = build_path(system.set_history(state), chain.certified_header, Height(height))
     return StateKeyProof(path, key, state.get(key), prove_key(state, key))
 
@@ -99,7 +99,7 @@ def verify_proof(genesis: Genesis, proof: Proof, verify: Verifier = crypto.verif
     trusted = verify_path(genesis, proof.path, verify)
     if isinstance(proof, StateKeyProof):
         if not verify_key(trusted.header.state_root, proof.key, proof.value, proof.proof):
-            raise Untrusted("the key's value is not what the header's state root covers")
+            raise Untrusted("the key's value does not match the header's state root")
         return trusted
     check_entry(trusted, proof.entry)
     return trusted
@@ -108,25 +108,25 @@ def verify_proof(genesis: Genesis, proof: Proof, verify: Verifier = crypto.verif
 def check_entry(trusted: Trusted, entry: ProvenTransaction) -> None:
     """Raise `Untrusted` unless transaction and receipt are at the same position in the trusted header's block."""
     if entry.transaction.body.chain != trusted.chain or entry.receipt.transaction != entry.transaction.id:
-        raise Untrusted("the receipt is not of this transaction")
+        raise Untrusted("the receipt does not belong to this transaction")
     if _root(entry.transaction.encoded, entry.transaction_audit) != trusted.header.transactions_root:
-        raise Untrusted("the transaction is not one of the header's")
+        raise Untrusted("the transaction does not match the header's transaction root")
     if _root(encode(entry.receipt), entry.receipt_audit) != trusted.header.receipts_root:
-        raise Untrusted("the receipt is not one of the header's")
+        raise Untrusted("the receipt does not match the header's receipts root")
     if [at.is_left for at in entry.transaction_audit] != [at.is_left for at in entry.receipt_audit]:
-        raise Untrusted("transaction and receipt do not stand at one place of the block")
+        raise Untrusted("the transaction and the receipt are at different positions in the block")
 
 
 def _audits(leaves: Sequence[bytes], indices: Sequence[int]) -> list[tuple[Sibling, ...]]:
     return [
-        tuple(Sibling(is_left, Digest(found)) for is_left, found in sides) for sides in prove_sides(leaves, indices)
+        tuple(Sibling(is_left, Digest(sibling)) for is_left, sibling in sides) for sides in prove_sides(leaves, indices)
     ]
 
 
 def _root(leaf: bytes, audit: Sequence[Sibling]) -> bytes:
     if len(audit) > DEPTH_MAX:
-        raise Untrusted(f"a way of {len(audit)} steps leads to no root")
-    found = leaf_hash(leaf)
+        raise Untrusted(f"the Merkle path has {len(audit)} steps; the limit is {DEPTH_MAX}")
+    node = leaf_hash(leaf)
     for sibling in audit:
-        found = node_hash(sibling.digest, found) if sibling.is_left else node_hash(found, sibling.digest)
-    return found
+        node = node_hash(sibling.digest, node) if sibling.is_left else node_hash(node, sibling.digest)
+    return node

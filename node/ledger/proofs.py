@@ -1,6 +1,6 @@
-"""Verifies a stored chain offline by executing every block again, starting from the genesis file.
+"""Verifies a stored chain offline by replaying every block from the genesis file.
 
-Blocks, certificates, receipts, the index of transactions, the state and its tree are all compared with the results.
+Blocks, certificates, receipts, the transaction index, the state and its tree are all compared with the results.
 """
 
 from collections.abc import Callable
@@ -36,10 +36,10 @@ def verify_chain(
     try:
         verify_genesis(genesis, verify)
     except InvalidGenesis as error:
-        raise ChainBroken(0, f"the genesis file cannot found a chain: {error}") from error
+        raise ChainBroken(0, f"the genesis file is invalid: {error}") from error
     replay = _Replay(genesis, verify, cel_version)
     if read_stored(0, stored.chain_id) != replay.chain:
-        raise ChainBroken(0, "the database holds the chain of another genesis file")
+        raise ChainBroken(0, "the database belongs to another genesis file")
     if read_stored(0, stored.base) != 1:
         return verify_based(genesis, stored, verify, progress)
     height = read_stored(0, stored.height)
@@ -49,7 +49,7 @@ def verify_chain(
             raise ChainBroken(at, "the block is missing")
         for index, id_ in enumerate(replay.take(at, kept)):
             if read_stored(at, partial(stored.stored_place, id_)) != (at, index):
-                raise ChainBroken(at, "the index of transactions is not what the block holds")
+                raise ChainBroken(at, "the transaction index does not match the block")
         progress(at)
     check_counts(height, read_stored(height, stored.stored_counts), height, replay.transactions)
     check_rows(height, "state", stored.stored_state, sorted(replay.state.values.items()))
@@ -76,9 +76,9 @@ class _Replay:
         certified = CertifiedBlock(block, certificate)
         executed = follow(self.state, self.chain, self.parent, certified, self._verify, self._cel_version)
         if stored.digest != block.digest:
-            raise ChainBroken(height, "the digest stored beside the block is not the block's")
+            raise ChainBroken(height, "the stored digest does not match the block")
         if stored.receipts != tuple(encode(receipt) for receipt in executed.receipts):
-            raise ChainBroken(height, "the receipts are not what executing the block gives")
+            raise ChainBroken(height, "the receipts do not match the result of executing the block")
         self.state.apply(executed.writes)
         self.parent = block.digest
         self.transactions += len(block.transactions)

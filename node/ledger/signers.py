@@ -1,4 +1,4 @@
-"""Says which organisations may sign transactions, with which keys, and for which contracts."""
+"""Determines which organisations may sign transactions, with which keys, and for which contracts."""
 
 from dataclasses import dataclass
 
@@ -43,16 +43,16 @@ def signing_right(reader: Readable, members: MemberSet, org: OrgId, time_ms: int
     if standing is None:
         return None
     if (key := members.keys.get(org)) is not None:
-        over = standing.tls_until_ms < time_ms
-        reason = f"The term of {org}'s TLS certificate is over; first renew it: lepton keys rotate tls."
-        return SigningRight(key, ("term-over", reason) if over else None)
+        expired = standing.tls_until_ms < time_ms
+        reason = f"{org}'s TLS certificate has expired; to renew it, run: lepton keys rotate tls"
+        return SigningRight(key, ("term-over", reason) if expired else None)
     if standing.state is not State.CANDIDATE:
         return None
     card = membership.card_of(entries, org)
     assert card is not None, "a candidate has a card"
     if membership.is_revoked(entries, org, card.body.node_key):
         return None
-    reason = f"{org} is a candidate and may only sign for its membership until it is a member."
+    reason = f"{org} is still a candidate and can only submit membership transactions."
     return SigningRight(card.body.node_key, ("candidate", reason))
 
 

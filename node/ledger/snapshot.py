@@ -1,10 +1,10 @@
-"""Snapshots of the state, of which every piece can be verified when it arrives.
+"""State snapshots whose chunks can be verified independently.
 
-The state's tree is divided into subtrees, called parts, each small enough to be sent as one chunk. The head of a
-snapshot lists the digests of all parts, which give the state root in a certified header. A chunk contains the keys and
-values of a part, which give the part's digest.
+The state tree is divided into subtrees, called parts, each small enough to be sent as one chunk. A snapshot's head
+lists the digests of all parts, which hash to the state root in a certified header. A chunk contains a part's keys and
+values, which hash to the part's digest.
 
-The division depends on the state alone, so all members make the same snapshot of a height, and chunks can be fetched
+The division depends only on the state, so all members create the same snapshot at a height, and chunks can be fetched
 from any of them.
 """
 
@@ -33,15 +33,15 @@ from node.ledger.light import Trusted, TrustPath, verify_path
 from node.ledger.tree import DEPTH_MAX, branch_digest, hashed, is_branch, subtree
 
 _COUNTED = PARTS**CROWN_LEVELS
-"""The number of nodes at the crown's lowest level. Keys and bytes are counted for each of them."""
+"""The number of nodes at the lowest level of the top-level cache. Keys and bytes are counted for each."""
 PARTS_MAX = 2 * _COUNTED
 CHUNK_BYTES = 512 << 10
-"""Larger parts are divided into sixteen, down to the crown's lowest level."""
+"""Larger parts are split into sixteen, down to the lowest level of the top-level cache."""
 CROWDED_BYTES = 8 << 20
 """Below that level, only parts larger than this are divided. That happens in states of hundreds of gigabytes, or if a
 member chooses names whose hashes are all in one part. Without it, such a chunk could not be sent."""
 CHUNK_BYTES_MAX = 16 << 20
-"""The most bytes of a chunk."""
+"""The maximum size of a chunk."""
 HEAD_BYTES_MAX = 32 << 20
 ENTRY_BYTES = 8
 """The size of an entry without its key and value."""
@@ -133,7 +133,7 @@ class Sizes:
 
 
 def upper_nodes(parts: Sequence[Part]) -> tuple[Digest, list[CrownEntry]]:
-    """The state root, and the crown's nodes above the parts. Raises `Untrusted` if parts are missing or overlap."""
+    """The state root, and the cached nodes above the parts. Raises `Untrusted` if parts are missing or overlap."""
     rest = iter(parts)
     nodes: list[CrownEntry] = []
     waiting = next(rest, None)
@@ -146,10 +146,10 @@ def upper_nodes(parts: Sequence[Part]) -> tuple[Digest, list[CrownEntry]]:
             digest, waiting = waiting.digest, next(rest, None)
             return digest
         below = [walk(prefix * PARTS + part, depth + 1) for part in range(PARTS)]
-        found = Digest(branch_digest(b"".join(below)))
+        branch = Digest(branch_digest(b"".join(below)))
         if depth < CROWN_LEVELS:
-            nodes.append((crown_index(prefix, depth), found))
-        return found
+            nodes.append((crown_index(prefix, depth), branch))
+        return branch
 
     root = walk(0, 0)
     if waiting is not None:
@@ -162,19 +162,19 @@ def verify_head(genesis: Genesis, head: SnapshotHead, verify: Verifier = crypto.
 
     - the path proves the block's header, and the block's certificate is valid;
     - transactions and receipts match the header's roots;
-    - the parts give the header's state root.
+    - the parts hash to the header's state root.
     """
     if len(head.parts) > PARTS_MAX:
-        raise Untrusted(f"a snapshot has {PARTS_MAX} parts at most")
+        raise Untrusted(f"the snapshot has {len(head.parts)} parts; the limit is {PARTS_MAX}")
     trusted = verify_path(genesis, head.path, verify)
     block, certificate = head.certified.block, head.certified.certificate
     if block.header != trusted.header or certificate.block != block.digest or certificate.height != head.height:
-        raise Untrusted("the snapshot's block is not the one that its path leads to")
+        raise Untrusted("the snapshot's block does not match its trust path")
     if reason := verify_final(trusted.chain, trusted.members, certificate, verify):
-        raise Untrusted(f"of the snapshot's block, {reason}")
+        raise Untrusted(f"the snapshot's block is not final: {reason}")
     check_body(head.certified, head.receipts)
     if upper_nodes(head.parts)[0] != trusted.header.state_root:
-        raise Untrusted("the snapshot's parts do not give the header's state root")
+        raise Untrusted("the snapshot's parts do not match the header's state root")
     return trusted
 
 
@@ -182,11 +182,11 @@ def check_body(certified: CertifiedBlock, receipts: Sequence[Receipt]) -> None:
     """Raise `Untrusted` unless the transactions, the parent's certificate and the receipts match the header."""
     block = certified.block
     if transactions_root(block.transactions) != block.header.transactions_root:
-        raise Untrusted(f"the transactions of height {block.header.height} are not those that its header covers")
+        raise Untrusted(f"the transactions of block {block.header.height} do not match its header")
     if certificate_digest(block.last_certificate) != block.header.last_certificate:
-        raise Untrusted(f"block {block.header.height} does not carry the certificate that its header names")
+        raise Untrusted(f"the parent certificate in block {block.header.height} does not match its header")
     if receipts_root(receipts) != block.header.receipts_root or len(receipts) != len(block.transactions):
-        raise Untrusted(f"the receipts of height {block.header.height} are not those that its header covers")
+        raise Untrusted(f"the receipts of block {block.header.height} do not match its header")
 
 
 def parts_digest(parts: Sequence[Part]) -> Digest:
@@ -209,10 +209,10 @@ def encode_chunk(entries: Sequence[tuple[bytes, bytes]]) -> bytes:
 
 def chunk_writes(part: Part, data: bytes) -> Writes:
     """The writes of a chunk to the state and its tree. Raises `Untrusted` if it is not the chunk of this part."""
-    return _opened(part, data)[0]
+    return _verify_chunk(part, data)[0]
 
 
-def _opened(part: Part, data: bytes) -> tuple[Writes, list[tuple[bytes, bytes]]]:
+def _verify_chunk(part: Part, data: bytes) -> tuple[Writes, list[tuple[bytes, bytes]]]:
     """Verify a chunk. Returns its writes, and the leaves of its keys."""
     try:
         entries = [(entry.key, entry.value) for entry in decode(Chunk, data).entries]
@@ -221,7 +221,7 @@ def _opened(part: Part, data: bytes) -> tuple[Writes, list[tuple[bytes, bytes]]]
     except ValueError as error:  # DecodeError is one
         raise Untrusted(f"a chunk is damaged: {error}") from error
     if tree.root != part.digest:
-        raise Untrusted("a chunk is not the one that the snapshot's head names")
+        raise Untrusted("a chunk does not match its digest in the snapshot's head")
     if part.depth > CROWN_LEVELS:
         return Writes(tuple(sorted(entries)), ()), leaves
     return Writes(tuple(sorted(entries)), tree.pages, tree.crown), leaves
@@ -232,13 +232,13 @@ def all_writes(parts: Sequence[Part], chunks: Iterator[bytes]) -> Iterator[Write
 
     Raises `Untrusted` if a chunk is wrong, missing or superfluous.
     """
-    for prefix, together in groupby(parts, _counted_in):
+    for prefix, group in groupby(parts, _counted_in):
         crowded: list[tuple[bytes, bytes]] = []
-        for part in together:
+        for part in group:
             data = next(chunks, None)
             if data is None:
                 raise Untrusted("the snapshot has fewer chunks than parts")
-            writes, leaves = _opened(part, data)
+            writes, leaves = _verify_chunk(part, data)
             yield writes
             if part.depth > CROWN_LEVELS:
                 crowded += leaves
@@ -251,6 +251,6 @@ def all_writes(parts: Sequence[Part], chunks: Iterator[bytes]) -> Iterator[Write
 
 
 def _counted_in(part: Part) -> int:
-    """The node at the crown's lowest level that contains the beginning of the part."""
+    """The node at the lowest cached level that contains the beginning of the part."""
     shift = LEVEL_BITS * (part.depth - CROWN_LEVELS)
     return part.prefix >> shift if shift > 0 else part.prefix << -shift

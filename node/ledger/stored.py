@@ -1,4 +1,4 @@
-"""The stored ledger as the verification reads it, and checks that `proofs` and `based` share."""
+"""The read interface for verifying a stored ledger, and the checks that `proofs` and `based` share."""
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -83,25 +83,27 @@ class Verified:
 def check_counts(height: int, counts: tuple[int, int, int], blocks: int, transactions: int) -> None:
     """Raise `ChainBroken` if the database has rows that belong to no block."""
     expected = (blocks, transactions, transactions)
-    for words, found, wanted in zip(("blocks", "receipts", "indexed transactions"), counts, expected, strict=True):
-        if found != wanted:
-            raise ChainBroken(height, f"there are {found} {words} in the database, the chain has {wanted}")
+    for label, actual, wanted in zip(("blocks", "receipts", "indexed transactions"), counts, expected, strict=True):
+        if actual != wanted:
+            raise ChainBroken(height, f"wrong number of {label} in the database: {actual}, expected {wanted}")
 
 
 def check_rows(
     height: int,
-    words: str,
+    label: str,
     stored: Callable[[], Iterator[tuple[bytes, bytes]]],
     expected: Iterable[tuple[bytes, bytes]],
 ) -> None:
     """Raise `ChainBroken` with the first wrong key unless exactly the expected rows are stored."""
     try:
-        for found, wanted in zip_longest(stored(), expected):
-            if found != wanted:
-                first = min(row[0] for row in (found, wanted) if row is not None)
-                raise ChainBroken(height, f"the {words} is not what the blocks give, from key {_shown(first)} on")
+        for actual, wanted in zip_longest(stored(), expected):
+            if actual != wanted:
+                first = min(row[0] for row in (actual, wanted) if row is not None)
+                raise ChainBroken(
+                    height, f"the {label} does not match the blocks, starting at key {_format_key(first)}"
+                )
     except OSError as error:
-        raise ChainBroken(height, f"the {words} cannot be read: {error}") from error
+        raise ChainBroken(height, f"the {label} cannot be read: {error}") from error
 
 
 def read_stored(height: int, read: Callable[[], T]) -> T:
@@ -112,15 +114,15 @@ def read_stored(height: int, read: Callable[[], T]) -> T:
         raise ChainBroken(height, str(error)) from error
 
 
-def stored_as(height: int, kind: type[T], stored: bytes, words: str) -> T:
+def stored_as(height: int, kind: type[T], stored: bytes, label: str) -> T:
     """Decode stored bytes. Raises `ChainBroken`."""
     try:
         return decode(kind, stored)
     except DecodeError as error:
-        raise ChainBroken(height, f"the {words} is damaged: {error}") from error
+        raise ChainBroken(height, f"the {label} is damaged: {error}") from error
 
 
-def _shown(key: bytes) -> str:
+def _format_key(key: bytes) -> str:
     """A key as text if it is printable, else in hexadecimal."""
     text = key.decode(errors="replace")
     return text if text.isprintable() else key.hex()

@@ -78,7 +78,7 @@ class NonceWindow:
     def refusal(self, nonce: int) -> tuple[str, str] | None:
         """Code and reason if `nonce` may not be used; None if it may."""
         if nonce < 0:
-            return "bad-nonce", "A nonce is a whole number from 0 on."
+            return "bad-nonce", "A nonce must not be negative."
         back = self.highest - nonce
         if -back > NONCE_STEP_MAX:
             return "far-nonce", f"Nonce {nonce} is too far above the highest, {self.highest}; use the next one."
@@ -161,12 +161,12 @@ def members_at(reader: Readable, height: Height) -> MemberSet | None:
 
 def members_among(sets: Iterable[tuple[bytes, bytes]], height: Height) -> MemberSet | None:
     """The members at a height. `sets` are the state's entries below `SET_PREFIX`."""
-    found = None
+    latest = None
     for key, value in sets:
         if key > set_key(height):
             break
-        found = value
-    return None if found is None else _member_set(found)
+        latest = value
+    return None if latest is None else _member_set(latest)
 
 
 @lru_cache(maxsize=SETS_READ_MAX)

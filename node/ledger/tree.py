@@ -1,6 +1,6 @@
 """The state's Merkle tree: a root over all keys and values, and proofs for single keys.
 
-Each node has sixteen parts, selected by the next four bits of the keys' hashes. The nodes of the first `CROWN_LEVELS`
+The tree is a 16-ary trie: the next four bits of a key's hash select the child. The nodes of the first `CROWN_LEVELS`
 levels are branches. Below them, a node with up to `LEAVES_MAX` keys contains their leaves, and a larger one is a
 branch. So the tree's shape depends on the keys alone, and the root does not depend on the order of writes.
 
@@ -8,15 +8,15 @@ branch. So the tree's shape depends on the keys alone, and the root does not dep
 node      bytes
 ========  ====================================================================
 leaves    00, then the hash of the key and of the value for each key, sorted
-branch    01, and the digests of the sixteen parts
+branch    01, and the digests of the sixteen children
 ========  ====================================================================
 
-A node's digest is the hash of its bytes, or zero if it has no keys. Nodes have sixteen parts instead of two, because
+A node's digest is the hash of its bytes, or zero if it has no keys. The fan-out is 16 instead of 2 because
 hashing half a kilobyte takes only 1.4 times as long as 64 bytes, and a key then has a quarter of the nodes above it.
 
-The digests of the upper levels, called the crown, are held in memory. Each node below is a page of the store. The page
-of a branch also contains the numbers of keys in its parts, four bytes each. A page's number consists of the bits with
-which its keys begin, then zeros, then its depth, so that a branch sorts before its parts.
+The digests of the upper levels are held in memory, in the top-level cache. Each node below is a page in the store. A
+branch's page also contains the key count of each child, four bytes each. A page's number consists of the node's hash
+prefix, then zeros, then its depth, so that a branch sorts before its children.
 """
 
 import hashlib
@@ -49,7 +49,7 @@ _LEAVES, _BRANCH = b"\x00", b"\x01"
 _BRANCH_BYTES = 1 + PARTS * _DIGEST_BYTES
 _NO_PARTS = bytes(PARTS * _DIGEST_BYTES)
 _NO_CROWN = bytes(CROWN_BYTES)
-"""The crown of an empty tree. Shared, because a peer may send many small subtrees."""
+"""The top-level cache of an empty tree. Shared, because a peer may send many small subtrees."""
 
 _sha256 = hashlib.sha256
 _KEY = b"lepton/state-key\x00"
@@ -88,9 +88,9 @@ def updated(tree: TreeReader, changes: Iterable[tuple[bytes, bytes | None]]) -> 
     """
     hashed = sorted((key_hash(key), None if value is None else _value_hash(value)) for key, value in changes)
     pages, below = _below_crown(tree.page, hashed)
-    found = _raised(tree.crown.digests, below, CROWN_LEVELS)
-    root = found[-1][1] if found else tree.crown.digest(0)
-    return TreeWrites(Digest(root), tuple(sorted(pages.items())), tuple(found))
+    nodes = _propagate(tree.crown.digests, below, CROWN_LEVELS)
+    root = nodes[-1][1] if nodes else tree.crown.digest(0)
+    return TreeWrites(Digest(root), tuple(sorted(pages.items())), tuple(nodes))
 
 
 def hashed(entries: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
@@ -101,19 +101,19 @@ def hashed(entries: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
 def subtree(prefix: int, depth: int, leaves: Sequence[tuple[bytes, bytes]]) -> TreeWrites:
     """Compute the subtree of all keys whose hashes begin with `prefix`; its node is `depth` levels below the root.
 
-    `leaves` are `hashed` entries, sorted. For a node below the crown, only the digest is returned, because its pages
+    `leaves` are `hashed` entries, sorted. Below the top-level cache, only the digest is returned, because its pages
     may depend on other keys. Raises `ValueError` if the leaves are not sorted or do not belong there.
     """
     if any(first[0] >= second[0] for first, second in pairwise(leaves)):
-        raise ValueError("the keys do not ascend by their hashes")
+        raise ValueError("the keys are not sorted by hash")
     first, last = key_range(prefix, depth)
     if leaves and not first <= leaves[0][0] <= leaves[-1][0] <= last:
         raise ValueError("a key does not belong to this part of the tree")
     if depth > CROWN_LEVELS:
         return TreeWrites(Digest(_put({}, prefix, depth, _with_changes(b"", leaves), None)[1]), (), ())
     pages, below = _below_crown(lambda number: None, leaves)
-    found = _raised(_NO_CROWN, below, CROWN_LEVELS - depth)
-    return TreeWrites(Digest(found[-1][1]) if found else ZERO_DIGEST, tuple(sorted(pages.items())), tuple(found))
+    nodes = _propagate(_NO_CROWN, below, CROWN_LEVELS - depth)
+    return TreeWrites(Digest(nodes[-1][1]) if nodes else ZERO_DIGEST, tuple(sorted(pages.items())), tuple(nodes))
 
 
 def is_branch(keys: int, depth: int) -> bool:
@@ -122,7 +122,7 @@ def is_branch(keys: int, depth: int) -> bool:
 
 
 def branch_digest(parts: bytes) -> bytes:
-    """The digest of a branch. `parts` are the sixteen digests of its parts, concatenated."""
+    """The digest of a branch. `parts` are the concatenated digests of its sixteen children."""
     return ZERO_DIGEST if parts == _NO_PARTS else _sha256(_BRANCH_NODE + parts).digest()
 
 
@@ -145,7 +145,7 @@ def is_page(page: bytes) -> bool:
 
 
 def crown_over(pages_from: Callable[[int], Iterable[tuple[int, bytes]]]) -> Crown:
-    """Compute the crown from a store's pages. `pages_from(number)` returns pages from this number on, in order.
+    """Rebuild the top-level cache from a store's pages. `pages_from(number)` yields pages from `number` on, in order.
 
     Raises `ValueError` for a page that belongs to no node.
     """
@@ -158,14 +158,14 @@ def crown_over(pages_from: Callable[[int], Iterable[tuple[int, bytes]]]) -> Crow
 
 
 def _lowest(pages_from: Callable[[int], Iterable[tuple[int, bytes]]]) -> Iterator[CrownEntry]:
-    """The crown's lowest level. Skips the pages below branches, so that few pages are read."""
+    """The lowest cached level. Skips the pages below branches, so that few pages are read."""
     start: int | None = 0
     while start is not None:
         pages, start = pages_from(start), None
         for number, page in pages:
             prefix = number >> LEVEL_BITS * (DEPTH_MAX - CROWN_LEVELS + 1)
             if number != page_number(prefix, CROWN_LEVELS) or prefix >= PARTS**CROWN_LEVELS:
-                raise ValueError(f"no node leads to page {number}")
+                raise ValueError(f"page {number} belongs to no node")
             yield FIRST_BELOW + prefix, _node_digest(page)
             if page[:1] == _BRANCH:
                 start = page_number(prefix + 1, CROWN_LEVELS)
@@ -182,21 +182,21 @@ def _node_digest(page: bytes) -> bytes:
 
 
 def _below_crown(read: _PageReader, changes: Sequence[_Change]) -> tuple[_Pages, list[CrownEntry]]:
-    """Apply sorted changes below the crown. Returns the changed pages, and the changes of the crown's lowest level."""
+    """Apply sorted changes to the pages. Returns the changed pages, and the changes to the lowest cached level."""
     pages: _Pages = {}
     entries: list[CrownEntry] = []
     for top, part in groupby(changes, lambda change: change[0][:2]):
         prefix = int.from_bytes(top, "big")
-        entries.append((FIRST_BELOW + prefix, _changed(read, pages, prefix, CROWN_LEVELS, list(part))[1]))
+        entries.append((FIRST_BELOW + prefix, _apply_changes(read, pages, prefix, CROWN_LEVELS, list(part))[1]))
     return pages, entries
 
 
-def _raised(digests: bytes | bytearray, entries: list[CrownEntry], levels: int) -> list[CrownEntry]:
-    """Update the crown above changed entries, which are sorted and of one level. Returns all changes, the root last.
+def _propagate(digests: bytes | bytearray, entries: list[CrownEntry], levels: int) -> list[CrownEntry]:
+    """Propagate changed entries, sorted and of one level, up the cache. Returns all changes, the root last.
 
-    `digests` is the crown before the changes.
+    `digests` is the top-level cache before the changes.
     """
-    found = list(entries)
+    nodes = list(entries)
     for _ in range(levels):
         above: list[CrownEntry] = []
         at, end = 0, len(entries)
@@ -211,12 +211,12 @@ def _raised(digests: bytes | bytearray, entries: list[CrownEntry], levels: int) 
                 kept = place + _DIGEST_BYTES
                 at += 1
             above.append((index, branch_digest(parts + digests[kept:stop])))
-        found += above
+        nodes += above
         entries = above
-    return found
+    return nodes
 
 
-def _changed(read: _PageReader, pages: _Pages, prefix: int, depth: int, changes: list[_Change]) -> _Summary:
+def _apply_changes(read: _PageReader, pages: _Pages, prefix: int, depth: int, changes: list[_Change]) -> _Summary:
     """Apply sorted changes, at least one, to a node, and put the changed pages into `pages`."""
     number = page_number(prefix, depth)
     page = read(number)
@@ -224,18 +224,18 @@ def _changed(read: _PageReader, pages: _Pages, prefix: int, depth: int, changes:
         leaves = _with_changes(b"" if page is None else page[1:], changes)
         return _put(pages, prefix, depth, leaves, page)
     parts = _parts(page)
-    for part, some in groupby(changes, lambda change: _part_at(change[0], depth)):
-        parts[part] = _changed(read, pages, prefix * PARTS + part, depth + 1, list(some))
+    for part, group in groupby(changes, lambda change: _part_at(change[0], depth)):
+        parts[part] = _apply_changes(read, pages, prefix * PARTS + part, depth + 1, list(group))
     if is_branch(sum(count for count, _ in parts), depth):
         return _put_branch(pages, number, parts)
     leaves = b""
     for part, (count, _) in enumerate(parts):
         below = page_number(prefix * PARTS + part, depth + 1)
         stored = read(below)
-        found = pages.pop(below, stored)
+        child_page = pages.pop(below, stored)
         if count:
-            assert found is not None, "a part with keys has a page"
-            leaves += found[1:]
+            assert child_page is not None, "a part with keys has a page"
+            leaves += child_page[1:]
         if stored is not None:
             pages[below] = None
     return _put(pages, prefix, depth, leaves, page)
@@ -251,8 +251,8 @@ def _put(pages: _Pages, prefix: int, depth: int, leaves: bytes, before: bytes | 
         return count, ZERO_DIGEST if page is None else _sha256(_NODE + page).digest()
     parts: list[_Summary] = [(0, ZERO_DIGEST)] * PARTS
     whole = [leaves[at : at + _LEAF_BYTES] for at in range(0, len(leaves), _LEAF_BYTES)]
-    for part, some in groupby(whole, lambda leaf: _part_at(leaf, depth)):
-        parts[part] = _put(pages, prefix * PARTS + part, depth + 1, b"".join(some), None)
+    for part, group in groupby(whole, lambda leaf: _part_at(leaf, depth)):
+        parts[part] = _put(pages, prefix * PARTS + part, depth + 1, b"".join(group), None)
     return _put_branch(pages, number, parts)
 
 
@@ -297,7 +297,7 @@ class StateProof:
 
     nodes: tuple[bytes, ...]
     """The bytes of the nodes from the root down to the leaves that contain the key, or would. The last one may be a
-    branch whose part for the key is empty."""
+    branch whose child for the key is empty."""
 
 
 def prove_key(tree: TreeReader, key: bytes) -> StateProof:
@@ -331,15 +331,15 @@ def verify_key(root: Digest, key: bytes, value: bytes | None, proof: StateProof)
             return False
         if node[:1] == _LEAVES:
             at = 1 + _place(node[1:], hashed)
-            found = node[at + 32 : at + _LEAF_BYTES] if node[at : at + 32] == hashed else None
-            return depth == len(proof.nodes) - 1 and found == (None if value is None else _value_hash(value))
+            leaf_value = node[at + 32 : at + _LEAF_BYTES] if node[at : at + 32] == hashed else None
+            return depth == len(proof.nodes) - 1 and leaf_value == (None if value is None else _value_hash(value))
         at = _PART_PLACES[_part_at(hashed, depth)]
         expected = node[at : at + _DIGEST_BYTES]
     return value is None and expected == ZERO_DIGEST
 
 
 def _part_at(key: bytes, depth: int) -> int:
-    """The part of a node at this depth to which a key's hash, or a leaf, belongs."""
+    """The child of a node at this depth to which a key's hash, or a leaf, belongs."""
     byte = key[depth // 2]
     return byte % PARTS if depth % 2 else byte // PARTS
 

@@ -1,4 +1,4 @@
-"""The writes before and after each block's transactions: the next height's member set and protocol version."""
+"""Block hooks: updates the member set before a block's transactions run, and the protocol version after them."""
 
 from node.base.codec import encode
 from node.base.ports import StateReader

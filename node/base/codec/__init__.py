@@ -1,4 +1,4 @@
-"""The canonical bytes of everything that is signed, hashed, stored or sent between members.
+"""The canonical binary encoding of everything that is signed, hashed, stored or sent between members.
 
 `encode` and `decode` follow the type hints of frozen dataclasses:
 
@@ -17,8 +17,8 @@ dataclass            its fields in order; if `versioned`, 0xFF and the version c
 ``A | B``            one byte, the index in the union, then the dataclass
 ===================  =====================================================================
 
-Each value has exactly one encoding, and `decode` refuses all others, so that a signed value always has the same bytes.
-A count that exceeds the remaining input is refused before anything is allocated for it.
+Each value has exactly one encoding, and `decode` rejects all others, so that a signed value always has the same bytes.
+A count that exceeds the remaining input is rejected before anything is allocated for it.
 """
 
 from node.base.codec.hints import DecodeError, keeps_bytes, register_check, register_size, versioned

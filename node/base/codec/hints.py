@@ -1,4 +1,4 @@
-"""Reads type hints: which encoding a type has, its size, and which of its values are valid."""
+"""Maps type hints to encodings, sizes and validity checks."""
 
 import dataclasses
 import enum
@@ -15,13 +15,13 @@ T = TypeVar("T")
 U32 = struct.Struct(">I")
 _SIZES: dict[Any, int] = {}
 _CHECKS: dict[Any, Callable[[Any], bool]] = {}
-_KEEPERS: set[type] = set()
+_CLASSES_KEEPING_BYTES: set[type] = set()
 _VERSION_FIELDS: dict[type, str] = {}
 VERSION_MARK = b"\xff"
 
 
 class DecodeError(ValueError):
-    """The bytes are not an encoding of the requested type. If a peer sent them, that is its fault."""
+    """The bytes are not a valid encoding of the requested type. If a peer sent them, this is a peer fault."""
 
 
 def register_size(new_type: Any, size: int) -> None:
@@ -39,13 +39,13 @@ def keeps_bytes(cls: type[T]) -> type[T]:
 
     For frozen dataclasses. A value has only one encoding, so the bytes are the same as if it were encoded again.
     """
-    _KEEPERS.add(cls)
+    _CLASSES_KEEPING_BYTES.add(cls)
     return cls
 
 
 def keeps(cls: Any) -> bool:
     """Whether the class is decorated with `keeps_bytes`."""
-    return cls in _KEEPERS
+    return cls in _CLASSES_KEEPING_BYTES
 
 
 def versioned(name: str) -> Callable[[type[T]], type[T]]:
@@ -57,7 +57,7 @@ def versioned(name: str) -> Callable[[type[T]], type[T]]:
 
     def register(cls: type[T]) -> type[T]:
         _VERSION_FIELDS[cls] = name
-        assert fields(cls)[0][1] is str, "the version mark would be ambiguous"
+        assert next(iter(typing.get_type_hints(cls).values())) is str, "the version mark would be ambiguous"
         return cls
 
     return register
@@ -75,7 +75,7 @@ class Scalar:
     letter: str
     """The format character for `struct`; for bytes and text, that of their length."""
     size: int | None = None
-    """The exact size of a sized NewType. It must be checked, because `struct` would cut or pad other values."""
+    """The exact size of a sized NewType. It must be checked, because `struct` would truncate or pad other values."""
     kind: type | None = None
     """`bool`, `bytes`, `str` or an `IntEnum`, to convert what `struct` reads; None if it needs no conversion."""
     check: Callable[[Any], bool] | None = None
@@ -86,10 +86,10 @@ def scalar(hint: Any) -> Scalar | None:
     """How to encode the hint's type; None for dataclasses, unions and tuples."""
     if isinstance(hint, typing.NewType):
         size = _SIZES.get(hint)
-        below = Scalar(f"{size}s", size) if size is not None else scalar(hint.__supertype__)
-        if below is None:
+        base = Scalar(f"{size}s", size) if size is not None else scalar(hint.__supertype__)
+        if base is None:
             return None
-        return dataclasses.replace(below, check=_CHECKS.get(hint), name=hint.__name__)
+        return dataclasses.replace(base, check=_CHECKS.get(hint), name=hint.__name__)
     if not isinstance(hint, type):
         return None
     if issubclass(hint, enum.IntEnum) or hint is bool:
@@ -123,7 +123,7 @@ def item(hint: Any) -> Any:
     return typing.get_args(hint)[0] if typing.get_origin(hint) is tuple else None
 
 
-def made(name: str, lines: list[str], names: dict[str, Any]) -> Any:
-    """Compile the lines and return the function `name`. The source contains nothing but names from our own types."""
+def compile_function(name: str, lines: list[str], names: dict[str, Any]) -> Any:
+    """Compile `lines` and return the function `name`. The source is built only from our own types, never from input."""
     exec("\n".join(lines), names)
     return names[name]

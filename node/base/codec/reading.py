@@ -1,4 +1,4 @@
-"""Generates a function from a type hint that decodes values. `writing` generates its counterpart in the same way."""
+"""Generates a decoder function for a type hint. `writing` generates the matching encoder."""
 
 import dataclasses
 import struct
@@ -11,10 +11,10 @@ from node.base.codec.hints import (
     VERSION_MARK,
     DecodeError,
     Scalar,
+    compile_function,
     fields,
     item,
     keeps,
-    made,
     optional,
     scalar,
     union,
@@ -24,7 +24,7 @@ from node.base.codec.hints import (
 Reader = Callable[[bytes, int], tuple[Any, int]]
 
 _SHOWN_CHARACTERS_MAX = 64
-"""How much of a refused text an error quotes. The text may have megabytes, and errors are logged and kept."""
+"""How much of an invalid value an error quotes. The value may be megabytes long, and errors are logged and cached."""
 
 
 @cache
@@ -59,10 +59,10 @@ def _versioned_reader(name: str, inner: Reader) -> Reader:
 def _optional_reader(inner: Reader) -> Reader:
     def read_optional(data: bytes, at: int) -> tuple[Any, int]:
         if at >= len(data):
-            raise _short(data, at, 1)
+            raise _truncated(data, at, 1)
         flag = data[at]
         if flag > 1:
-            raise _untrue(flag)
+            raise _not_bool(flag)
         return inner(data, at + 1) if flag else (None, at + 1)
 
     return read_optional
@@ -73,10 +73,10 @@ def _union_reader(arms: tuple[Reader, ...]) -> Reader:
 
     def read_union(data: bytes, at: int) -> tuple[Any, int]:
         if at >= len(data):
-            raise _short(data, at, 1)
+            raise _truncated(data, at, 1)
         tag = data[at]
         if tag >= count:
-            raise DecodeError(f"{tag} names none of {count} kinds")
+            raise DecodeError(f"union tag {tag} is out of range for {count} variants")
         return arms[tag](data, at + 1)
 
     return read_union
@@ -88,7 +88,7 @@ def _tuple_reader(entry: Reader) -> Reader:
     def read_tuple(data: bytes, at: int) -> tuple[Any, int]:
         left = len(data) - at - 4
         if left < 0:
-            raise _short(data, at, 4)
+            raise _truncated(data, at, 4)
         (count,) = unpack(data, at)
         # Every item has at least one byte, so a larger count is wrong.
         if count > left:
@@ -106,16 +106,16 @@ def _tuple_reader(entry: Reader) -> Reader:
 def _plain_reader(hint: Any) -> Reader:
     """A reader for a dataclass or a simple type."""
     source = _Source()
-    found = scalar(hint)
-    if found is not None:
-        source.scalar("value_", found)
+    spec = scalar(hint)
+    if spec is not None:
+        source.scalar("value_", spec)
         result = "value_"
     else:
         for name, field_hint in fields(hint):
             source.field(name, field_hint)
         source.names["cls"] = hint
         result = f"cls({', '.join(f'{name}_' for name, _ in fields(hint))})"
-    read: Reader = source.made(result)
+    read: Reader = source.build(result)
     if not keeps(hint):
         return read
 
@@ -135,56 +135,56 @@ class _Source:
         self.names: dict[str, Any] = {
             "StructError": struct.error,
             "DecodeError": DecodeError,
-            "short": _short,
-            "misfit": _misfit,
-            "untrue": _untrue,
-            "not_text": _not_text,
+            "truncated": _truncated,
+            "invalid_value": _invalid_value,
+            "not_bool": _not_bool,
+            "not_utf8": _not_utf8,
         }
         self._row: list[tuple[str, str]] = []
         self._checks: list[str] = []
 
     def field(self, name: str, hint: Any) -> None:
-        found = scalar(hint)
-        if found is not None:
-            self.scalar(f"{name}_", found)
+        spec = scalar(hint)
+        if spec is not None:
+            self.scalar(f"{name}_", spec)
             return
         self._flush()
         at = len(self.names)
         self.names[f"read{at}"] = reader(hint)
         self._lines.append(f" {name}_, at = read{at}(data, at)")
 
-    def scalar(self, value: str, found: Scalar) -> None:
+    def scalar(self, value: str, spec: Scalar) -> None:
         """Read a simple value into the local variable `value`."""
-        self._row.append((found.letter, value))
+        self._row.append((spec.letter, value))
         at = len(self.names)
-        if found.kind is bool:
-            self._checks += [f" if {value} > 1: raise untrue({value})", f" {value} = {value} == 1"]
-        elif found.kind in (bytes, str):
+        if spec.kind is bool:
+            self._checks += [f" if {value} > 1: raise not_bool({value})", f" {value} = {value} == 1"]
+        elif spec.kind in (bytes, str):
             self._flush()
             self._lines += [
                 f" stop = at + {value}",
-                f" if stop > len(data): raise short(data, at, {value})",
+                f" if stop > len(data): raise truncated(data, at, {value})",
                 f" {value} = data[at:stop]",
                 " at = stop",
             ]
-            if found.kind is str:
+            if spec.kind is str:
                 self._lines += [
                     f" try: {value} = {value}.decode()",
-                    " except UnicodeDecodeError as error: raise not_text(error) from error",
+                    " except UnicodeDecodeError as error: raise not_utf8(error) from error",
                 ]
-        elif found.kind is not None:
-            self.names[f"known{at}"] = {member.value: member for member in found.kind}  # type: ignore[attr-defined]
+        elif spec.kind is not None:
+            self.names[f"known{at}"] = {member.value: member for member in spec.kind}  # type: ignore[attr-defined]
             self._checks += [
-                f" if {value} not in known{at}: raise misfit({found.name!r}, {value})",
+                f" if {value} not in known{at}: raise invalid_value({spec.name!r}, {value})",
                 f" {value} = known{at}[{value}]",
             ]
-        if found.check is not None:
-            self.names[f"check{at}"] = found.check
-            self._checks.append(f" if not check{at}({value}): raise misfit({found.name!r}, {value})")
+        if spec.check is not None:
+            self.names[f"check{at}"] = spec.check
+            self._checks.append(f" if not check{at}({value}): raise invalid_value({spec.name!r}, {value})")
 
-    def made(self, result: str) -> Any:
+    def build(self, result: str) -> Any:
         self._flush()
-        return made("read", [*self._lines, f" return {result}, at"], self.names)
+        return compile_function("read", [*self._lines, f" return {result}, at"], self.names)
 
     def _flush(self) -> None:
         if self._row:
@@ -192,26 +192,26 @@ class _Source:
             self.names[f"unpack{at}"] = row.unpack_from
             self._lines += [
                 f" try: {', '.join(value for _, value in self._row)}, = unpack{at}(data, at)",
-                f" except StructError: raise short(data, at, {row.size}) from None",
+                f" except StructError: raise truncated(data, at, {row.size}) from None",
                 f" at += {row.size}",
             ]
         self._lines += self._checks
         self._row, self._checks = [], []
 
 
-def _short(data: bytes, at: int, count: int) -> DecodeError:
+def _truncated(data: bytes, at: int, count: int) -> DecodeError:
     return DecodeError(f"{count} bytes expected at offset {at}, {len(data) - at} left")
 
 
-def _misfit(name: str, value: Any) -> DecodeError:
+def _invalid_value(name: str, value: Any) -> DecodeError:
     if isinstance(value, bytes | str) and len(value) > _SHOWN_CHARACTERS_MAX:
         return DecodeError(f"{value[:_SHOWN_CHARACTERS_MAX]!r}… of length {len(value)} is not a valid {name}")
     return DecodeError(f"{value!r} is not a valid {name}")
 
 
-def _untrue(byte: int) -> DecodeError:
-    return DecodeError(f"a truth value is 0 or 1, not {byte}")
+def _not_bool(byte: int) -> DecodeError:
+    return DecodeError(f"a boolean must be 0 or 1, not {byte}")
 
 
-def _not_text(error: UnicodeDecodeError) -> DecodeError:
-    return DecodeError(f"text that is not UTF-8: {error}")
+def _not_utf8(error: UnicodeDecodeError) -> DecodeError:
+    return DecodeError(f"text is not UTF-8: {error}")

@@ -1,4 +1,4 @@
-"""Generates a function from a type hint that encodes values.
+"""Generates an encoder function for a type hint.
 
 It generates Python source, as `dataclasses` does: adjacent fields of fixed size are packed by one `struct` call, which
 is several times faster than a call for each field.
@@ -13,10 +13,10 @@ from node.base.codec.hints import (
     U32,
     VERSION_MARK,
     Scalar,
+    compile_function,
     fields,
     item,
     keeps,
-    made,
     optional,
     scalar,
     union,
@@ -86,13 +86,13 @@ def _tuple_writer(entry: Writer) -> Writer:
 def _plain_writer(hint: Any) -> Writer:
     """A writer for a dataclass or a simple type."""
     source = _Source()
-    found = scalar(hint)
-    if found is not None:
-        source.take("value", "value_", found)
+    spec = scalar(hint)
+    if spec is not None:
+        source.take("value", "value_", spec)
     else:
         for name, field_hint in fields(hint):
             source.field(name, field_hint)
-    write: Writer = source.made()
+    write: Writer = source.build()
     if not keeps(hint):
         return write
 
@@ -111,46 +111,50 @@ class _Source:
 
     def __init__(self) -> None:
         self._lines = ["def write(value, out):"]
-        self._names: dict[str, Any] = {"StructError": struct.error, "misfit": _misfit, "missized": _missized}
+        self._names: dict[str, Any] = {
+            "StructError": struct.error,
+            "invalid_value": _invalid_value,
+            "wrong_size": _wrong_size,
+        }
         self._row: list[tuple[str, str]] = []
 
     def field(self, name: str, hint: Any) -> None:
         at = len(self._names)
-        found = scalar(hint)
-        if found is None:
+        spec = scalar(hint)
+        if spec is None:
             self._flush()
             self._names[f"write{at}"] = writer(hint)
             self._lines.append(f" write{at}(value.{name}, out)")
             return
-        self.take(f"value.{name}", f"{name}_", found)
+        self.take(f"value.{name}", f"{name}_", spec)
 
-    def take(self, expression: str, value: str, found: Scalar) -> None:
+    def take(self, expression: str, value: str, spec: Scalar) -> None:
         """Write the expression's result, a simple value, by way of the local variable `value`."""
         at, lines = len(self._names), self._lines
         lines.append(f" {value} = {expression}")
-        if found.check is not None:
-            self._names[f"check{at}"] = found.check
-            lines.append(f" if not check{at}({value}): raise misfit({found.name!r}, {value})")
-        if found.size is not None:
-            lines.append(f" if len({value}) != {found.size}: raise missized({found.name!r}, {found.size}, {value})")
-        elif found.kind in (bytes, str):
-            if found.kind is str:
+        if spec.check is not None:
+            self._names[f"check{at}"] = spec.check
+            lines.append(f" if not check{at}({value}): raise invalid_value({spec.name!r}, {value})")
+        if spec.size is not None:
+            lines.append(f" if len({value}) != {spec.size}: raise wrong_size({spec.name!r}, {spec.size}, {value})")
+        elif spec.kind in (bytes, str):
+            if spec.kind is str:
                 lines.append(f" {value} = {value}.encode()")
             self._row.append(("I", f"len({value})"))
             self._flush()
             self._lines.append(f" out.append({value})")
             return
-        elif found.kind is bool:
+        elif spec.kind is bool:
             lines.append(f" {value} = 1 if {value} else 0")
-        elif found.kind is not None:
-            self._names[f"kind{at}"] = found.kind
+        elif spec.kind is not None:
+            self._names[f"kind{at}"] = spec.kind
             lines.append(f" {value} = kind{at}({value}).value")
-        self._row.append((found.letter, value))
+        self._row.append((spec.letter, value))
 
-    def made(self) -> Any:
+    def build(self) -> Any:
         self._flush()
         self._lines.append(" return None")
-        return made("write", self._lines, self._names)
+        return compile_function("write", self._lines, self._names)
 
     def _flush(self) -> None:
         if not self._row:
@@ -161,14 +165,14 @@ class _Source:
             " try:",
             f"  out.append(pack{at}({values}))",
             " except StructError as error:",
-            f"  raise misfit('64-bit integer', ({values},)) from error",
+            f"  raise invalid_value('64-bit integer', ({values},)) from error",
         ]
         self._row = []
 
 
-def _misfit(name: str, value: Any) -> ValueError:
+def _invalid_value(name: str, value: Any) -> ValueError:
     return ValueError(f"{value!r} is not a valid {name}")
 
 
-def _missized(name: str, size: int, value: Any) -> ValueError:
-    return ValueError(f"{name} has {size} bytes, not {len(value)}")
+def _wrong_size(name: str, size: int, value: Any) -> ValueError:
+    return ValueError(f"{name} must have {size} bytes, not {len(value)}")

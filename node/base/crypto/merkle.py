@@ -46,13 +46,13 @@ def prove_sides(leaves: Sequence[bytes], indices: Sequence[int]) -> list[list[tu
     Such a path can be verified without knowing the number of leaves.
     """
     paths: list[list[tuple[bool, bytes]]] = [[] for _ in indices]
-    places, level = list(indices), [leaf_hash(leaf) for leaf in leaves]
+    positions, level = list(indices), [leaf_hash(leaf) for leaf in leaves]
     while len(level) > 1:
-        for path, place in zip(paths, places, strict=True):
-            beside = place ^ 1
-            if beside < len(level):
-                path.append((beside < place, level[beside]))
-        places = [place // 2 for place in places]
+        for path, position in zip(paths, positions, strict=True):
+            sibling = position ^ 1
+            if sibling < len(level):
+                path.append((sibling < position, level[sibling]))
+        positions = [position // 2 for position in positions]
         level = _level_above(level)
     return paths
 
@@ -79,10 +79,10 @@ def verify_range(root: bytes, size: int, start: int, run: Sequence[bytes], path:
         return _sha256(b"\x01" + left + right).digest()
 
     try:
-        found = walk(0, size)
+        computed = walk(0, size)
     except StopIteration:
         return False
-    return found == root and next(rest, None) is None
+    return computed == root and next(rest, None) is None
 
 
 class MerkleTree:
@@ -110,7 +110,7 @@ class MerkleTree:
         """
         size = len(self)
         if not 0 <= start < stop <= size:
-            raise ValueError(f"[{start}, {stop}) is no run of the {size} leaves")
+            raise ValueError(f"[{start}, {stop}) is not a valid range in a tree of size {size}")
         path: list[bytes] = []
 
         def walk(low: int, high: int) -> None:

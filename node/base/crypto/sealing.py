@@ -20,13 +20,13 @@ class SealError(ValueError):
 def seal(public_key: bytes, plaintext: bytes, info: bytes) -> bytes:
     """Encrypt to the X25519 public key (32 bytes), bound to the context `info`.
 
-    Raises `SealError` for a key with which the shared secret would always be the same (RFC 9180 7.1.4). A card can
+    Raises `SealError` for a low-order key, whose shared secret would be constant (RFC 9180 7.1.4). A card can
     contain such a key, because the ledger does not check data keys.
     """
     try:
         return _SUITE.encrypt(plaintext, X25519PublicKey.from_public_bytes(public_key), info)
     except ValueError as error:
-        raise SealError("nothing can be sealed to this data key: its owner must renew it") from error
+        raise SealError("cannot encrypt to this data key: it is invalid, and its owner must rotate it") from error
 
 
 def open_sealed(private_key: bytes, sealed: bytes, info: bytes) -> bytes:
@@ -34,12 +34,12 @@ def open_sealed(private_key: bytes, sealed: bytes, info: bytes) -> bytes:
     try:
         return _SUITE.decrypt(sealed, X25519PrivateKey.from_private_bytes(private_key), info)
     except (InvalidTag, ValueError) as error:
-        raise SealError("the sealed text does not open with this key in this context") from error
+        raise SealError("decryption failed: wrong key, wrong context or corrupt ciphertext") from error
 
 
 def open_sealed_with_any(private_keys: Iterable[bytes], sealed: bytes, info: bytes) -> bytes:
-    """Decrypt with the first of the keys that fits. Raises `SealError`."""
+    """Decrypt with the first key that works. Raises `SealError` if none does."""
     for key in private_keys:
         with suppress(SealError):
             return open_sealed(key, sealed, info)
-    raise SealError("the sealed text opens with none of this member's data keys")
+    raise SealError("none of this member's data keys can decrypt the ciphertext")

@@ -1,6 +1,6 @@
 """Ed25519 (RFC 8032).
 
-Uses libsodium, which verifies twice as fast as OpenSSL and is stricter: it refuses keys and points of small order
+Uses libsodium, which verifies twice as fast as OpenSSL and is stricter: it rejects keys and points of small order
 (OpenSSL accepts a key of order 1 for any message) and non-canonical encodings.
 """
 
@@ -11,7 +11,7 @@ from nacl.signing import SigningKey, VerifyKey
 
 
 class Ed25519Signer:
-    """Signs with one private key. Implements the port `Signer`."""
+    """Signs with one private key. Implements `Signer`."""
 
     def __init__(self, seed: bytes) -> None:
         """`seed` is the private key, 32 bytes. Raises `ValueError` for another length."""

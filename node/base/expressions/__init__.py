@@ -1,10 +1,10 @@
-"""Compiles and evaluates the conditions in organisations' contracts, which are written in CEL.
+"""Compiles and evaluates the CEL conditions in organisations' contracts.
 
-All members must get the same result. So expressions use no clock, random numbers or files, and only syntax that
-`allowed` allows; it also limits their cost. The result is true, false or a refusal.
+Evaluation must be deterministic across members. Expressions have no access to clocks, randomness or files, and are
+restricted to the syntax and cost that `allowed` permits. The result is true, false or an error.
 
-The library is cel-cpp, through cel-expr-python. Another version may decide differently, so each chain names its version
-(`Parameters.cel_version`). The caller must check that the installed version is that one.
+The library is cel-cpp, through cel-expr-python. Results may differ between its versions, so each chain pins one
+(`Parameters.cel_version`). The caller must check that the installed version matches.
 """
 
 from node.base.expressions.errors import ExpressionError, Place, Reason

@@ -1,13 +1,12 @@
-"""Decides which expressions may be evaluated, and computes the highest cost of each.
+"""Validates expressions against an allowlist of CEL syntax, and computes their worst-case cost.
 
-It has a list of the syntax that is allowed, and refuses everything else, including what later versions of CEL add.
-Refused are, among others:
+Anything not on the allowlist is rejected, including features of later CEL versions. In particular:
 
-- floating-point numbers, because processors may round them differently;
+- floating-point numbers, because CPUs may round them differently;
 - `dyn`, null, messages, unsigned numbers and bytes, because their types are only known during evaluation;
 - maps, because their order differs between processes;
 - `map`, `filter`, `exists_one` and all other loops but `exists` and `all` over a list, which return true or false;
-- times, durations and time zones, because machines have different tables of them; a time is a number of milliseconds;
+- times, durations and time zones, because time zone databases differ between machines; times are integer milliseconds;
 - regular expressions and conversions, because versions of libraries treat special cases differently.
 
 The cost depends on the syntax and on the maximum sizes of the variables, never on their values: a loop over a list of
@@ -54,7 +53,7 @@ class Size:
     """The maximum size of a value."""
 
     bytes_max: int = 0
-    """The size of a text, or of each item of a list."""
+    """The size of a string, or of each item of a list."""
     items_max: int | None = None
     """The length of a list; None for other types."""
 
@@ -78,11 +77,11 @@ def check(checked: Checked, text: str, sizes: Mapping[str, Size]) -> Usage:
     checker = _Checker(checked, text, sizes)
     root = checker.cost(checked.expr, {}, 0)[0]
     if checked.type_map[checked.expr.id].primitive != _BOOL:
-        words = "the expression's value is not true or false: compare something"
-        raise ExpressionError(Reason.NOT_A_CONDITION, words)
+        message = "the expression must evaluate to true or false; use a comparison"
+        raise ExpressionError(Reason.NOT_A_CONDITION, message)
     if root > COST_MAX:
-        words = f"the expression may take {root:,} steps, {COST_MAX:,} at most are allowed"
-        raise ExpressionError(Reason.TOO_COSTLY, words)
+        message = f"the expression may take {root:,} steps; the limit is {COST_MAX:,}"
+        raise ExpressionError(Reason.TOO_COSTLY, message)
     return Usage(frozenset(checker.read), root)
 
 
@@ -99,7 +98,7 @@ class _Checker:
     def cost(self, node: Node, scope: _Scope, depth: int) -> tuple[int, Size]:
         """(maximum number of steps, maximum size of the value)."""
         if depth > DEPTH_MAX:
-            raise self._outside(node, "the expression is nested too deeply")
+            raise self._not_allowed(node, "the expression is nested too deeply")
         self._check_type(node)
         match node.WhichOneof("kind"):
             case "const_expr":
@@ -113,21 +112,21 @@ class _Checker:
             case "comprehension_expr":
                 return self._loop(node, scope, depth)
             case _:
-                raise self._outside(node, "maps, messages and their fields are not allowed")
+                raise self._not_allowed(node, "maps, messages and their fields are not allowed")
 
     def _check_type(self, node: Node) -> None:
         if node.id not in self.checked.type_map:
-            raise self._outside(node, "a part of the expression has no type")
-        found = self.checked.type_map[node.id]
-        scalar = found.list_type.elem_type if found.WhichOneof("kind") == "list_type" else found
+            raise self._not_allowed(node, "a part of the expression has no type")
+        node_type = self.checked.type_map[node.id]
+        scalar = node_type.list_type.elem_type if node_type.WhichOneof("kind") == "list_type" else node_type
         if scalar.WhichOneof("kind") != "primitive" or scalar.primitive not in (_BOOL, _INT, _STRING):
-            words = "only true and false, whole numbers, texts and lists of them are allowed"
-            raise self._outside(node, f"{words} (an empty list has no type: say size(...) == 0)")
+            message = "only booleans, integers, strings and lists of them are allowed"
+            raise self._not_allowed(node, f"{message} (to test for an empty list, use size(...) == 0)")
 
     def _constant(self, node: Node) -> tuple[int, Size]:
         kind = node.const_expr.WhichOneof("kind")
         if kind is None:
-            raise self._outside(node, "only whole numbers, texts, true and false may be written as constants")
+            raise self._not_allowed(node, "only integer, string and boolean literals are allowed")
         return 1, Size(len(node.const_expr.string_value.encode()))
 
     def _name(self, node: Node, scope: _Scope) -> tuple[int, Size]:
@@ -135,13 +134,13 @@ class _Checker:
         if name in scope:
             return 1, scope[name]
         if name not in self.sizes:
-            raise self._outside(node, f"{name} is no variable: types and the like are not allowed")
+            raise self._not_allowed(node, f"{name} is not a variable; type names are not allowed")
         self.read.add(name)
         return 1, self.sizes[name]
 
     def _list(self, node: Node, scope: _Scope, depth: int) -> tuple[int, Size]:
         if node.list_expr.optional_indices:
-            raise self._outside(node, "optional items are not allowed")
+            raise self._not_allowed(node, "optional items are not allowed")
         items = [self.cost(item, scope, depth + 1) for item in node.list_expr.elements]
         largest = max((size.bytes_max for _, size in items), default=0)
         return 1 + sum(steps for steps, _ in items), Size(largest, len(items))
@@ -150,21 +149,21 @@ class _Checker:
         call = node.call_expr
         overloads = self.checked.reference_map[node.id].overload_id if node.id in self.checked.reference_map else ()
         if not overloads or any(overload not in _ALLOWED for overload in overloads):
-            raise self._outside(node, f"{_shown(call.function)} is not allowed here")
+            raise self._not_allowed(node, f"{_display_name(call.function)} is not allowed here")
         operands = [*([call.target] if call.HasField("target") else []), *call.args]
         parts = [self.cost(operand, scope, depth + 1) for operand in operands]
         sizes = [size for _, size in parts]
-        work, result = max((_work(overload, sizes) for overload in overloads), key=lambda found: found[0])
+        work, result = max((_work(overload, sizes) for overload in overloads), key=lambda candidate: candidate[0])
         return sum(steps for steps, _ in parts) + work, result
 
     def _loop(self, node: Node, scope: _Scope, depth: int) -> tuple[int, Size]:
         """Allow only what `exists` and `all` expand to: a loop whose accumulator is true or false."""
         loop = node.comprehension_expr
         if loop.iter_var2 or loop.accu_init.const_expr.WhichOneof("kind") != "bool_value":
-            raise self._outside(node, "of the loops only exists and all are allowed")
+            raise self._not_allowed(node, "the only loops allowed are exists() and all()")
         steps, range_size = self.cost(loop.iter_range, scope, depth + 1)
         if range_size.items_max is None:
-            raise self._outside(node, "a loop goes over a list")
+            raise self._not_allowed(node, "exists() and all() require a list")
         outer = {**scope, loop.accu_var: Size()}
         inner = {**outer, loop.iter_var: Size(range_size.bytes_max)}
         start, _ = self.cost(loop.accu_init, scope, depth + 1)
@@ -172,8 +171,8 @@ class _Checker:
         end, _ = self.cost(loop.result, outer, depth + 1)
         return steps + start + end + range_size.items_max * each, Size()
 
-    def _outside(self, node: Node, words: str) -> ExpressionError:
-        return ExpressionError(Reason.NOT_ALLOWED, words, self._place(node))
+    def _not_allowed(self, node: Node, message: str) -> ExpressionError:
+        return ExpressionError(Reason.NOT_ALLOWED, message, self._place(node))
 
     def _place(self, node: Node) -> Place | None:
         positions = self.checked.source_info.positions
@@ -198,8 +197,8 @@ def _work(overload: str, sizes: list[Size]) -> tuple[int, Size]:
     if overload in _CHEAP:
         return 1, Size()
     if overload == _ADD_STRING:
-        together = Size(sum(size.bytes_max for size in sizes))
-        return together.steps, together
+        joined = Size(sum(size.bytes_max for size in sizes))
+        return joined.steps, joined
     if overload == _CONTAINS:
         # The library compares the whole text again at each position.
         return 1 + sizes[0].bytes_max * max(1, sizes[1].bytes_max) // BYTES_PER_STEP, Size()
@@ -208,6 +207,6 @@ def _work(overload: str, sizes: list[Size]) -> tuple[int, Size]:
     return sum(size.steps for size in sizes), Size()
 
 
-def _shown(function: str) -> str:
+def _display_name(function: str) -> str:
     """A function's name without the signs that CEL puts around the names of operators."""
     return function.strip("_@") or function

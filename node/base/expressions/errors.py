@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 
 class Reason(enum.Enum):
-    """Our own codes for receipts. The library's messages must not get there, because they differ between versions."""
+    """Error codes for receipts. The library's messages differ between versions, so they must stay off the ledger."""
 
     SYNTAX = "does-not-parse"
     """It is not valid CEL."""
@@ -27,7 +27,7 @@ SENTENCES = {
     Reason.TOO_LONG: "it is too long",
     Reason.TOO_COSTLY: "it may take too long to decide",
 }
-"""Texts for receipts, which must be the same at every member and never change."""
+"""Receipt messages. They are hashed into blocks, so they must never change."""
 
 
 @dataclass(frozen=True, slots=True)

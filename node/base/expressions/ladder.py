@@ -1,10 +1,10 @@
-"""Finds the first condition in a list that is true.
+"""Evaluates a list of conditions in order and returns the first match.
 
-A condition that is neither true nor false ends the search, for example because of an error or a missing value. Later
-conditions may have been written on the assumption that it works.
+A condition that fails to evaluate, because of an error or a missing value, ends the search: later conditions may rely
+on it.
 
-For speed, several conditions are evaluated as one expression that returns the number of the first true one, which is
-three times as fast. If that fails, they are evaluated one by one.
+For speed, groups of conditions are combined into one expression that returns the index of the first match, which is
+three times as fast. If that expression fails, the group is evaluated one condition at a time.
 """
 
 from collections.abc import Mapping, Sequence
@@ -34,7 +34,7 @@ class Missed:
 
 @dataclass(frozen=True, slots=True)
 class Fell:
-    """The condition with this index is neither true nor false."""
+    """The condition with this index failed to evaluate."""
 
     index: int
 
@@ -49,23 +49,23 @@ class Ladder:
         self.cost = sum(condition.cost for condition in conditions)
 
     def climb(self, values: Mapping[str, Value]) -> Hit | Missed | Fell:
-        """Find the first true condition. If a value is larger than its kind allows, the first condition fails."""
+        """Find the first true condition. If a value exceeds its type's size limit, returns `Fell(0)`."""
         activation = self._reader.activation(values)
         if activation is None:
             return Fell(0)
         for first, program in self._groups:
-            number = None if program is None else _evaluated(program, activation)
+            number = None if program is None else _evaluate(program, activation)
             if number is None or isinstance(number, bool):
-                found = self._one_by_one(first, activation)
-                if not isinstance(found, Missed):
-                    return found
+                outcome = self._one_by_one(first, activation)
+                if not isinstance(outcome, Missed):
+                    return outcome
             elif number >= 0:
                 return Hit(first + number)
         return Missed()
 
     def _one_by_one(self, first: int, activation: cel.Activation) -> Hit | Missed | Fell:
         for index, condition in enumerate(self._conditions[first : first + GROUP], start=first):
-            value = _evaluated(condition.program, activation)
+            value = _evaluate(condition.program, activation)
             if value is True:
                 return Hit(index)
             if value is not False:
@@ -78,20 +78,20 @@ class Ladder:
 
     @cached_property
     def _groups(self) -> tuple[tuple[int, cel.Expression | None], ...]:
-        """(index of the first, the expression); None where it would be nested too deeply."""
-        found: list[tuple[int, cel.Expression | None]] = []
+        """(index of the group's first condition, combined expression); None if it would be nested too deeply."""
+        groups: list[tuple[int, cel.Expression | None]] = []
         for first in range(0, len(self._conditions), GROUP):
-            members = self._conditions[first : first + GROUP]
+            conditions = self._conditions[first : first + GROUP]
             # The line break ends a comment that the condition may end with.
-            steps = "".join(f"({condition.text}\n) ? {number} : " for number, condition in enumerate(members))
+            steps = "".join(f"({condition.text}\n) ? {number} : " for number, condition in enumerate(conditions))
             try:
-                found.append((first, self._language.program(f"{steps}-1")))
+                groups.append((first, self._language.program(f"{steps}-1")))
             except ExpressionError:
-                found.append((first, None))
-        return tuple(found)
+                groups.append((first, None))
+        return tuple(groups)
 
 
-def _evaluated(program: cel.Expression, activation: cel.Activation) -> bool | int | None:
+def _evaluate(program: cel.Expression, activation: cel.Activation) -> bool | int | None:
     """The expression's value if it is true, false or a number; else None."""
     try:
         value = program.eval(activation).value()

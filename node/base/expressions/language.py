@@ -1,6 +1,6 @@
 """Compiles expressions over a given set of typed variables.
 
-A variable is a truth value, a whole number, a text or a list of texts. Its type states the maximum size of its values,
+A variable is a boolean, an integer, a string or a list of strings. Its type states the maximum size of its values,
 so that the cost of an expression is known before it is evaluated.
 """
 
@@ -20,8 +20,8 @@ from node.base.expressions.tokens import first_stray
 
 EXPRESSION_CHARACTERS_MAX = 1_000
 BRACES_MAX = 4
-"""Each further level of nested maps doubles the time of the library's type check: 25 take minutes and all memory.
-`allowed` refuses maps, but only after that check. Braces in texts count, too, so that no quoting can hide one."""
+"""Each level of nested maps doubles the time of the library's type check: 25 levels take minutes and exhaust memory.
+`allowed` rejects maps, but only after that check. Braces in strings count too, so that quoting cannot hide one."""
 INT_MAX = (1 << 63) - 1
 
 _NOISE = re.compile(r" \(in container ''\)| \[INVALID_ARGUMENT\]$")
@@ -37,23 +37,23 @@ class Truth:
 
 @dataclass(frozen=True, slots=True)
 class Number:
-    """A signed 64-bit whole number."""
+    """A signed 64-bit integer."""
 
 
 @dataclass(frozen=True, slots=True)
 class Text:
-    """Text of at most `bytes_max` bytes in UTF-8."""
+    """A string of at most `bytes_max` bytes in UTF-8."""
 
     bytes_max: int
 
 
 @dataclass(frozen=True, slots=True)
 class Texts:
-    """A list of at most `items_max` texts."""
+    """A list of at most `items_max` strings."""
 
     items_max: int
     bytes_max: int
-    """The maximum size of each text."""
+    """The maximum size of each string."""
 
 
 Kind = Truth | Number | Text | Texts
@@ -82,11 +82,11 @@ class Language:
     def compile(self, text: str) -> Condition:
         """Compile an expression and check that it is allowed. Raises `ExpressionError`."""
         if len(text) > EXPRESSION_CHARACTERS_MAX:
-            words = f"the expression has {len(text)} characters, {EXPRESSION_CHARACTERS_MAX} at most are allowed"
-            raise ExpressionError(Reason.TOO_LONG, words)
+            message = f"the expression has {len(text)} characters; the limit is {EXPRESSION_CHARACTERS_MAX}"
+            raise ExpressionError(Reason.TOO_LONG, message)
         if text.count("{") > BRACES_MAX:
             raise ExpressionError(
-                Reason.NOT_ALLOWED, f"maps are not allowed, nor more than {BRACES_MAX} braces in texts"
+                Reason.NOT_ALLOWED, f"maps are not allowed, and strings may contain at most {BRACES_MAX} opening braces"
             )
         program = self.program(text)
         wrapped = AnyMessage.FromString(program.serialize())
@@ -101,15 +101,15 @@ class Language:
     def program(self, text: str) -> cel.Expression:
         """Compile and type-check an expression, without checking whether it is allowed. Raises `ExpressionError`."""
         if not _is_text(text):
-            raise ExpressionError(Reason.SYNTAX, "the expression is no text in UTF-8")
+            raise ExpressionError(Reason.SYNTAX, "the expression is not valid UTF-8")
         if (stray := first_stray(text)) is not None:
-            words = f"Syntax error: {text[stray]!r} does not belong here; texts stand in quotes"
-            raise ExpressionError(Reason.SYNTAX, words, allowed.place(text, stray))
+            message = f"Syntax error: unexpected character {text[stray]!r}; strings must be quoted"
+            raise ExpressionError(Reason.SYNTAX, message, allowed.place(text, stray))
         try:
             return self._environment.compile(text)
         except RuntimeError as error:
-            # The library raises this for every text that it refuses.
-            raise _refused(str(error), Reason.TYPES if self._parses(text) else Reason.SYNTAX) from None
+            # The library raises this for every invalid expression.
+            raise _compile_error(str(error), Reason.TYPES if self._parses(text) else Reason.SYNTAX) from None
 
     def _parses(self, text: str) -> bool:
         try:
@@ -150,12 +150,12 @@ class Reader:
         return self._environment.Activation(data)
 
 
-def _refused(said: str, reason: Reason) -> ExpressionError:
-    found = _POSITION.search(said)
-    if found is None:
-        return ExpressionError(reason, said.splitlines()[0] if said else "CEL refuses the expression")
-    line, column, words = int(found[1]), int(found[2]), found[3]
-    return ExpressionError(reason, _NOISE.sub("", words), Place(line, column))
+def _compile_error(output: str, reason: Reason) -> ExpressionError:
+    position = _POSITION.search(output)
+    if position is None:
+        return ExpressionError(reason, output.splitlines()[0] if output else "invalid CEL expression")
+    line, column, message = int(position[1]), int(position[2]), position[3]
+    return ExpressionError(reason, _NOISE.sub("", message), Place(line, column))
 
 
 def _cel_type(kind: Kind) -> cel.Type:
@@ -181,7 +181,7 @@ def _size(kind: Kind) -> allowed.Size:
 
 
 def _check(kind: Kind) -> Callable[[Value], bool]:
-    """A function that tells whether a value has this type, and is not too large for it."""
+    """A predicate that checks a value's type and size."""
     match kind:
         case Truth():
             return lambda value: value is True or value is False

@@ -1,7 +1,7 @@
-"""Refuses texts with characters that cannot be part of CEL, before the library parses them.
+"""Rejects characters that cannot appear in CEL, before the library parses the expression.
 
-The library writes a long error message for each such character, so that a text of a thousand takes it sixty
-milliseconds, and any member can send one. This check takes a tenth of a millisecond.
+The library formats a long error message for each such character, so a thousand of them take 60 ms, and any member can
+submit such an expression. This check takes 0.1 ms.
 """
 
 import re
@@ -9,8 +9,8 @@ import re
 _ESCAPE = r"""\\(?:[abfnrtv"'\\?`]|[0-3][0-7]{2}|[xX][0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})"""
 
 
-def _texts(quote: str) -> str:
-    """A pattern for text literals with this quote: on one or several lines, raw or with escapes."""
+def _string_literals(quote: str) -> str:
+    """A pattern for string literals with this quote: on one or several lines, raw or with escapes."""
     three = quote * 3
     return "|".join(
         (
@@ -23,14 +23,14 @@ def _texts(quote: str) -> str:
 
 
 # Possessive quantifiers (++) prevent backtracking, so the time grows only linearly with the text.
-_WORDS = re.compile(
+_TOKENS = re.compile(
     "(?:"
     + "|".join(
         (
             r"[ \t\n\r\f]++",
             r"//[^\n]*+",
-            _texts('"'),
-            _texts("'"),
+            _string_literals('"'),
+            _string_literals("'"),
             r"`[A-Za-z0-9_./ -]++`",
             r"[A-Za-z0-9_]++",
             r"&&|\|\||==|[<>!]=?+|[-+*/%?:.,()\[\]{}]",
@@ -43,6 +43,6 @@ _WORDS = re.compile(
 
 def first_stray(text: str) -> int | None:
     """The index of the first character that cannot be part of CEL; None if there is none."""
-    found = _WORDS.match(text)
-    assert found is not None, "the pattern also matches an empty text"
-    return found.end() if found.end() < len(text) else None
+    tokens = _TOKENS.match(text)
+    assert tokens is not None, "the pattern also matches an empty text"
+    return tokens.end() if tokens.end() < len(text) else None

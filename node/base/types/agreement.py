@@ -14,7 +14,7 @@ from node.base.crypto import digest
 from node.base.types.names import Digest, Height, OrgId, Signature
 
 ALL_PREPARED = -1
-"""Replaces the round in a certificate if all members prepared the block in round 0, so that it needed no commits."""
+"""The `round` of a fast-path certificate: all members prepared the block in round 0, so it needed no commits."""
 
 _LAYOUT = struct.Struct(">13s32sBqq32s")
 _TAG = b"lepton/vote\x00\x01"
@@ -46,7 +46,7 @@ def round_change_signing_bytes(
         return head + b"\x00"
     if prepared_round is None:
         return head + b"\x02" + prepared
-    # Signed, because a member may report an invalid statement with a negative round, which must not raise here.
+    # A signed integer: a member may report an invalid statement with a negative round, which must not raise here.
     return head + b"\x01" + prepared_round.to_bytes(8, "big", signed=True) + prepared
 
 

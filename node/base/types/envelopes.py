@@ -1,7 +1,7 @@
-"""The key of one version of a data set, encrypted for the member that may have it (HPKE, RFC 9180).
+"""Key envelopes: the key of one data set version, encrypted for an authorised member (HPKE, RFC 9180).
 
-An envelope states in plain text what it is for, and the encryption is bound to that statement, so it cannot be changed.
-Members send envelopes to each other; the ledger only has their digests.
+An envelope carries a plaintext `Binding` that says what the key is for. The ciphertext is bound to it, so it cannot be
+altered. Members exchange envelopes directly; the ledger records only their digests.
 """
 
 from collections.abc import Iterable
@@ -20,7 +20,7 @@ ENVELOPE_BYTES_MAX = 256 << 10
 
 
 class EnvelopeRefused(ValueError):
-    """The envelope is for something else, or cannot be decrypted."""
+    """The envelope is malformed, has the wrong binding, or cannot be decrypted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,33 +77,33 @@ def open_version_key(data_keys: Iterable[bytes], envelope: Envelope, wanted: Bin
         content = decode(VersionKey, open_sealed_with_any(data_keys, envelope.sealed, _info(wanted)))
     except SealError as error:
         raise EnvelopeRefused(
-            "the envelope opens with none of this member's data keys: it was changed, or sealed to another key"
+            "cannot decrypt the key envelope: it is corrupt, or was encrypted to a key that this member does not have"
         ) from error
     except DecodeError as error:
-        raise EnvelopeRefused("what the envelope holds is no version's key: its owner sealed something else") from error
-    fits = (
+        raise EnvelopeRefused("the key envelope does not contain a valid data set key") from error
+    is_valid = (
         len(content.key) == KEY_BYTES
         and len(content.id) == VERSION_ID_BYTES
         and content.chunks > 0
         and len(content.digests) in (0, content.chunks)
     )
-    if not fits:
-        raise EnvelopeRefused("what the envelope holds is no version's key: its owner sealed something else")
+    if not is_valid:
+        raise EnvelopeRefused("the key envelope does not contain a valid data set key")
     return content
 
 
 def read_envelope(data: bytes) -> Envelope:
     """Decode an envelope that a peer sent. Raises `EnvelopeRefused`."""
     if len(data) > ENVELOPE_BYTES_MAX:
-        raise EnvelopeRefused(f"an envelope has at most {ENVELOPE_BYTES_MAX} bytes, this one {len(data)}")
+        raise EnvelopeRefused(f"the key envelope has {len(data)} bytes; the limit is {ENVELOPE_BYTES_MAX}")
     try:
         return decode(Envelope, data)
     except DecodeError as error:
-        raise EnvelopeRefused("these bytes are no envelope") from error
+        raise EnvelopeRefused("the key envelope is malformed") from error
 
 
 def envelope_digest(envelope: Envelope) -> Digest:
-    """The digest that the ledger has."""
+    """The digest that is recorded on the ledger."""
     return Digest(digest("lepton/envelope", encode(envelope)))
 
 
@@ -111,20 +111,20 @@ def _info(binding: Binding) -> bytes:
     return b"lepton/envelope\x00" + encode(binding)
 
 
-def _require_same(found: Binding, wanted: Binding) -> None:
+def _require_same(actual: Binding, wanted: Binding) -> None:
     """Raise `EnvelopeRefused` with the first difference, if there is one."""
-    if found == wanted:
+    if actual == wanted:
         return
-    told = (
-        ("data set", found.data, wanted.data),
-        ("version", str(found.version), str(wanted.version)),
-        ("request", found.basis.hex(), wanted.basis.hex()),
-        ("agreement", _agreement(found), _agreement(wanted)),
-        ("recipient", found.recipient, wanted.recipient),
-        ("network", found.chain.hex(), wanted.chain.hex()),
+    comparisons = (
+        ("data set", actual.data, wanted.data),
+        ("version", str(actual.version), str(wanted.version)),
+        ("request", actual.basis.hex(), wanted.basis.hex()),
+        ("agreement", _agreement(actual), _agreement(wanted)),
+        ("recipient", actual.recipient, wanted.recipient),
+        ("network", actual.chain.hex(), wanted.chain.hex()),
     )
-    what, other, own = next(line for line in told if line[1] != line[2])
-    raise EnvelopeRefused(f"the envelope was sealed for {what} {other}, not for {own}")
+    what, other, own = next(line for line in comparisons if line[1] != line[2])
+    raise EnvelopeRefused(f"the key envelope is for {what} {other}, expected {own}")
 
 
 def _agreement(binding: Binding) -> str:

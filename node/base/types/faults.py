@@ -7,7 +7,7 @@ from node.base.types.names import OrgId
 
 @dataclass(frozen=True, slots=True)
 class PeerFault:
-    """A peer sent or did what no correct member does."""
+    """A peer violated the protocol."""
 
     peer: OrgId
     reason: str

@@ -23,11 +23,11 @@ its name. The name only lets a caller choose between two certificates while a ke
 
 @dataclass(frozen=True, slots=True)
 class CardBody:
-    """An organisation's keys and addresses, which it signs with its organisation key."""
+    """An organisation's public keys and addresses, signed with its organisation key."""
 
     org: OrgId
     sequence: int
-    """The number of the card, from 1. The organisation's card with the highest number is valid."""
+    """The sequence number, from 1. The card with the highest number is the current one."""
     organisation_key: PublicKey
     """Ed25519; signs cards and the genesis. The daemon does not have its private key."""
     node_key: PublicKey
@@ -73,20 +73,20 @@ class Parameters:
     block_bytes_max: int = 1 << 20
     block_transactions_max: int = 2_000
     organisation_transactions_max: int = 1_000
-    """The maximum of one organisation in one block, so that there is room for others."""
+    """The per-organisation limit in one block, which leaves room for the others."""
     round_timeout_ms: int = 1_000
     """The time-out of round 0. It doubles with each round."""
     round_timeout_max_ms: int = 16_000
     time_tolerance_ms: int = 10_000
     """How much the time of a newly built block may differ from a member's clock."""
     heartbeat_ms: int = 600_000
-    """An idle network makes an empty block after this time, which shows that it still works."""
+    """An idle network produces an empty block after this time, to show that it is live."""
     motion_ms: int = 7 * 24 * 3_600_000
     """How long an open motion collects supporters, by block time."""
     cel_version: str = CEL_VERSION
     """The version of cel-expr-python that evaluates contracts. Another version may decide differently."""
     suspend_equivocators: bool = True
-    """Whether a member is suspended without a vote if there is proof that it signed two contradicting statements."""
+    """Whether proof of equivocation (signing two conflicting votes) suspends a member without a motion."""
 
     @cached_property
     def digest(self) -> Digest:
@@ -170,11 +170,11 @@ class MemberSet:
 
     @property
     def faults_max(self) -> int:
-        """How many members may fail or lie: f = floor((n - 1) / 3)."""
+        """The number of Byzantine members tolerated: f = floor((n - 1) / 3)."""
         return (len(self.members) - 1) // 3
 
     def proposer(self, height: int, round_: int) -> OrgId:
-        """The member that proposes: the one with index (height + round) mod n."""
+        """The proposer, chosen round-robin: the member at index (height + round) mod n."""
         return self.members[(height + round_) % len(self.members)].org
 
 

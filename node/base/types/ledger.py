@@ -22,7 +22,8 @@ class TransactionBody:
     chain: Digest
     org: OrgId
     nonce: int
-    """Each is accepted once. Gaps are allowed. A nonce that is `NONCE_WINDOW` or more below the highest is too old."""
+    """Prevents replays: each nonce is accepted once. Gaps are allowed, but a nonce that is `NONCE_WINDOW` or more below
+    the highest one is rejected."""
     valid_until_ms: int
     """The latest block time at which it may be included."""
     contract: str
@@ -66,7 +67,7 @@ def transaction_signing_bytes(body: TransactionBody) -> bytes:
 
 @dataclass(frozen=True)
 class Header:
-    """What the members vote on. It has no round and votes, so that a block keeps its digest if it is proposed again."""
+    """What the members vote on. It contains no round or votes, so a re-proposed block keeps its digest."""
 
     version: int
     chain: Digest
@@ -128,9 +129,9 @@ class Receipt:
     transaction: Digest
     accepted: bool
     code: str
-    """`ok`, or a short name of the reason, such as `unknown-method`."""
+    """`ok`, or an error code such as `unknown-method`."""
     reason: str
-    """A sentence for the operator; empty if accepted."""
+    """The error message; empty if accepted."""
     events: tuple[Event, ...]
 
     @cached_property

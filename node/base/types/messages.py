@@ -21,7 +21,7 @@ class Tip:
     base: Height = FIRST_HEIGHT
     """The lowest block that the sender can serve; higher than `height` if it has none."""
     unlinked: tuple[OrgId, ...] = ()
-    """Members to which the sender has no link. Others pass on to it what those members make."""
+    """Members to which the sender has no link. Other peers relay those members' transactions to it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,7 @@ class TrainingProgress:
     job: Digest
     training_round: int
     detail: str
-    """A text for people, such as `epoch 3 of 5`."""
+    """A human-readable status, such as `epoch 3 of 5`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ class CertifiedTip:
 
 @dataclass(frozen=True, slots=True)
 class Transactions:
-    """Transactions that wait for a block. Members pass them on to all others."""
+    """Pending transactions, gossiped to all members."""
 
     forms: tuple[bytes, ...]
     """Encoded transactions, so that the receiver can recognise known ones without decoding them."""

@@ -1,4 +1,4 @@
-"""Names of organisations, digests, heights, and moments."""
+"""Basic types: organisation names, digests, keys, heights and timestamps."""
 
 import re
 from functools import lru_cache
@@ -19,28 +19,28 @@ Signature = NewType("Signature", bytes)
 """An Ed25519 signature, 64 bytes."""
 
 Height = NewType("Height", int)
-"""A block's place in the chain. The genesis has height 0 and no block; the first block has height 1."""
+"""A block's position in the chain. The genesis has height 0 and no block; the first block has height 1."""
 
 FIRST_HEIGHT = Height(1)
 ZERO_DIGEST = Digest(bytes(32))
 GENESIS_HEIGHT = Height(0)
 
 _ORG_ID_CHARACTERS_MAX = 63
-"""Longer texts are not cached below: a peer may send megabytes in place of a name."""
+"""Checked before the cache lookup, because a peer may send megabytes in place of a name."""
 _ORG_ID = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}\Z")
 # Not \d, whose meaning depends on Python's version of Unicode.
 _DATA_NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}\Z")
-_JUDGED_MAX = 1_024
-"""How many names are cached as valid or invalid. Every message contains some, mostly the same ones."""
+_NAME_CACHE_SIZE = 1_024
+"""The size of the name validation cache. Every message contains names, mostly the same ones."""
 
 
 def is_org_id(text: str) -> bool:
     """Whether `text` can be an organisation's name."""
-    return len(text) <= _ORG_ID_CHARACTERS_MAX and _fits_org_id(text)
+    return len(text) <= _ORG_ID_CHARACTERS_MAX and _matches_org_id(text)
 
 
-@lru_cache(maxsize=_JUDGED_MAX)
-def _fits_org_id(text: str) -> bool:
+@lru_cache(maxsize=_NAME_CACHE_SIZE)
+def _matches_org_id(text: str) -> bool:
     return _ORG_ID.match(text) is not None
 
 

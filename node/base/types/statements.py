@@ -1,4 +1,4 @@
-"""What a member signed about one height and round, without anything that the signature does not cover. For evidence."""
+"""The signed fields of a consensus message, used as evidence of equivocation."""
 
 from dataclasses import dataclass
 from typing import assert_never
@@ -16,7 +16,7 @@ from node.base.types.proposals import Proposal
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """What `org` signed. Two different ones by one member, for the same kind, height and round, prove a fault."""
+    """What `org` signed. Two different statements for the same kind, height and round prove equivocation."""
 
     kind: VoteKind
     org: OrgId

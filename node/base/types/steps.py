@@ -8,7 +8,7 @@ from node.base.types.names import OrgId
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """Input: the time that the core gave as `wake_at` has come."""
+    """Input: the core's `wake_at` deadline has passed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from node.core.consensus.vote_signer import Signed
 
 
 class ConsensusBase(ABC):
-    """The data of one member's consensus."""
+    """The consensus state of one member."""
 
     def __init__(
         self,
@@ -29,9 +29,9 @@ class ConsensusBase(ABC):
         parameters: Parameters,
         sign_from: Height | None,
     ) -> None:
-        """`keyring` holds the private keys; at each height the one is used that the member set names.
+        """`keyring` holds the private keys; each height uses the key listed in its member set.
 
-        `sign_from` is the first height at which this member may sign, None for none yet: see `SignFrom`.
+        `sign_from` is the first height at which this member may sign, or None if it may not sign yet (see `SignFrom`).
         """
         self._org = org
         self._chain = chain
@@ -73,7 +73,7 @@ class ConsensusBase(ABC):
         """Process a message of any member, including this one."""
 
     def _send_own(self, message: Signed) -> None:
-        """Send a message that is in the vote log, and process it like everybody's."""
+        """Broadcast a message that is already in the vote log, then process it like any other."""
         self._effects.append(Broadcast(message))
         self._receive(self._org, message)
 

@@ -9,7 +9,7 @@ from node.core.consensus.justification import choose
 from node.core.consensus.rounds import Rounds
 
 WAIT_SHARE = 40
-"""Before it commits, a member waits for the prepares of all for 1/40 of the time-out of round 0."""
+"""Before committing, a member waits 1/40 of round 0's time-out for the remaining prepares (the fast path)."""
 RETRY_HEIGHTS = 16
 """At every 16th height members try the fast path again, even if the parent block needed commits."""
 
@@ -83,7 +83,7 @@ class Blocks(Rounds):
         return self._send_own(proposal)
 
     def _keep_first(self, block: Block) -> tuple[PreparedBlock, ...]:
-        """The block to write with a prepare of round 0, because all members' prepares can make it final."""
+        """Record the block prepared in round 0. It must be persisted, because the fast path can make it final."""
         state = self._state
         if state.round > 0:
             return ()
@@ -135,7 +135,7 @@ class Blocks(Rounds):
     def _waits_for_all(self, block: Block, prepares: Certificate) -> bool:
         """Whether to delay the commit: in round 0 the prepares of all members make the block final without commits.
 
-        A commit of another member ends the delay: that member misses a prepare, so it needs a quorum of commits.
+        A commit of another member ends the delay: that member lacks a prepare, so it needs a quorum of commits.
         """
         state = self._state
         if state.round > 0 or any(commit.block == prepares.block for commit in state.commits.of_round(0)):
@@ -184,10 +184,10 @@ class Blocks(Rounds):
 
 
 def _expects_all_prepares(block: Block) -> bool:
-    """Whether members wait for the prepares of all at this block's height.
+    """Whether members wait for the fast path at this block's height.
 
-    The answer depends only on the proposal, so all members wait at the same heights. Otherwise one that commits at once
-    would make the others wait for nothing.
+    The result depends only on the proposal, so all members wait at the same heights. Otherwise a member that commits
+    immediately would make the others wait in vain.
     """
     parent = block.last_certificate
     return parent is None or parent.round == ALL_PREPARED or block.header.height % RETRY_HEIGHTS == 0

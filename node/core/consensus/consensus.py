@@ -1,6 +1,15 @@
 """The consensus state machine: starts heights and dispatches inputs.
 
-The protocol is QBFT (Moniz, arXiv 2002.03613), with these differences:
+The protocol is QBFT (Moniz, arXiv 2002.03613). Each height runs in rounds until a block is final:
+
+1. Propose: the round's proposer broadcasts a block. The proposal also counts as its prepare.
+2. Prepare: each member executes the block and, if it is valid, broadcasts a prepare.
+3. Commit: on a quorum of prepares, a member locks on the block and broadcasts a commit.
+4. Decide: a quorum of commits in one round makes the block final.
+5. Round change: on a time-out, or when f + 1 members are in later rounds, a member broadcasts a round change. The next
+   proposer needs a quorum of them, and must re-propose the highest prepared block that they report.
+
+Every vote is written to the vote log before it is sent. Differences from the paper:
 
 - A round change names the prepared block but does not carry it. A separate `PreparedBlock` goes to the next proposer,
   the only member that needs it.
@@ -36,7 +45,7 @@ from node.core.consensus.vote_signer import VoteSigner
 
 
 class Consensus(Messages):
-    """Agrees on one block after the other. `step` is deterministic, and memory is bounded for each member."""
+    """Agrees on one block per height. `step` is deterministic, and memory use is bounded per member."""
 
     @property
     def round(self) -> int:

@@ -30,14 +30,14 @@ class BuildBlock:
 
 @dataclass(frozen=True, slots=True)
 class ExecuteProposal:
-    """Collect the proposal's transactions, execute them, and answer with `BlockExecuted` if the header is right."""
+    """Collect and execute the proposal's transactions; respond with `BlockExecuted` if the header is valid."""
 
     proposal: Proposal
 
 
 @dataclass(frozen=True, slots=True)
 class ExecuteBlock:
-    """Execute the block and answer with `BlockExecuted` if its header is right."""
+    """Execute the block; respond with `BlockExecuted` if its header is valid."""
 
     block: Block
 

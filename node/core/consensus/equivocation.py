@@ -1,6 +1,6 @@
-"""Detects members that sign two different votes of one kind for the same height and round.
+"""Detects equivocation: members that sign two different votes of one kind for the same height and round.
 
-Votes of the current and the previous height are kept, those of the highest rounds for each member and kind. Signatures
+Votes are kept for the current and the previous height, limited to the highest rounds per member and kind. Signatures
 are verified only when two votes differ. A vote with a bad signature is then dropped.
 """
 
@@ -20,13 +20,13 @@ from node.base.types import (
 )
 
 ROUNDS_KEPT_MAX = 8
-"""Rounds of one member and kind at one height."""
+"""Rounds kept per member, vote kind and height."""
 HEIGHTS_KEPT = 2
 
 Proof = tuple[Statement, Statement]
 
 
-class _Heard:
+class _HeightVotes:
     """The votes of one height."""
 
     def __init__(self, members: MemberSet) -> None:
@@ -36,20 +36,20 @@ class _Heard:
 
 
 class EquivocationDetector:
-    """Compares every vote with earlier ones. Each member is proven guilty at most once for each height."""
+    """Compares every vote with earlier ones. Returns at most one proof per member and height."""
 
     def __init__(self, org: OrgId, chain: Digest, verify: Verifier) -> None:
         self._org = org
         self._chain = chain
         self._verify = verify
-        self._heights: dict[Height, _Heard] = {}
+        self._heights: dict[Height, _HeightVotes] = {}
 
     def __len__(self) -> int:
         return sum(len(rounds) for heard in self._heights.values() for rounds in heard.statements.values())
 
     def begin(self, height: Height, members: MemberSet) -> None:
         """Start a height. Votes of the previous one are kept, older ones dropped."""
-        self._heights[height] = _Heard(members)
+        self._heights[height] = _HeightVotes(members)
         for old in [known for known in self._heights if known <= height - HEIGHTS_KEPT]:
             del self._heights[old]
 
@@ -58,7 +58,7 @@ class EquivocationDetector:
         heard = self._heights.get(statement.height)
         if heard is None or statement.org == self._org or statement.org not in heard.members.keys:
             return None
-        if not _has_a_layout(statement):
+        if not _is_well_formed(statement):
             return None
         rounds = heard.statements.setdefault((statement.org, statement.kind), {})
         known = rounds.get(statement.round)
@@ -73,7 +73,7 @@ class EquivocationDetector:
         """Compare a forwarded vote with the known one. It isn't kept, or forwarders could displace a member's votes."""
         heard = self._heights.get(statement.height)
         known = None if heard is None else heard.statements.get((statement.org, statement.kind), {})
-        if heard is None or known is None or statement.round not in known or not _has_a_layout(statement):
+        if heard is None or known is None or statement.round not in known or not _is_well_formed(statement):
             return None
         return self._compare(heard, known[statement.round], statement)
 
@@ -92,8 +92,8 @@ class EquivocationDetector:
         kind, round_ = final_votes(certificate)
         return self.hear_certificate(kind, replace(certificate, round=round_))
 
-    def _compare(self, heard: _Heard, known: Statement, other: Statement) -> Proof | None:
-        known_bytes, other_bytes = (statement_signing_bytes(self._chain, said) for said in (known, other))
+    def _compare(self, heard: _HeightVotes, known: Statement, other: Statement) -> Proof | None:
+        known_bytes, other_bytes = (statement_signing_bytes(self._chain, vote) for vote in (known, other))
         if known_bytes == other_bytes or known.org in heard.proven:
             return None
         key = heard.members.keys[known.org]
@@ -106,7 +106,7 @@ class EquivocationDetector:
         return known, other
 
 
-def _has_a_layout(statement: Statement) -> bool:
-    """Whether a signature can cover these fields. If not, nobody signed them."""
+def _is_well_formed(statement: Statement) -> bool:
+    """Whether the prepared round is in range. Other statements cannot be valid evidence."""
     claimed = statement.prepared_round
     return claimed is None or 0 <= claimed < statement.round

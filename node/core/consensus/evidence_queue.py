@@ -1,7 +1,7 @@
-"""Decides when this member reports an equivocation to the ledger, so that not all members do it at once.
+"""Staggers reports of equivocation, so that not all members submit the same evidence at once.
 
-The members take turns, one second apart, and another one begins at each height. Once one report is final, the others
-drop theirs.
+Members take turns one second apart, in an order that rotates with the height. Once one report is final, the others drop
+theirs.
 """
 
 from collections.abc import Callable
@@ -16,11 +16,11 @@ AGAIN_MS = 30_000
 ATTEMPTS_MAX = 3
 
 IsNamed = Callable[[OrgId, Height], bool]
-"""Whether the ledger names the organisation for a fault at this height or above."""
+"""Whether the ledger records a fault of the organisation at this height or above."""
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _PendingProof:
     first: Statement
     second: Statement
     due_ms: int
@@ -33,7 +33,7 @@ class EvidenceQueue:
     def __init__(self, org: OrgId, is_named: IsNamed) -> None:
         self._org = org
         self._is_named = is_named
-        self._waiting: dict[OrgId, _Waiting] = {}
+        self._waiting: dict[OrgId, _PendingProof] = {}
 
     @property
     def wake_at(self) -> int | None:
@@ -47,17 +47,17 @@ class EvidenceQueue:
         witnesses = [org for org in members.orgs if org != first.org]
         if self._org not in witnesses:
             return
-        place = (witnesses.index(self._org) - first.height) % len(witnesses)
-        self._waiting[first.org] = _Waiting(first, second, now.mono_ms + place * STAGGER_MS)
+        turn = (witnesses.index(self._org) - first.height) % len(witnesses)
+        self._waiting[first.org] = _PendingProof(first, second, now.mono_ms + turn * STAGGER_MS)
 
     def take_due(self, now: Instant) -> list[tuple[Statement, Statement]]:
         """The proofs to report now. Those that are on the ledger are dropped."""
-        found: list[tuple[Statement, Statement]] = []
+        due: list[tuple[Statement, Statement]] = []
         for org, waiting in list(self._waiting.items()):
             if self._is_named(org, waiting.first.height) or waiting.attempts >= ATTEMPTS_MAX:
                 del self._waiting[org]
             elif waiting.due_ms <= now.mono_ms:
                 waiting.due_ms = now.mono_ms + AGAIN_MS
                 waiting.attempts += 1
-                found.append((waiting.first, waiting.second))
-        return found
+                due.append((waiting.first, waiting.second))
+        return due

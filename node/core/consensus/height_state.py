@@ -13,7 +13,7 @@ BLOCKS_KEPT_MAX = 4
 
 @dataclass(slots=True)
 class Uncommitted:
-    """The last height, if this member decided it without commits. Members that miss a prepare need its commit."""
+    """The last height, if it was decided on the fast path. Members that lack a prepare still need our commit."""
 
     height: Height
     block: Digest
@@ -46,13 +46,13 @@ class HeightState:
         """The digest of the proposed block."""
         self.lock: PreparedBlock | None = None
         self.first: PreparedBlock | None = None
-        """The block that this member prepared in round 0. It may be final by the prepares of all members."""
+        """The block that this member prepared in round 0. It may have become final on the fast path."""
         self.commit_at_ms: int | None = None
-        """When this member stops waiting for the prepares of all, and commits."""
+        """When this member stops waiting for the fast path and commits."""
         self.building_round: int | None = None
         self.prepares = VoteBook()
         self.seconded: set[OrgId] = set()
-        """Members whose prepare came after the quorum's. It was not verified, because it changes nothing."""
+        """Members whose prepare arrived after a quorum was reached. It has no effect, so it is not verified."""
         self.commits = VoteBook()
         self.round_changes = RoundChangeBook()
         self._shown: dict[OrgId, PreparedBlock] = {}
@@ -105,7 +105,7 @@ class HeightState:
         return {shown.claim: shown for shown in self._shown.values()}
 
     def keep_evidence(self, org: OrgId, prepared: PreparedBlock) -> None:
-        """Keep a block that a member says it has prepared. The certificate, if there is one, must be verified."""
+        """Keep a block that a member claims to have prepared. The caller must have verified any certificate."""
         known = self._shown.get(org)
         if known is None or not known.certificate.signatures or known.certificate.round < prepared.certificate.round:
             self._shown[org] = prepared

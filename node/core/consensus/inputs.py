@@ -87,7 +87,7 @@ class BlockBuilt:
 
 @dataclass(frozen=True, slots=True)
 class BlockExecuted:
-    """Answers `ExecuteProposal` and `ExecuteBlock` when execution gave the results that the header names."""
+    """The response to `ExecuteProposal` or `ExecuteBlock` if the results match the header."""
 
     block: Block
 

@@ -28,7 +28,7 @@ from node.ledger.certificates import verify_certificate
 
 @dataclass(frozen=True, slots=True)
 class HeightContext:
-    """What the checks of messages need to know about their height."""
+    """The context needed to validate the messages of one height."""
 
     chain: Digest
     height: Height
@@ -50,11 +50,11 @@ Evidence = Mapping[tuple[int | None, Digest], PreparedBlock]
 """Prepared blocks by the (round, digest) that round changes claim. If a round is claimed, the certificate is valid."""
 
 
-def first_of_all(round_changes: Sequence[RoundChange], members: MemberSet) -> Digest | None:
-    """The block that may be final by the prepares of all members in round 0, judged by a quorum's round changes.
+def fast_path_candidate(round_changes: Sequence[RoundChange], members: MemberSet) -> Digest | None:
+    """The block that may have become final on the fast path, according to a quorum's round changes.
 
-    If a block is final in that way, every correct member's round change names it, and at most f others do not (the fast
-    path of SBFT, arXiv 1804.01626). This applies only if no round change claims a quorum's prepares.
+    If all members prepared a block in round 0, every correct member's round change names it, so at most f do not (SBFT,
+    arXiv 1804.01626). This applies only if no round change claims a prepare certificate.
     """
     claims = Counter(m.prepared for m in round_changes if m.prepared_round is None and m.prepared is not None)
     for block, count in claims.items():
@@ -66,14 +66,14 @@ def first_of_all(round_changes: Sequence[RoundChange], members: MemberSet) -> Di
 
 def is_fresh(proposal: Proposal, members: MemberSet) -> bool:
     """Whether the proposer built the block in this round, rather than proposing an earlier one again."""
-    return proposal.prepared is None and first_of_all(proposal.round_changes, members) is None
+    return proposal.prepared is None and fast_path_candidate(proposal.round_changes, members) is None
 
 
 def check_round_change(context: HeightContext, message: RoundChange) -> str | None:
-    """None, or the reason why no correct member can have sent it."""
+    """Why the round change is invalid; None if it is valid."""
     key = context.members.keys.get(message.org)
     if key is None:
-        return f"{message.org} is no member"
+        return f"comes from {message.org}, which is not a member"
     if message.height != context.height:
         return f"is for height {message.height}"
     if message.prepared_round is not None and message.prepared is None:
@@ -84,30 +84,30 @@ def check_round_change(context: HeightContext, message: RoundChange) -> str | No
         context.chain, message.height, message.round, message.prepared_round, message.prepared
     )
     if not context.verify(key, signed, message.signature):
-        return f"carries no signature of {message.org}"
+        return f"has an invalid signature for {message.org}"
     return None
 
 
 def check_proposal(context: HeightContext, proposal: Proposal) -> str | None:
-    """None, or the reason why no correct proposer can have sent it. Time against a clock is checked elsewhere."""
+    """Why the proposal is invalid; None if it is valid. The caller checks its time against the local clock."""
     header = proposal.header
     key = context.members.keys.get(proposal.org)
     if key is None or proposal.org != context.members.proposer(context.height, proposal.round):
-        return f"{proposal.org} is not the proposer of round {proposal.round}"
+        return f"is invalid: {proposal.org} is not the proposer of round {proposal.round}"
     if (header.chain, header.height, header.parent) != (context.chain, context.height, context.parent):
         return "does not follow this chain's head"
     if header.last_certificate != certificate_digest(proposal.last_certificate):
-        return "carries another certificate than its header names"
+        return "carries a certificate that does not match its header"
     signed = vote_signing_bytes(context.chain, VoteKind.PREPARE, context.height, proposal.round, header_digest(header))
     if not context.verify(key, signed, proposal.signature):
-        return f"carries no signature of {proposal.org}"
+        return f"has an invalid signature for {proposal.org}"
     if proposal.round == 0 and (proposal.round_changes or proposal.prepared is not None):
-        return "justifies round 0, which needs nothing"
+        return "carries a justification, which round 0 must not have"
     reason = None if proposal.round == 0 else _check_justification(context, proposal)
     if reason is None and is_fresh(proposal, context.members):
         # The author is the round's proposer on a fresh proposal only: a re-proposal keeps its header (besu#7875).
         if header.author != proposal.org:
-            return f"is fresh, but names {header.author} as its author"
+            return f"is a new block, but names {header.author} as its author"
         if header.time_ms <= context.parent_time_ms:
             return "is not later than its parent"
     return reason
@@ -129,18 +129,18 @@ def _check_justification(context: HeightContext, proposal: Proposal) -> str | No
     if not claims:
         if proposal.prepared is not None:
             return "carries a prepare certificate that no round change claims"
-        first = first_of_all(proposal.round_changes, context.members)
+        first = fast_path_candidate(proposal.round_changes, context.members)
         is_first = first is None or first == header_digest(proposal.header)
-        return None if is_first else "proposes another block than all may have prepared in round 0"
+        return None if is_first else "is not the block that all members may have prepared in round 0"
     if proposal.prepared is None:
-        return "ignores what members have prepared"
+        return "omits the prepare certificate that its round changes claim"
     certificate = proposal.prepared
     # QBFT 4.3, HighestPrepared: the highest claim must be certified, and no other block may be proposed.
     highest = max(round_ for round_, _ in claims if round_ is not None)
     if certificate.round != highest or (highest, certificate.block) not in claims:
         return "does not certify the highest prepared round"
     if certificate.block != header_digest(proposal.header):
-        return "proposes another block than the prepared one"
+        return "is not the prepared block"
     return _check_prepares(context, certificate)
 
 
@@ -151,7 +151,7 @@ def _check_prepares(context: HeightContext, certificate: Certificate) -> str | N
 
 
 def check_prepared_block(context: HeightContext, message: PreparedBlock) -> str | None:
-    """None, or the reason why the block with its prepares is not what it says."""
+    """Why the prepared block or its certificate is invalid; None if both are valid."""
     header = message.block.header
     if message.certificate.block != message.block.digest:
         return "certifies another block"
@@ -162,19 +162,19 @@ def check_prepared_block(context: HeightContext, message: PreparedBlock) -> str 
         if reason is not None:
             return reason
     elif message.certificate.round != 0:
-        # Of round 0 it proves nothing and needs no proof: it counts by what enough round changes say of it.
-        return "has no prepares, and is not of round 0"
+        # A round 0 block needs no certificate: it is used only if enough round changes name it.
+        return "has no prepares, which is only valid in round 0"
     if header.last_certificate != certificate_digest(message.block.last_certificate):
-        return "carries another certificate than its header names"
+        return "carries a certificate that does not match its header"
     if header.transactions_root != transactions_root(message.block.transactions):
-        return "carries other transactions than its header names"
+        return "carries transactions that do not match its header"
     return None
 
 
 def choose(round_changes: Iterable[RoundChange], members: MemberSet, evidence: Evidence) -> Choice | None:
-    """What the proposer of these round changes' round may propose, or None while they justify nothing.
+    """Choose what to propose after these round changes; None if they do not justify a proposal yet.
 
-    A round change that claims what no evidence backs is left out, so that a false claim cannot block a proposer.
+    Round changes with unsupported claims are ignored, so that a false claim cannot block the proposer.
     """
     messages = list(round_changes)
     backed = [claim for m in messages if (claim := _claim(m)) is not None and claim in evidence]
@@ -184,12 +184,12 @@ def choose(round_changes: Iterable[RoundChange], members: MemberSet, evidence: E
         return None
     if highest is not None:
         return Choice(usable, evidence[highest])
-    first = first_of_all(usable, members)
+    first = fast_path_candidate(usable, members)
     if first is None:
         return Choice(usable, None)
-    shown = evidence.get((None, first))
-    # A correct member that prepared it shows it: until then there is nothing that may be proposed.
-    return None if shown is None else Choice(usable, shown)
+    prepared = evidence.get((None, first))
+    # No other block may be proposed, so wait until a member that prepared this one sends it.
+    return None if prepared is None else Choice(usable, prepared)
 
 
 def _claim(message: RoundChange) -> tuple[int, Digest] | None:

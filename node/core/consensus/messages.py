@@ -38,12 +38,12 @@ class Messages(Blocks):
             return
         round_ = message.certificate.round if isinstance(message, PreparedBlock) else message.round
         if not 0 <= round_ <= ROUND_MAX:
-            self._fault(peer, f"speaks of round {round_}")
+            self._fault(peer, f"sent a message for invalid round {round_}")
             return
         if not isinstance(message, PreparedBlock):
             self._prove(self._equivocations.hear(statement_of(message)))
         if isinstance(message, Vote) and message.kind is VoteKind.COMMIT:
-            self._answer(message)
+            self._answer_commit(message)
         if height < self.height or self._height_state.decided or peer not in self._members.keys:
             return
         match message:
@@ -58,10 +58,10 @@ class Messages(Blocks):
             case _:
                 assert_never(message)
 
-    def _answer(self, commit: Vote) -> None:
-        """Send this member's commit to a member that still needs commits for the last height.
+    def _answer_commit(self, commit: Vote) -> None:
+        """Send our commit to a member that still needs commits for the last height.
 
-        This member decided that height by the prepares of all. A member that commits misses one of them.
+        This member decided that height on the fast path. A member that sends a commit lacks one of the prepares.
         """
         last = self._uncommitted
         if last is None or (commit.height, commit.block) != (last.height, last.block) or commit.org in last.answered:
@@ -92,7 +92,7 @@ class Messages(Blocks):
             is_least = proposal.header.time_ms == state.context.parent_time_ms + 1
             distance_ms = 0 if ahead_ms > 0 and is_least else abs(ahead_ms)
             if distance_ms > self._parameters.time_tolerance_ms:
-                reason = f"is {distance_ms} ms from this member's clock"
+                reason = f"is {distance_ms} ms off this member's clock"
         if reason is not None:
             self._fault(proposal.org, f"its proposal for round {proposal.round} {reason}")
             return
@@ -110,7 +110,7 @@ class Messages(Blocks):
             state.prepares.add(proposal.prepare)
         self._heard(proposal.org, proposal.round)
         for vote in state.prepares.of_round(state.round):
-            self._contradict(vote)
+            self._expose_conflict(vote)
         if digest in state.executed:
             self._advance()
         else:
@@ -132,11 +132,11 @@ class Messages(Blocks):
             return
         signed = vote_signing_bytes(self._chain, vote.kind, vote.height, vote.round, vote.block)
         if not self._verify(self._members.keys[vote.org], signed, vote.signature):
-            self._fault(vote.org, f"its {vote.kind.name.lower()} in round {vote.round} carries no signature of it")
+            self._fault(vote.org, f"its {vote.kind.name.lower()} in round {vote.round} has an invalid signature")
             return
         state.votes(vote.kind).add(vote)
         self._heard(vote.org, vote.round)
-        self._contradict(vote)
+        self._expose_conflict(vote)
         self._advance()
 
     def _is_first(self, vote: Vote) -> bool:
@@ -146,7 +146,7 @@ class Messages(Blocks):
             self._fault(vote.org, f"signed two {vote.kind.name.lower()}s in round {vote.round}")
         return known is None
 
-    def _contradict(self, vote: Vote) -> None:
+    def _expose_conflict(self, vote: Vote) -> None:
         """If a member prepares another block, the proposer made two proposals: send that member ours as evidence."""
         state = self._state
         if state.proposal is None or vote.round != state.round or vote.block == state.proposed:

@@ -5,7 +5,7 @@ was final, and every member that helped to make that block final had block h - 2
 heights. Any quorum - 1 of them contain a correct member that signed block h - 1. Their highest tip T is therefore at
 least h - 2, and nothing was signed from T + 3 on.
 
-An answer counts if it carries the nonce of this start, its certificate is valid, and this member's own chain has
+A response counts if it carries this run's nonce, its certificate is valid, and this member's own chain has
 reached its height. Members that lost their own vote log do not answer. If the member set changes just above T, there
 must be enough answers for both sets.
 """
@@ -80,7 +80,7 @@ class Recovery:
         self._height = Height(0)
         self._links: set[OrgId] = set()
         self._answers: dict[OrgId, CertifiedTip] = {}
-        self._holding: dict[OrgId, Height] = {}
+        self._verified: dict[OrgId, Height] = {}
         """Heights of the answers that count."""
         self._ask_at_ms: int | None = None
         self._is_over = False
@@ -93,7 +93,7 @@ class Recovery:
     @property
     def answered(self) -> int:
         """How many answers count so far."""
-        return len(self._holding)
+        return len(self._verified)
 
     def step(self, input: RecoveryInput, *, now: Instant) -> list[RecoveryEffect]:
         """Process one input. The caller performs the effects in order."""
@@ -111,7 +111,7 @@ class Recovery:
                 effects += self._ask(sorted(self._links - self._answers.keys()), now)
             case _:
                 assert_never(input)
-        return effects + self._weigh() + self._conclude()
+        return effects + self._verify_answers() + self._conclude()
 
     def _link(self, peer: OrgId, up: bool, now: Instant) -> list[RecoveryEffect]:
         if not up:
@@ -128,48 +128,48 @@ class Recovery:
         if peer in self._links and tip.nonce == self._request.nonce:
             self._answers.setdefault(peer, tip)
 
-    def _weigh(self) -> list[RecoveryEffect]:
+    def _verify_answers(self) -> list[RecoveryEffect]:
         """Check each answer once this member's chain has reached its height."""
         effects: list[RecoveryEffect] = []
         for peer, tip in self._answers.items():
-            if peer in self._holding or tip.height > self._height:
+            if peer in self._verified or tip.height > self._height:
                 continue
-            reason = self._refusal(tip)
+            reason = self._check_tip(tip)
             if reason is None:
-                self._holding[peer] = tip.height
+                self._verified[peer] = tip.height
             else:
-                effects.append(PeerFault(peer, f"its tip of height {tip.height} {reason}"))
+                effects.append(PeerFault(peer, f"its tip at height {tip.height} {reason}"))
         for fault in effects:
             assert isinstance(fault, PeerFault), "nothing else was added"
             # It is asked again, and may then send a valid answer.
             del self._answers[fault.peer]
         return effects
 
-    def _refusal(self, tip: CertifiedTip) -> str | None:
+    def _check_tip(self, tip: CertifiedTip) -> str | None:
         certificate = tip.certificate
         if tip.height == 0:
-            return None if (certificate, tip.head) == (None, self._chain) else "is not this chain's beginning"
+            return None if (certificate, tip.head) == (None, self._chain) else "does not match this chain's genesis"
         if certificate is None:
             return "carries no certificate"
         if (certificate.height, certificate.block) != (tip.height, tip.head):
-            return "carries a certificate of another block"
+            return "carries a certificate for another block"
         members = self._members_at(tip.height)
-        assert members is not None, "the own chain has reached this height"
+        assert members is not None, "the local chain has reached this height"
         return verify_final(self._chain, members, certificate, self._verify)
 
     def _conclude(self) -> list[RecoveryEffect]:
-        if not self._holding:
+        if not self._verified:
             # Without any answer only the operator can decide (`lepton recover`).
             return []
-        highest = Height(max(self._holding.values()))
+        highest = Height(max(self._verified.values()))
         sets = [self._members_at(Height(highest + above)) for above in (1, 2)]
-        if any(members is None or not self._suffices(members) for members in sets):
+        if any(members is None or not self._has_enough_answers(members) for members in sets):
             return []
         self._is_over = True
         return [SafeHeightFound(Height(highest + ABOVE_TIP))]
 
-    def _suffices(self, members: MemberSet) -> bool:
-        others = [org for org in self._holding if org in members.keys and org != self._org]
+    def _has_enough_answers(self, members: MemberSet) -> bool:
+        others = [org for org in self._verified if org in members.keys and org != self._org]
         # More than f members report higher blocks, so this member's chain and its member sets are outdated.
-        is_behind = len(self._answers) - len(self._holding) > members.faults_max
+        is_behind = len(self._answers) - len(self._verified) > members.faults_max
         return len(others) >= members.quorum - 1 and not is_behind

@@ -5,7 +5,7 @@ from node.core.consensus.base import ConsensusBase
 from node.core.consensus.effects import Broadcast, PersistVotes
 
 ROUND_MAX = 1 << 32
-"""Messages of higher rounds are refused: no correct member gets there, and round + 1 still fits the encoding."""
+"""Messages of higher rounds are rejected: no correct member gets there, and round + 1 still fits the encoding."""
 _DOUBLINGS_MAX = 32
 
 
@@ -41,11 +41,11 @@ class Rounds(ConsensusBase):
         state = self._state
         state.waits += 1
         state.deadline_ms = self._now.mono_ms + self._timeout_ms(state.round + state.waits)
-        said = [message for kind in VoteKind if (message := state.signer.signed(kind)) is not None]
+        votes = [message for kind in VoteKind if (message := state.signer.signed(kind)) is not None]
         proposer = self._members.proposer(state.context.height, state.round)
         if state.claimed is not None and proposer != self._org:
             self._effects.append(SendTo(proposer, state.claimed))
-        self._effects.extend(Broadcast(message) for message in said)
+        self._effects.extend(Broadcast(message) for message in votes)
 
     def _note_quorum(self) -> None:
         """Restart the round's timer when a quorum has reached the round."""

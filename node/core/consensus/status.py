@@ -1,4 +1,4 @@
-"""Summarises the current height for operators, who want to know what the next block waits for."""
+"""Summarises the current height, so that operators can see what the next block is waiting for."""
 
 from dataclasses import dataclass
 

@@ -1,4 +1,4 @@
-"""Stores the votes and round changes of one height, a bounded number for each member. Their signatures are verified."""
+"""Stores the verified votes and round changes of one height, a bounded number per member."""
 
 from node.base.types import Certificate, Digest, Height, OrgId, RoundChange, SignedBy, Vote
 
@@ -53,7 +53,7 @@ class VoteBook:
         return [rounds[round_] for rounds in self._votes.values() if round_ in rounds]
 
     def rounds_with(self, count: int) -> list[int]:
-        """The rounds with at least so many votes, ascending."""
+        """The rounds with at least `count` votes, ascending."""
         return sorted(round_ for round_, votes in self._counts.items() if votes >= count)
 
 
@@ -82,6 +82,6 @@ class RoundChangeBook:
 
     def supported_above(self, round_: int, count: int) -> int | None:
         """The highest round above `round_` that at least `count` members have reached or passed."""
-        # QBFT, algorithm 3: f + 1 round changes above the own round contain one of a correct member.
+        # QBFT, algorithm 3: f + 1 round changes above the current round include one from a correct member.
         above = sorted((m.round for m in self._highest.values() if m.round > round_), reverse=True)
         return above[count - 1] if len(above) >= count else None

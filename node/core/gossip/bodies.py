@@ -24,7 +24,7 @@ class Bodies:
         return self._until_ms if self._ids and self._sources else None
 
     def want(self, ids: tuple[Digest, ...], sources: tuple[OrgId, ...], now_ms: int) -> None:
-        """Request these ids from one of `sources` after the other. An empty `ids` ends the search."""
+        """Request these ids from each of `sources` in turn. Empty `ids` cancels the request."""
         if sources != self._sources:
             self._turn = 0
         if sources != self._sources or not self._ids:

@@ -1,8 +1,8 @@
-"""Fetches the blocks that this member lacks, from one peer after the other.
+"""Fetches missing blocks from peers, round-robin.
 
-One request is open at a time, and at most two answers are in memory. The next request is sent while the last answer is
-being applied. A peer that answers wrongly or not at all, or that lowers its tip, is not asked for some seconds
-(CVE-2025-24371: a peer that lowered its height could stop the catch-up for ever).
+One request is in flight at a time, and at most two responses are buffered. The next request is sent while the previous
+response is being applied. A peer that times out, sends an invalid response or lowers its tip is skipped for some
+seconds (CVE-2025-24371: a peer that lowered its height could stall the catch-up forever).
 """
 
 from collections import deque
@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from node.base.types import BlocksRequest, BlocksResponse, CertifiedBlock, Height, OrgId, Tip
 
 BLOCKS_PER_REQUEST_MAX = 256
-"""The last block of an answer is synced to disk, so short answers are slow: with 64, catching up on small blocks took
-a tenth longer. Answers with large blocks have fewer."""
+"""The last block of each response is synced to disk, so short responses are slow: with 64, catching up on small blocks
+took 10% longer. Responses with large blocks contain fewer."""
 ANSWERS_HELD_MAX = 2
 ANSWER_MS_MAX = 3_000
 """A peer that has not answered after this long is not asked for `SHUN_MS`."""
@@ -25,7 +25,7 @@ GRACE_MS = 300
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
+class _Request:
     peer: OrgId
     request: BlocksRequest
     since_ms: int
@@ -37,7 +37,7 @@ class _Asked:
 
 
 @dataclass(frozen=True, slots=True)
-class _Answer:
+class _Response:
     """One or more consecutive blocks from one peer."""
 
     peer: OrgId
@@ -61,9 +61,9 @@ class CatchUp:
         self.tips: dict[OrgId, Tip] = {}
         self._shunned_until_ms: dict[OrgId, int] = {}
         self._slow: set[OrgId] = set()
-        self._asked: _Asked | None = None
+        self._asked: _Request | None = None
         self._behind_since_ms: int | None = None
-        self._answers: deque[_Answer] = deque()
+        self._answers: deque[_Response] = deque()
         self._last_peer: OrgId | None = None
         self._held = False
         self.misses_votes = False
@@ -100,7 +100,7 @@ class CatchUp:
         self._shun(peer, now_ms)
         if tip.height < known.height:
             return f"lowered its tip from {known.height} to {tip.height}"
-        return f"names two heads at height {tip.height}"
+        return f"announced two different heads at height {tip.height}"
 
     def drop_peer(self, peer: OrgId) -> None:
         """Forget a peer whose link went down."""
@@ -117,14 +117,14 @@ class CatchUp:
                 self._answers.popleft()
         if self._asked is not None:
             # Answers are not read while blocks are applied, so the peer gets its whole time again.
-            self._asked = _Asked(self._asked.peer, self._asked.request, now_ms)
+            self._asked = _Request(self._asked.peer, self._asked.request, now_ms)
         self._behind_since_ms = None
         self._note_behind(now_ms)
 
     def take_blocks(self, peer: OrgId, response: BlocksResponse, now_ms: int) -> str | None:
-        """Keep the blocks of an answer. Returns a description of the fault if it does not fit the request.
+        """Buffer the blocks of a response. Returns a description of the fault if it does not match the request.
 
-        Answers without an open request are ignored.
+        Unsolicited responses are ignored.
         """
         asked = self._asked
         if asked is None or asked.peer != peer or asked.request.start != response.start:
@@ -142,12 +142,10 @@ class CatchUp:
             return None
         if len(heights) > asked.request.count or heights != expected:
             self._shun(peer, now_ms)
-            return (
-                f"answered a request for blocks from {response.start} on with {len(heights)} blocks that are not those"
-            )
+            return f"sent the wrong blocks for a request starting at height {response.start}"
         new = deque(certified for certified in response.blocks if certified.block.header.height > self._held_height)
         if new:
-            self._answers.append(_Answer(peer, new))
+            self._answers.append(_Response(peer, new))
         return None
 
     def next_block(self) -> FetchedBlock | None:
@@ -182,7 +180,7 @@ class CatchUp:
             return None
         held = self._held_height
         request = BlocksRequest(Height(held + 1), min(BLOCKS_PER_REQUEST_MAX, self.tips[peer].height - held))
-        self._asked = _Asked(peer, request, now_ms)
+        self._asked = _Request(peer, request, now_ms)
         self._last_peer = peer
         return peer, request
 
@@ -193,7 +191,7 @@ class CatchUp:
 
     def _choose(self, now_ms: int) -> OrgId | None:
         held = self._held_height
-        able = [
+        eligible = [
             org
             for org, tip in self.tips.items()
             if tip.base <= held + 1 <= tip.height
@@ -202,7 +200,7 @@ class CatchUp:
         ]
         # Take turns, so that a malicious peer is asked once in each cycle at most.
         last = self._last_peer
-        return min(able, key=lambda org: (org in self._slow, last is not None and org <= last, org), default=None)
+        return min(eligible, key=lambda org: (org in self._slow, last is not None and org <= last, org), default=None)
 
     def _due_ms(self, org: OrgId) -> int:
         since = self._behind_since_ms or 0

@@ -1,10 +1,10 @@
 """The gossip state machine: announces this member's height, and spreads and fetches transactions and blocks.
 
-A member sends its tip when a link comes up and after a block, at most once a second. Where two members have no link,
-because neither can dial the other, a third one passes transactions on between them and tells both of each block at
-once: they miss votes from which the others learn of it. Because messages can be lost, a member
-also repeats its tip and its pending transactions to one peer every few seconds, in turn (p2pfl#87: repeating to all at
-once makes a storm).
+- A member sends its tip when a link comes up, and after a new block at most once a second.
+- If two members cannot dial each other, a third relays their transactions. It also sends them its tip after every
+  block, because they miss each other's votes.
+- Messages can be lost, so every few seconds a member resends its tip and pending transactions to one peer, round-robin
+  (p2pfl#87: resending to all peers at once causes a message storm).
 """
 
 from collections.abc import Iterable
@@ -35,8 +35,8 @@ from node.core.gossip.outbox import Outbox, message_of
 TIP_INTERVAL_MS = 1_000
 """Minimum time between two announcements after blocks. Votes already show which members keep up."""
 REPEAT_MS = 5_000
-"""Time between two repetitions, to one peer after the other. They also help peers that lost their mempool in a restart,
-and members that do not vote, whose transactions only others can propose."""
+"""The interval between resends. They also help peers that lost their mempool in a restart, and non-voting members,
+whose transactions only others can propose."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,8 +141,8 @@ class Gossip:
         """Peers that lack a link to another peer of this member."""
         self._repeat_at_ms: int | None = None
         self._repeats = 0
-        self._told_ms: int | None = None
-        self._tell_at_ms: int | None = None
+        self._announced_ms: int | None = None
+        self._announce_at_ms: int | None = None
         self._applying: Height | None = None
 
     @property
@@ -152,7 +152,7 @@ class Gossip:
 
     @property
     def tip(self) -> Tip | None:
-        """What this member says of itself; None before the start."""
+        """The tip that this member announces; None before the first `HeadChanged`."""
         head = self._head
         if head is None:
             return None
@@ -166,8 +166,8 @@ class Gossip:
     @property
     def wake_at(self) -> int | None:
         """When the next `Tick` is due, in `mono_ms`; None if none is needed."""
-        repeat, tell = (self._repeat_at_ms, self._tell_at_ms) if self._links else (None, None)
-        return earliest(repeat, tell, self._catch_up.wake_at, self._bodies.wake_at, self._outbox.wake_at)
+        repeat, announce = (self._repeat_at_ms, self._announce_at_ms) if self._links else (None, None)
+        return earliest(repeat, announce, self._catch_up.wake_at, self._bodies.wake_at, self._outbox.wake_at)
 
     def awaited_from(self, peer: OrgId) -> Height | None:
         """The first height of the open request for blocks to this peer; None if there is none."""
@@ -200,7 +200,7 @@ class Gossip:
             case HoldBlocks(active):
                 self._catch_up.hold(active)
             case Tick():
-                effects += self._tell(now) + self._repeat(now)
+                effects += self._announce(now) + self._repeat(now)
             case _:
                 assert_never(input)
         return effects + self._ask(now)
@@ -223,10 +223,10 @@ class Gossip:
         request = self._catch_up.next_request(now.mono_ms)
         if request is not None:
             effects.append(SendTo(*request))
-        found = self._catch_up.next_block()
-        if found is not None and self._applying != found.certified.block.header.height:
-            self._applying = found.certified.block.header.height
-            effects.append(ApplyBlock(found.peer, found.certified, found.followed))
+        fetched = self._catch_up.next_block()
+        if fetched is not None and self._applying != fetched.certified.block.header.height:
+            self._applying = fetched.certified.block.header.height
+            effects.append(ApplyBlock(fetched.peer, fetched.certified, fetched.followed))
         return effects
 
     def _relink(self) -> None:
@@ -246,18 +246,20 @@ class Gossip:
             return []
         if not self._links:
             return []
-        self._tell_at_ms = now.mono_ms if self._told_ms is None else max(now.mono_ms, self._told_ms + TIP_INTERVAL_MS)
-        return self._tell(now) or self._send_tip(self._lacking)
+        self._announce_at_ms = (
+            now.mono_ms if self._announced_ms is None else max(now.mono_ms, self._announced_ms + TIP_INTERVAL_MS)
+        )
+        return self._announce(now) or self._send_tip(self._lacking)
 
     def _send_tip(self, peers: Iterable[OrgId]) -> list[Effect]:
         tip = self.tip
         return [] if tip is None else [SendTo(peer, tip) for peer in sorted(peers)]
 
-    def _tell(self, now: Instant) -> list[Effect]:
+    def _announce(self, now: Instant) -> list[Effect]:
         """Send this member's tip to all peers, if that is due."""
-        if self._tell_at_ms is None or now.mono_ms < self._tell_at_ms:
+        if self._announce_at_ms is None or now.mono_ms < self._announce_at_ms:
             return []
-        self._told_ms, self._tell_at_ms = now.mono_ms, None
+        self._announced_ms, self._announce_at_ms = now.mono_ms, None
         return self._send_tip(self._links)
 
     def _link(self, peer: OrgId, up: bool, now: Instant) -> list[Effect]:
@@ -266,9 +268,9 @@ class Gossip:
             self._catch_up.drop_peer(peer)
             self._relink()
             return []
-        if self._links and self._tell_at_ms is None and (tip := self.tip) is not None and peer in tip.unlinked:
+        if self._links and self._announce_at_ms is None and (tip := self.tip) is not None and peer in tip.unlinked:
             # The others pass transactions on between the two until they hear of this link.
-            self._tell_at_ms = now.mono_ms + TIP_INTERVAL_MS
+            self._announce_at_ms = now.mono_ms + TIP_INTERVAL_MS
         self._links.add(peer)
         self._relink()
         if self._repeat_at_ms is None or self._repeat_at_ms <= now.mono_ms:

@@ -1,12 +1,12 @@
-"""Decides which peers get a new transaction from this member, and groups transactions into messages.
+"""Chooses the recipients of new transactions, and batches them into messages.
 
-In networks of up to `DIRECT_MEMBERS_MAX` members, the organisation that made a transaction sends it to all, and who has
-no link to it gets it from the others. In larger
-ones it travels along a tree with that organisation as the root, so that each member receives it once, after a few hops.
-Every organisation has its own tree, which spreads the work. Members with different links may compute different trees
-for a moment. A transaction that is lost that way is fetched when a proposal names it.
+In networks of up to `DIRECT_MEMBERS_MAX` members, the author of a transaction sends it to everyone, and other members
+relay it to those that have no link to the author. In larger networks it travels down a broadcast tree rooted at the
+author, so each member receives it once, after a few hops. Every author has a different tree, which spreads the load.
+Members with different links may briefly compute different trees; a transaction that is lost this way is fetched when a
+proposal lists it.
 
-The first few transactions are sent at once. Under load, those of a few milliseconds share a message.
+The first few transactions are sent immediately. Under load, they are batched for a few milliseconds.
 """
 
 from collections.abc import Iterable, Mapping
@@ -84,8 +84,8 @@ class Outbox:
             return tuple(sorted(peer for peer in self._links if root in self._unlinked.get(peer, ())))
         others = (self._links | {self._org}) - {root}
         order = sorted(others, key=lambda org: digest("lepton/tree", f"{root} {org}".encode()))
-        place = 0 if root == self._org else order.index(self._org) + 1
-        return tuple(order[place * TREE_FANOUT : (place + 1) * TREE_FANOUT])
+        position = 0 if root == self._org else order.index(self._org) + 1
+        return tuple(order[position * TREE_FANOUT : (position + 1) * TREE_FANOUT])
 
 
 def message_of(batch: Iterable[Transaction]) -> Transactions:
@@ -95,14 +95,14 @@ def message_of(batch: Iterable[Transaction]) -> Transactions:
 
 def batches(transactions: list[Transaction]) -> list[tuple[Transaction, ...]]:
     """Split transactions, in order, into batches that fit a message."""
-    found: list[tuple[Transaction, ...]] = []
+    result: list[tuple[Transaction, ...]] = []
     start = size = 0
     for index, transaction in enumerate(transactions):
         length = len(transaction.encoded)
         if index > start and (size + length > BATCH_BYTES_MAX or index - start >= BATCH_TRANSACTIONS_MAX):
-            found.append(tuple(transactions[start:index]))
+            result.append(tuple(transactions[start:index]))
             start, size = index, 0
         size += length
     if start < len(transactions):
-        found.append(tuple(transactions[start:]))
-    return found
+        result.append(tuple(transactions[start:]))
+    return result

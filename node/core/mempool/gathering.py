@@ -13,9 +13,9 @@ from node.base.types import Digest, Instant, OrgId, Transaction
 GATHER_MS = 1_000
 """The longest delay. Within this time all members usually finish a phase of training."""
 ALONE_MS = 15
-"""When all calls have arrived, they wait this much longer for another transaction to share the block with. It would
-otherwise wait for their block, which takes about as long. The time starts again after each block, because members that
-submit one transaction after the other send the next when the last is final."""
+"""Once all calls have arrived, they wait this much longer for an unrelated transaction to share the block. That
+transaction would otherwise wait about as long for their block. The timer restarts after each block, because members
+that submit sequentially send the next transaction when the previous one is final."""
 
 Companions = Callable[[Transaction], frozenset[OrgId] | None]
 """The members expected to submit the same call soon; None if the transaction must not wait."""
@@ -82,9 +82,9 @@ class Gatherings:
                 del self._by_method[body.contract, body.method]
 
     def look(self, now: Instant) -> None:
-        """Ask again which calls are expected, because a block was committed."""
+        """Recompute which calls are expected, after a block was committed."""
         for gathering in self._by_method.values():
             gathering.complete_ms = None
-            # All are judged by the latest one. If some belong to another job, their block may come early.
+            # The latest call stands for all. If some belong to another job, their block may come early.
             latest = next(reversed(gathering.by_id.values()))
             gathering.look(self._companions(latest) or frozenset(), now)

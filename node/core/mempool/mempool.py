@@ -1,8 +1,8 @@
 """Stores pending transactions, and decides in which order and how soon they go into a block.
 
-`check` tells whether a transaction is valid in the current state. Each organisation has a limit in number and bytes. If
-the whole mempool is full, the organisation with the most bytes loses its latest transactions, so that a flood displaces
-nobody else's.
+The `check` callback validates a transaction against the current state. Each organisation has a quota in count and
+bytes. If the mempool is full, the latest transactions of the organisation with the most bytes are evicted, so a flood
+cannot displace anyone else's.
 """
 
 from bisect import bisect_right, insort
@@ -19,10 +19,10 @@ from node.ledger.errors import Unacceptable
 SWEEP_MS = 5_000
 """Time between two searches for expired transactions."""
 BAD_MAX = 4_096
-"""Invalid transactions that are remembered, so that their signatures are not verified again."""
+"""How many invalid transactions are cached, so that their signatures are not verified again."""
 
 PLACE_BYTES = 512
-"""Size at which a shorter transaction is counted when organisations share the room in a block."""
+"""The minimum size charged per transaction when block space is shared between organisations."""
 
 Check = Callable[[Transaction, int], None]
 """(transaction, wall time in ms): raises `Unacceptable` if no block could include the transaction now."""
@@ -154,10 +154,10 @@ class Mempool:
         return form in self._forms
 
     def candidates(self, turn: int = 0) -> Iterator[Transaction]:
-        """All pending transactions in the order for a block.
+        """All pending transactions, in fair-queueing order for a block.
 
-        The next one is always of the organisation that has used the least room so far, in the order of its nonces.
-        `turn`, for example the height, decides which organisation begins. Do not call `step` while iterating.
+        The next one always comes from the organisation that has used the least space so far, in nonce order. `turn`,
+        such as the height, selects the organisation that goes first. Do not call `step` while iterating.
         """
         orgs = sorted(self._queues)
         start = turn % len(orgs) if orgs else 0
@@ -203,17 +203,17 @@ class Mempool:
         try:
             return self._admit(transaction, now)
         except Unacceptable as error:
-            signed_anew = error.code == "duplicate" and self._by_id[transaction.id] != transaction
-            if (signed_anew or error.code == OTHER_KEY) and len(self._early) < EARLY_MAX:
+            is_resigned = error.code == "duplicate" and self._by_id[transaction.id] != transaction
+            if (is_resigned or error.code == OTHER_KEY) and len(self._early) < EARLY_MAX:
                 self._early[peer, transaction.id] = PeerTransaction(peer, transaction)
             if error.code in _FAULTS:
-                return [PeerFault(peer, f"passed on a transaction that no member should: {error}")]
+                return [PeerFault(peer, f"forwarded an invalid transaction: {error}")]
             return []
 
     def _admit(self, transaction: Transaction, now: Instant) -> list[Effect]:
         """Check and add a transaction. Raises `Unacceptable`. `check` comes last, because it verifies the signature."""
         if transaction.id in self._by_id:
-            raise Unacceptable("duplicate", "The transaction waits already.")
+            raise Unacceptable("duplicate", "The transaction is already pending.")
         body = transaction.body
         queue = self._queues.get(body.org)
         if queue is not None:
@@ -228,23 +228,30 @@ class Mempool:
             raise
         self._add(transaction, now)
         dropped = self._make_room()
-        if any(gone.id == transaction.id for gone in dropped):
-            raise Unacceptable("mempool-full", "Too many transactions wait; submit it again later.")
+        if any(removed.id == transaction.id for removed in dropped):
+            raise Unacceptable("mempool-full", "The mempool is full; try again later.")
         return [
-            *(Refused(gone.id, "mempool-full", "Too many transactions wait; submit it again.") for gone in dropped),
+            *(
+                Refused(removed.id, "mempool-full", "Evicted from the full mempool; submit it again.")
+                for removed in dropped
+            ),
             Admitted(transaction),
         ]
 
     def _check_quota(self, queue: _Queue, transaction: Transaction) -> None:
         body = transaction.body
         if body.nonce in queue.by_nonce:
-            raise Unacceptable("nonce-taken", f"Another transaction with nonce {body.nonce} waits already.")
+            raise Unacceptable("nonce-taken", f"Another transaction with nonce {body.nonce} is already pending.")
         count = self._limits.organisation_transactions
         if len(queue.nonces) >= count:
-            raise Unacceptable("too-many", f"{count} transactions of {body.org} wait already; submit it again later.")
+            raise Unacceptable(
+                "too-many", f"{body.org} is at its limit of pending transactions ({count}); try again later."
+            )
         if queue.bytes + len(transaction.encoded) > self._limits.organisation_bytes:
             limit = self._limits.organisation_bytes
-            raise Unacceptable("too-many", f"The waiting transactions of {body.org} have {limit} bytes at most.")
+            raise Unacceptable(
+                "too-many", f"{body.org} would exceed its limit of {limit} pending bytes; try again later."
+            )
 
     def _remember_bad(self, fingerprint: bytes, error: Unacceptable) -> None:
         if len(self._bad) >= BAD_MAX:
@@ -277,14 +284,18 @@ class Mempool:
                 continue
             self._remove(waiting)
             if waiting.id != included.id:
-                effects.append(Refused(waiting.id, "replay", f"Nonce {body.nonce} went to another; submit it again."))
+                effects.append(
+                    Refused(
+                        waiting.id, "replay", f"Another transaction used nonce {body.nonce}; submit this one again."
+                    )
+                )
         for org, nonce in highest.items():
-            effects.extend(self._outrun(org, nonce))
+            effects.extend(self._drop_old_nonces(org, nonce))
         effects.extend(self._expire(committed.time_ms))
         for org in sorted(committed.rekeyed):
             effects.extend(self._rekey(org, now))
         if not committed.transactions:
-            effects.extend(self._give_up(now))
+            effects.extend(self._drop_invalid(now))
         self._gatherings.look(now)
         early, self._early = self._early, {}
         for received in early.values():
@@ -307,7 +318,7 @@ class Mempool:
                 effects.append(Refused(transaction.id, error.code, error.reason))
         return effects
 
-    def _give_up(self, now: Instant) -> list[Effect]:
+    def _drop_invalid(self, now: Instant) -> list[Effect]:
         """After an empty block, drop pending transactions that became invalid: they would demand blocks for ever.
 
         Examples are transactions of a member that was suspended, or whose TLS certificate has expired.
@@ -321,16 +332,20 @@ class Mempool:
                 effects.append(Refused(transaction.id, error.code, error.reason))
         return effects
 
-    def _outrun(self, org: OrgId, highest: int) -> list[Effect]:
+    def _drop_old_nonces(self, org: OrgId, highest: int) -> list[Effect]:
         queue = self._queues.get(org)
         if queue is None:
             return []
         old = queue.nonces[: bisect_right(queue.nonces, highest - NONCE_WINDOW)]
         effects: list[Effect] = []
         for nonce in old:
-            gone = queue.by_nonce[nonce]
-            self._remove(gone)
-            effects.append(Refused(gone.id, "old-nonce", f"Nonce {nonce} is far below {highest}; submit it again."))
+            removed = queue.by_nonce[nonce]
+            self._remove(removed)
+            effects.append(
+                Refused(
+                    removed.id, "old-nonce", f"Nonce {nonce} is too far below {highest}; submit the transaction again."
+                )
+            )
         return effects
 
     def _ticked(self, now: Instant) -> list[Effect]:
@@ -341,11 +356,11 @@ class Mempool:
 
     def _expire(self, time_ms: int) -> list[Effect]:
         expired = [waiting for waiting in self._by_id.values() if waiting.body.valid_until_ms < time_ms]
-        for gone in expired:
-            self._remove(gone)
+        for removed in expired:
+            self._remove(removed)
         return [
-            Refused(gone.id, "expired", "The transaction's term ended while it waited; sign it again.")
-            for gone in expired
+            Refused(removed.id, "expired", "The transaction expired while pending; submit it again.")
+            for removed in expired
         ]
 
     def _add(self, transaction: Transaction, now: Instant) -> None:

@@ -1,9 +1,12 @@
-"""The state machine that fetches a snapshot: ask for offers, open one, fetch its chunks, install it.
+"""The state machine that fetches a snapshot.
 
-Each head and chunk is verified when it arrives, so a malicious peer can only waste time. A peer that sends false data
-is not asked again for this snapshot; one that does not answer is asked again later. Chunks come from all peers that
-offer the same snapshot, and are kept if these disappear. Offers of peers that did not deliver before are taken last. If
-no offer is left, blocks are fetched instead.
+1. Discover: when far behind, or when no peer has the next block, pause block fetching and ask all peers for offers.
+2. Open: choose the best offer, then fetch and verify its head. Offers from peers that failed before rank last.
+3. Fetch: download the chunks from all peers that offer the snapshot. Chunks are kept if those peers disconnect.
+4. Install: replace the state, and resume block fetching.
+
+Each head and chunk is verified on arrival, so a malicious peer can only waste time. A peer that sends invalid data is
+not asked again for this snapshot; one that times out is retried later. If no offer is left, blocks are fetched instead.
 """
 
 from collections import Counter
@@ -21,9 +24,9 @@ OFFERS_MS_MAX = 5_000
 RETRY_MS = 10_000
 """Time until all peers are asked for offers again, if no offer was useful or no peer is left."""
 REST_MS = 3_000
-"""Pause before a peer whose answer broke off is asked again."""
+"""The delay before retrying a peer after a failed request."""
 ABANDON_MS = 120_000
-"""A snapshot is given up if nothing of it arrived for this long."""
+"""A download is abandoned after this long without progress."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +73,7 @@ class ChunkStored:
 
 @dataclass(frozen=True, slots=True)
 class RequestFailed:
-    """A request to the peer failed. With `is_fault` the peer sent false data."""
+    """A request to the peer failed. With `is_fault` the peer sent invalid data."""
 
     peer: OrgId
     reason: str
@@ -131,13 +134,13 @@ Effect = AskOffers | OpenSnapshot | FetchChunk | HoldBlocks | InstallSnapshot | 
 
 
 @dataclass(slots=True)
-class _Run:
+class _Download:
     """The snapshot that is being fetched."""
 
     offer: SnapshotOffer
     sources: set[OrgId]
-    moved_ms: int
-    """When the last part of it arrived."""
+    progress_ms: int
+    """When the download last made progress."""
     opening: OrgId | None = None
     missing: list[int] | None = None
     """Missing chunks without an open request, ascending; None before the head is open."""
@@ -161,14 +164,14 @@ class SnapshotFetch:
         self._asked: dict[OrgId, int] = {}
         """Peers that were asked for offers, and until when to wait for them."""
         self._offers: dict[OrgId, tuple[SnapshotOffer, ...]] = {}
-        self._liars: set[OrgId] = set()
-        """Peers that sent false data, until a snapshot is installed or given up."""
+        self._faulty: set[OrgId] = set()
+        """Peers that sent invalid data, until a snapshot is installed or given up."""
         self._failures: Counter[OrgId] = Counter()
         """Failed requests of each peer, until a snapshot is installed."""
         self._ask_at_ms = 0
         self._held_since_ms: int | None = None
         """When fetching blocks was stopped; None while blocks are fetched."""
-        self._run: _Run | None = None
+        self._run: _Download | None = None
 
     @property
     def wake_at(self) -> int | None:
@@ -198,7 +201,7 @@ class SnapshotFetch:
             case ChunkStored(peer, index):
                 if self._run is not None and self._run.asked.get(index) == peer:
                     del self._run.asked[index]
-                    self._run.moved_ms = now_ms
+                    self._run.progress_ms = now_ms
             case RequestFailed():
                 effects += self._fail(input, now_ms)
             case SnapshotInstalled(reason):
@@ -207,9 +210,9 @@ class SnapshotFetch:
                 pass
             case _:
                 assert_never(input)
-        return effects + self._go_on(now_ms)
+        return effects + self._advance(now_ms)
 
-    # What is wanted
+    # When a snapshot is needed
 
     @property
     def _is_wanted(self) -> bool:
@@ -237,14 +240,14 @@ class SnapshotFetch:
             return self._is_wanted
         # More peers are useful only once chunks are being fetched.
         is_fetching = self._run.missing is not None and not self._run.installing
-        return is_fetching and bool(set(self._tips) - self._run.sources - self._liars)
+        return is_fetching and bool(set(self._tips) - self._run.sources - self._faulty)
 
     # Inputs
 
     def _take_offers(self, peer: OrgId, offers: tuple[SnapshotOffer, ...]) -> None:
         self._offers[peer] = offers
         run = self._run
-        if run is None or peer in self._liars:
+        if run is None or peer in self._faulty:
             return
         if run.offer in offers:
             run.sources.add(peer)
@@ -258,18 +261,18 @@ class SnapshotFetch:
             return
         run.opening = None
         run.missing = list(missing)
-        run.moved_ms = now_ms
+        run.progress_ms = now_ms
 
     def _fail(self, failed: RequestFailed, now_ms: int) -> list[Effect]:
         peer, run = failed.peer, self._run
         self._asked.pop(peer, None)
         effects: list[Effect] = []
         if failed.is_fault:
-            self._liars.add(peer)
+            self._faulty.add(peer)
             effects.append(PeerFault(peer, failed.reason))
         if run is None:
             return effects
-        # The peer becomes a source again with its next offer, unless it sent false data.
+        # The peer becomes a source again with its next offer, unless it sent invalid data.
         run.sources.discard(peer)
         self._failures[peer] += 1
         self._ask_at_ms = min(self._ask_at_ms, now_ms + REST_MS)
@@ -282,28 +285,28 @@ class SnapshotFetch:
 
     def _end(self, now_ms: int, *, discard: bool) -> list[Effect]:
         run, self._run, self._begun = self._run, None, None
-        self._liars.clear()
+        self._faulty.clear()
         self._offers.clear()
         self._ask_at_ms = now_ms + RETRY_MS
         if not discard:
             self._failures.clear()
-        return [*self._let_go(), *([DiscardSnapshot(run.offer)] if discard and run is not None else [])]
+        return [*self._resume_blocks(), *([DiscardSnapshot(run.offer)] if discard and run is not None else [])]
 
-    def _let_go(self) -> list[Effect]:
-        """Fetch blocks again, until peers are asked for offers the next time."""
+    def _resume_blocks(self) -> list[Effect]:
+        """Resume block fetching until the next request for offers."""
         held, self._held_since_ms = self._held_since_ms is not None, None
         return [HoldBlocks(False)] if held else []
 
     # What to do next
 
-    def _go_on(self, now_ms: int) -> list[Effect]:
+    def _advance(self, now_ms: int) -> list[Effect]:
         self._forget_absent(now_ms)
         run = self._run
         if run is None:
-            return self._choose(now_ms) if self._is_wanted else self._let_go()
+            return self._choose(now_ms) if self._is_wanted else self._resume_blocks()
         if run.installing:
             return []
-        if run.offer.height <= self._height or now_ms - run.moved_ms > ABANDON_MS:
+        if run.offer.height <= self._height or now_ms - run.progress_ms > ABANDON_MS:
             return self._end(now_ms, discard=True)
         if run.missing is None:
             return self._open_next(run, now_ms)
@@ -323,7 +326,7 @@ class SnapshotFetch:
             return []
         self._ask_at_ms = now_ms + RETRY_MS
         self._offers.clear()
-        peers = [peer for peer in sorted(self._tips) if peer not in self._liars]
+        peers = [peer for peer in sorted(self._tips) if peer not in self._faulty]
         self._asked = dict.fromkeys(peers, now_ms + OFFERS_MS_MAX)
         return [AskOffers(peer) for peer in peers]
 
@@ -336,31 +339,31 @@ class SnapshotFetch:
             return [HoldBlocks(True), *asked]
         if self._asked:
             return []
-        offered = {offer for peer, offers in self._offers.items() for offer in offers if peer not in self._liars}
+        offered = {offer for peer, offers in self._offers.items() for offer in offers if peer not in self._faulty}
         good = {offer for offer in offered if offer.height >= self._height + self._gain_min}
         if not good:
             if self._held_since_ms is not None:
                 # Fetch blocks for at least as long as the search for offers took.
                 self._ask_at_ms = max(self._ask_at_ms, now_ms + (now_ms - self._held_since_ms))
-            return self._let_go()
-        best = max(good, key=self._worth)
-        self._run = _Run(best, self._sources(best), now_ms)
+            return self._resume_blocks()
+        best = max(good, key=self._rank)
+        self._run = _Download(best, self._sources(best), now_ms)
         return self._open_next(self._run, now_ms)
 
-    def _worth(self, offer: SnapshotOffer) -> tuple[int, bool, Height, int, Digest]:
-        """Sort key of offers. Of two different heads for one height, more peers offer the true one."""
+    def _rank(self, offer: SnapshotOffer) -> tuple[int, bool, Height, int, Digest]:
+        """Sort key of offers. At equal heights, the offer with more peers is more likely to be valid."""
         sources = self._sources(offer)
         failures = min(self._failures[peer] for peer in sources)
         return -failures, offer == self._begun, offer.height, len(sources), offer.head
 
     def _sources(self, offer: SnapshotOffer) -> set[OrgId]:
-        return {peer for peer, offers in self._offers.items() if offer in offers and peer not in self._liars}
+        return {peer for peer, offers in self._offers.items() if offer in offers and peer not in self._faulty}
 
-    def _open_next(self, run: _Run, now_ms: int) -> list[Effect]:
+    def _open_next(self, run: _Download, now_ms: int) -> list[Effect]:
         if run.opening is not None:
             return []
         if not run.sources:
-            # All peers that offered it sent false data or are gone.
+            # All peers that offered it sent invalid data or are gone.
             self._run = None
             for peer, offers in self._offers.items():
                 self._offers[peer] = tuple(offer for offer in offers if offer != run.offer)
@@ -370,12 +373,12 @@ class SnapshotFetch:
         run.opening = min(run.sources)
         return [OpenSnapshot(run.opening, run.offer)]
 
-    def _fetch_more(self, run: _Run, missing: list[int]) -> list[Effect]:
+    def _fetch_more(self, run: _Download, missing: list[int]) -> list[Effect]:
         effects: list[Effect] = []
         for _ in range(CHUNKS_PER_PEER_MAX):
             for peer in sorted(run.sources):
-                under_way = sum(1 for other in run.asked.values() if other == peer)
-                if missing and under_way < CHUNKS_PER_PEER_MAX:
+                in_flight = sum(1 for other in run.asked.values() if other == peer)
+                if missing and in_flight < CHUNKS_PER_PEER_MAX:
                     index = missing.pop(0)
                     run.asked[index] = peer
                     effects.append(FetchChunk(peer, run.offer, index))

@@ -1,4 +1,4 @@
-"""What members ask each other for to fetch a snapshot. Every member may."""
+"""Snapshot requests and responses. Any member may send these requests."""
 
 from dataclasses import dataclass
 
@@ -10,19 +10,19 @@ OFFERS_BYTES_MAX = 4 << 10
 
 @dataclass(frozen=True, slots=True)
 class SnapshotsRequest:
-    """Which snapshots the member has: `Offers`."""
+    """Requests the list of a member's snapshots. The response is `Offers`."""
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotHeadRequest:
-    """The head of one."""
+    """Requests the head of a snapshot."""
 
     height: Height
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotChunkRequest:
-    """One chunk of one."""
+    """Requests one chunk of a snapshot."""
 
     height: Height
     index: int
@@ -30,6 +30,6 @@ class SnapshotChunkRequest:
 
 @dataclass(frozen=True, slots=True)
 class Offers:
-    """The whole snapshots, ascending."""
+    """A member's complete snapshots, by ascending height."""
 
     offers: tuple[SnapshotOffer, ...]

@@ -40,9 +40,9 @@ from node.ledger.snapshot import (
 R = TypeVar("R")
 
 LOOK_S = 1.0
-"""How often the core is told this member's height and the peers' tips; while a snapshot is fetched, at every block."""
+"""How often the core receives this member's height and the peers' tips. During a download, also after each block."""
 LOOK_BLOCKS = 16
-"""If a peer is ahead, it is also told after this many blocks."""
+"""While a peer is ahead, the core is also updated after this many blocks."""
 
 
 class Shelf(Protocol):
@@ -91,23 +91,25 @@ class Shelf(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """When to make and to fetch snapshots."""
+    """Settings for creating and fetching snapshots."""
 
     every: int
-    """Blocks between two snapshots of this member; 0 makes none."""
+    """The number of blocks between snapshots; 0 disables them."""
     behind_max: int
     """A member that is further behind fetches a snapshot if it can, else blocks."""
     keep: int = 0
-    """How many blocks below a new snapshot stay whole. Of older ones, header and certificate stay. 0 keeps all."""
+    """How many full blocks to keep below a new snapshot. Older ones are pruned to header and certificate. 0 keeps all.
+    """
 
 
 Make = Callable[[Callable[[], bool]], Callable[[], Height | None]]
-"""Called right after a commit with `cancelled`: freezes the state as it is, and returns what makes the snapshot of it
-on a worker thread. Both raise `OSError`, also where the state is not the one that its block covers."""
+"""Called right after a commit, with a `cancelled` callback. Freezes the current state and returns a function that
+writes its snapshot on a worker thread. Both raise `OSError`, including when the state does not match the block's state
+root."""
 
 
 class SnapshotSync(Capability):
-    """One member's snapshots."""
+    """The capability that manages this member's snapshots."""
 
     def __init__(
         self,
@@ -162,9 +164,9 @@ class SnapshotSync(Capability):
             try:
                 work = self._make(lambda: self._ending)
             except OSError as error:
-                self._log(f"no snapshot of height {height}: {error}")
+                self._log(f"could not create a snapshot at height {height}: {error}")
                 return
-            self._making = asyncio.create_task(self._made(height, work))
+            self._making = asyncio.create_task(self._create(height, work))
 
     async def run(self) -> None:
         """Fetch snapshots when needed, until cancelled. Raises `OSError` if the disk fails."""
@@ -173,7 +175,7 @@ class SnapshotSync(Capability):
         try:
             async with asyncio.TaskGroup() as group:
                 while True:
-                    self._look()
+                    self._poll_tips()
                     while self._inputs:
                         for effect in self._machine.step(self._inputs.popleft(), now=self._clock.now()):
                             await self._perform(effect, group)
@@ -184,7 +186,7 @@ class SnapshotSync(Capability):
                 await asyncio.gather(self._making, return_exceptions=True)
 
     def served(self) -> Iterable[Served[Any]]:
-        """Snapshots, for every member."""
+        """Any member may fetch snapshots."""
         return (
             self._serving(SnapshotsRequest, lambda asked: self._offered()),
             self._serving(SnapshotHeadRequest, lambda asked: self._shelf.head(asked.height)),
@@ -197,27 +199,27 @@ class SnapshotSync(Capability):
     def _is_behind(self) -> bool:
         return self._engine.replica.is_behind(self._terms.every)
 
-    async def _made(self, height: Height, work: Callable[[], Height | None]) -> None:
+    async def _create(self, height: Height, work: Callable[[], Height | None]) -> None:
         try:
             if await asyncio.to_thread(work) is None:
                 return
-            self._log(f"made a snapshot of height {height}")
+            self._log(f"created a snapshot at height {height}")
             if self._terms.keep and height > self._terms.keep:
                 await self._prune(Height(height - self._terms.keep))
                 self._engine.pruned()
         except (OSError, LedgerError) as error:
-            self._log(f"no snapshot of height {height}: {error}")
+            self._log(f"could not create a snapshot at height {height}: {error}")
 
     def _serving(self, request: type[R], read: Callable[[R], bytes | None]) -> Served[R]:
         async def answer(asker: OrgId, asked: R) -> Chunks:
             try:
-                found = await asyncio.to_thread(read, asked)
+                payload = await asyncio.to_thread(read, asked)
             except OSError as error:
-                self._log(f"a snapshot cannot be read: {error}")
-                found = None
-            if found is None:
-                raise BulkRefused("there is no such snapshot here")
-            yield found
+                self._log(f"could not read a snapshot: {error}")
+                payload = None
+            if payload is None:
+                raise BulkRefused("snapshot not found")
+            yield payload
 
         return Served(request, lambda asker, asked: None, answer)
 
@@ -233,9 +235,9 @@ class SnapshotSync(Capability):
             self._offers[height] = SnapshotOffer(height, parts_digest(decode_head(data).parts))
         return self._offers[height]
 
-    # The machine
+    # Driving the state machine
 
-    def _look(self) -> None:
+    def _poll_tips(self) -> None:
         replica = self._engine.replica
         tips: Mapping[OrgId, Tip] = replica.tips
         self._inputs.append(sync.TipsChanged(replica.height, tips))
@@ -250,7 +252,7 @@ class SnapshotSync(Capability):
             self._inputs.append(Tick())
         self._ready.clear()
 
-    def _give(self, item: sync.Input) -> None:
+    def _enqueue(self, item: sync.Input) -> None:
         self._inputs.append(item)
         self._ready.set()
 
@@ -284,11 +286,11 @@ class SnapshotSync(Capability):
             offers = decode(Offers, answer).offers
             # The operator's halt applies to snapshots, too.
             within = tuple(offer for offer in offers if self._engine.replica.may_reach(offer.height))
-            self._give(sync.OffersReceived(peer, within))
+            self._enqueue(sync.OffersReceived(peer, within))
         except LinkError as error:
-            self._give(sync.RequestFailed(peer, str(error), is_fault=False))
+            self._enqueue(sync.RequestFailed(peer, str(error), is_fault=False))
         except (DecodeError, Untrusted) as error:
-            self._give(sync.RequestFailed(peer, f"its offers of snapshots are none: {error}", is_fault=True))
+            self._enqueue(sync.RequestFailed(peer, f"sent an invalid list of snapshots: {error}", is_fault=True))
 
     async def _open(self, peer: OrgId, offer: SnapshotOffer) -> None:
         try:
@@ -301,32 +303,32 @@ class SnapshotSync(Capability):
                     return
                 self._head = head
         except LinkError as error:
-            self._give(sync.RequestFailed(peer, str(error), is_fault=False))
+            self._enqueue(sync.RequestFailed(peer, str(error), is_fault=False))
         except Untrusted as error:
-            self._give(
-                sync.RequestFailed(peer, f"its snapshot of height {offer.height} is false: {error}", is_fault=True)
+            self._enqueue(
+                sync.RequestFailed(peer, f"sent an invalid snapshot for height {offer.height}: {error}", is_fault=True)
             )
         else:
-            self._log(f"taking over a snapshot of height {offer.height}: {len(missing)} chunks are missing")
-            self._give(sync.SnapshotOpened(peer, offer, missing))
+            self._log(f"downloading the snapshot at height {offer.height} (chunks left: {len(missing)})")
+            self._enqueue(sync.SnapshotOpened(peer, offer, missing))
 
     async def _fetch(self, peer: OrgId, offer: SnapshotOffer, index: int, head: SnapshotHead) -> None:
         try:
             answer = await self._get(peer, SnapshotChunkRequest(offer.height, index), CHUNK_BYTES_MAX)
             await asyncio.to_thread(chunk_writes, head.parts[index], answer)
         except LinkError as error:
-            self._give(sync.RequestFailed(peer, str(error), is_fault=False, index=index))
+            self._enqueue(sync.RequestFailed(peer, str(error), is_fault=False, index=index))
             return
         except Untrusted as error:
-            reason = f"its chunk {index} of the snapshot of height {offer.height} is false: {error}"
-            self._give(sync.RequestFailed(peer, reason, is_fault=True, index=index))
+            reason = f"sent an invalid chunk {index} of the snapshot at height {offer.height}: {error}"
+            self._enqueue(sync.RequestFailed(peer, reason, is_fault=True, index=index))
             return
         async with self._writing:
             if self._head is not head:
                 # The snapshot was given up meanwhile. Do not count this as a chunk of the next one.
                 return
             await asyncio.to_thread(self._shelf.add_incoming, index, answer)
-        self._give(sync.ChunkStored(peer, index))
+        self._enqueue(sync.ChunkStored(peer, index))
 
     async def _install(self, offer: SnapshotOffer, head: SnapshotHead) -> None:
         headers = tuple(step.certified for step in head.path.steps)
@@ -336,12 +338,12 @@ class SnapshotSync(Capability):
             installed = await self._engine.rebase(base)
             await asyncio.to_thread(shelf.keep_incoming, offer.height)
         except (OSError, LedgerError) as error:
-            self._log(f"the snapshot of height {offer.height} cannot be installed: {error}")
-            self._give(sync.SnapshotInstalled(str(error)))
+            self._log(f"could not install the snapshot at height {offer.height}: {error}")
+            self._enqueue(sync.SnapshotInstalled(str(error)))
         else:
-            done = "is installed" if installed else "is not needed any more: blocks were faster, or a halt is below it"
-            self._log(f"the state of height {offer.height} {done}")
-            self._give(sync.SnapshotInstalled(None))
+            outcome = "is installed" if installed else "was skipped: the ledger has reached it or must halt before it"
+            self._log(f"the snapshot at height {offer.height} {outcome}")
+            self._enqueue(sync.SnapshotInstalled(None))
         self._head = None
 
     async def _get(self, peer: OrgId, request: Any, bytes_max: int) -> bytes:
@@ -368,12 +370,12 @@ class SnapshotSync(Capability):
         """Store a valid head, and return which of its chunks are missing. Raises `Untrusted`, `OSError`."""
         head = decode_head(data)
         if SnapshotOffer(head.height, parts_digest(head.parts)) != offer:
-            raise Untrusted("it is not the one that was offered")
+            raise Untrusted("the snapshot does not match the offer")
         verify_head(self._genesis, head, self._verify)
         self._shelf.begin_incoming(data, same=self._begun() == offer)
-        there = set()
+        stored = set()
         for index, chunk in self._shelf.incoming_chunks():
-            if index < len(head.parts) and index not in there:
+            if index < len(head.parts) and index not in stored:
                 chunk_writes(head.parts[index], chunk)
-                there.add(index)
-        return head, tuple(index for index in range(len(head.parts)) if index not in there)
+                stored.add(index)
+        return head, tuple(index for index in range(len(head.parts)) if index not in stored)

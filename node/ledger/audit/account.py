@@ -85,25 +85,25 @@ class Use:
 def rows(audit: Audit) -> list[Row]:
     """All transactions of the audit, in order."""
     bases: dict[bytes, Row] = {}
-    found = []
+    audit_rows = []
     for block in audit.blocks:
         for entry in block.entries:
             row = _row(block.certified.header, entry)
-            found.append(_on_basis(row, bases.get(row.basis)))
+            audit_rows.append(_with_basis(row, bases.get(row.basis)))
             if row.call in _BASES and row.accepted:
-                bases[row.basis] = found[-1]
-    return found
+                bases[row.basis] = audit_rows[-1]
+    return audit_rows
 
 
-def uses(audit: Audit, found: list[Row]) -> list[Use]:
+def uses(audit: Audit, audit_rows: list[Row]) -> list[Use]:
     """The uses of data in these rows, in the order of their requests."""
     known: dict[bytes, Use] = {}
-    for row in found:
-        if row.accepted and row.call in _TOLD:
-            _TOLD[row.call](known, row)
+    for row in audit_rows:
+        if row.accepted and row.call in _HANDLERS:
+            _HANDLERS[row.call](known, row)
     # By key, so that requests come before agreements.
     for standing in sorted(audit.standings, key=lambda standing: standing.key):
-        _stand(known, standing.key, standing.value, audit.head.header.time_ms)
+        _apply_final_state(known, standing.key, standing.value, audit.head.header.time_ms)
     return list(known.values())
 
 
@@ -140,7 +140,7 @@ def _row(header: Header, entry: ProvenTransaction) -> Row:
     return row
 
 
-def _on_basis(row: Row, basis: Row | None) -> Row:
+def _with_basis(row: Row, basis: Row | None) -> Row:
     """Complete a row with the data of the request or authorisation that it concerns."""
     if basis is None:
         return row
@@ -194,17 +194,17 @@ def _authorize(known: dict[bytes, Use], row: Row) -> None:
     known[row.basis] = Use(row.basis, row.data[0], row.recipient, asked=row, decided=row)
 
 
-def _of(known: dict[bytes, Use], row: Row) -> Use:
+def _use_of(known: dict[bytes, Use], row: Row) -> Use:
     """The use that a row concerns. Its request may be earlier than the audit's time range."""
     return known.setdefault(row.basis, Use(row.basis, row.data[0] if row.data else "", row.recipient))
 
 
 def _decide(known: dict[bytes, Use], row: Row) -> None:
-    _of(known, row).decided = row
+    _use_of(known, row).decided = row
 
 
 def _end(known: dict[bytes, Use], row: Row) -> None:
-    _of(known, row).ended = row
+    _use_of(known, row).ended = row
 
 
 def _unauthorize(known: dict[bytes, Use], row: Row) -> None:
@@ -221,7 +221,7 @@ def _withdraw(known: dict[bytes, Use], row: Row) -> None:
 
 
 def _fetch(known: dict[bytes, Use], row: Row) -> None:
-    _of(known, row).fetched.append(row)
+    _use_of(known, row).fetched.append(row)
 
 
 def _train(known: dict[bytes, Use], row: Row) -> None:
@@ -237,7 +237,7 @@ _OPEN = ("", *(state.name.lower() for state in (access.State.WAITING, access.Sta
 """States of requests that end with their agreement."""
 
 
-def _stand(known: dict[bytes, Use], key: bytes, value: bytes | None, time_ms: int) -> None:
+def _apply_final_state(known: dict[bytes, Use], key: bytes, value: bytes | None, time_ms: int) -> None:
     """Set the final state of uses from a proven entry. `time_ms` is the time of the audit's last block."""
     contract, _, rest = key.partition(b"/")
     kind, _, name = rest.partition(b"/")
@@ -267,7 +267,7 @@ def _is_authorization(use: Use) -> bool:
     return use.asked is not None and use.asked.call == "sharing.authorize"
 
 
-_TOLD = {
+_HANDLERS = {
     "access.request": _ask,
     "access.grant": _decide,
     "access.refuse": _decide,

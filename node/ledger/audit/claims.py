@@ -41,13 +41,13 @@ class Claim:
         return self.counted == self.shown
 
 
-def standing_keys(subject: Subject, found: list[Row], orgs: Iterable[OrgId]) -> Iterator[bytes]:
+def standing_keys(subject: Subject, rows: list[Row], orgs: Iterable[OrgId]) -> Iterator[bytes]:
     """The keys of the final states that the audit must prove, each once. `orgs` are the members."""
     keys: dict[str, None] = {}
     if subject.data:
         keys |= dict.fromkeys((f"sharing/data/{subject.data}", f"access/total/{subject.data}"))
         keys |= dict.fromkeys(f"sharing/grant/{subject.data}/{org}" for org in orgs)
-    for row in found:
+    for row in rows:
         # Leave out refused transactions and other data sets. Otherwise anybody could make the audit too large for a
         # file, by a thousand refused requests that name long agreements.
         if row.accepted and row.call.startswith("access.") and (not subject.data or subject.data in row.data):
@@ -57,7 +57,7 @@ def standing_keys(subject: Subject, found: list[Row], orgs: Iterable[OrgId]) -> 
     return (key.encode() for key in keys)
 
 
-def claims(audit: Audit, found: list[Row]) -> list[Claim]:
+def claims(audit: Audit, rows: list[Row]) -> list[Claim]:
     """Compare the ledger's numbers with the audit. Only possible for a data set, and for the whole time.
 
     If proofs of final states are missing, the result contains a claim that is not whole.
@@ -65,27 +65,27 @@ def claims(audit: Audit, found: list[Row]) -> list[Claim]:
     data = audit.subject.data
     standing = {standing.key.decode(errors="replace"): standing.value for standing in audit.standings}
     # Authorisations are not included here, because the members are only known from the state.
-    needed = list(standing_keys(audit.subject, found, ()))
+    needed = list(standing_keys(audit.subject, rows, ()))
     here = sum(key.decode() in standing for key in needed)
-    made = [Claim("records of how things stand", len(needed), here)] if here < len(needed) else []
+    result = [Claim("records of how things stand", len(needed), here)] if here < len(needed) else []
     if not data or audit.is_windowed:
-        return made
+        return result
     total, newest = f"access/total/{data}", f"sharing/data/{data}"
     if newest in standing:
         value = standing[newest]
         number = 0 if value is None else decode(DataSet, value).number
-        made.append(Claim("versions", number, _count(found, data, "registered")))
+        result.append(Claim("versions", number, _count(rows, data, "registered")))
     if total in standing:
         value = standing[total]
         counts = Counts() if value is None else decode(Counts, value)
-        made.append(Claim("grants", counts.grants, _count(found, data, "granted")))
-        made.append(Claim("fetches", counts.fetches, _count(found, data, "fetched")))
-    known = {row.transaction for row in found}
+        result.append(Claim("grants", counts.grants, _count(rows, data, "granted")))
+        result.append(Claim("fetches", counts.fetches, _count(rows, data, "fetched")))
+    known = {row.transaction for row in rows}
     given = [decode(Grant, value) for key, value in standing.items() if key.startswith("sharing/grant/") and value]
-    told = sum(grant.transaction in known for grant in given)
-    return [*made, Claim("authorisations", len(given), told)] if told < len(given) else made
+    shown = sum(grant.transaction in known for grant in given)
+    return [*result, Claim("authorisations", len(given), shown)] if shown < len(given) else result
 
 
-def _count(found: list[Row], data: str, event: str) -> int:
+def _count(rows: list[Row], data: str, event: str) -> int:
     """Count events of this data set. The audit may also contain grants of others, which explain its rows."""
-    return sum(row.events.count(event) for row in found if row.data == (data,))
+    return sum(row.events.count(event) for row in rows if row.data == (data,))

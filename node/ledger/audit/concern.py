@@ -119,8 +119,8 @@ def event_of(contract: str, body: bytes) -> Any:
 
 def job_of(body: bytes) -> bytes:
     """The job of an event of the contract `training`; empty for another event."""
-    found = event_of("training", body)
-    return b"" if found is None else found.job
+    event = event_of("training", body)
+    return b"" if event is None else event.job
 
 
 def _leaves(value: Any, name: str = "") -> Iterator[tuple[str, Any]]:

@@ -15,7 +15,7 @@ from node.ledger.tree import StateProof, verify_key
 
 ENTRIES_MAX = 20_000
 STANDINGS_MAX = 10_000
-"""More than one file needs, because a missing final state could hide a revocation."""
+"""Generous on purpose, because a missing final state could hide a revocation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class Audit:
     until_ms: int | None
     """Block times before this; None for all."""
     base: Height
-    """The first whole block of the member that made the audit, which cannot contain earlier transactions."""
+    """The exporting member's first unpruned block. The audit cannot contain earlier transactions."""
     steps: tuple[Step, ...]
     blocks: tuple[AuditedBlock, ...]
     """Ascending."""
@@ -69,9 +69,9 @@ def verify_audit(genesis: Genesis, audit: Audit, verify: Verifier = crypto.verif
     - for a data set, the authorisation of each member is included, because nothing else shows that none is missing.
     """
     if sum(len(block.entries) for block in audit.blocks) > ENTRIES_MAX or len(audit.standings) > STANDINGS_MAX:
-        raise Untrusted(f"an audit has at most {ENTRIES_MAX} transactions and {STANDINGS_MAX} standings")
+        raise Untrusted(f"the audit exceeds the limit of {ENTRIES_MAX} transactions or {STANDINGS_MAX} state entries")
     if bool(audit.subject.data) == bool(audit.subject.org):
-        raise Untrusted("an audit is about a data set or about an organisation")
+        raise Untrusted("an audit must be about either a data set or an organisation")
     headers = [block.certified for block in audit.blocks]
     if not headers or headers[-1].header.height != audit.head.header.height:
         headers.append(audit.head)
@@ -85,14 +85,14 @@ def verify_audit(genesis: Genesis, audit: Audit, verify: Verifier = crypto.verif
         _check_concern(audit)
     keys = [standing.key for standing in audit.standings]
     if len(set(keys)) < len(keys):
-        raise Untrusted("two standings have one key")
+        raise Untrusted("the audit has two state entries with the same key")
     for standing in audit.standings:
         if not verify_key(trusted[-1].header.state_root, standing.key, standing.value, standing.proof):
-            raise Untrusted("what stands under a key is not what the head's state root covers")
+            raise Untrusted("a state entry does not match the state root of the audit's last block")
     if audit.subject.data:
         needed = {f"sharing/grant/{audit.subject.data}/{org}".encode() for org in trusted[-1].members.orgs}
         if not needed <= set(keys):
-            raise Untrusted("the audit does not say of every member whether it is authorised")
+            raise Untrusted("the audit lacks the authorisation status of at least one member")
     return trusted[-1]
 
 
@@ -102,7 +102,7 @@ def joined(parts: Sequence[Audit]) -> Audit:
     for before, after in pairwise(parts):
         is_next = before.until_ms is not None and after.from_ms == before.until_ms
         if not is_next or (after.subject, after.base, after.head) != (first.subject, first.base, first.head):
-            raise Untrusted("these are not the parts of one audit, one after the other in time")
+            raise Untrusted("the files are not consecutive parts of one audit")
     blocks = tuple(block for part in parts for block in part.blocks)
     standings = {standing.key: standing for part in parts for standing in part.standings}
     whole = replace(first, until_ms=parts[-1].until_ms, blocks=blocks, standings=tuple(standings.values()))
@@ -114,13 +114,13 @@ def joined(parts: Sequence[Audit]) -> Audit:
 def _check_block(audit: Audit, block: AuditedBlock, trusted: Trusted, seen: set[Digest]) -> None:
     header = trusted.header
     if header.time_ms < audit.from_ms or (audit.until_ms is not None and header.time_ms >= audit.until_ms):
-        raise Untrusted(f"the block of height {header.height} is outside of the audit's times")
+        raise Untrusted(f"block {header.height} is outside the audit's time range")
     if header.height < audit.base:
-        raise Untrusted(f"the block of height {header.height} is below the audit's lowest, {audit.base}")
+        raise Untrusted(f"block {header.height} is below the audit's base height {audit.base}")
     for entry in block.entries:
         check_entry(trusted, entry)
         if entry.transaction.id in seen:
-            raise Untrusted("a transaction stands in the audit twice")
+            raise Untrusted("a transaction appears twice in the audit")
         seen.add(entry.transaction.id)
 
 
@@ -130,4 +130,4 @@ def _check_concern(audit: Audit) -> None:
     others = {entry.transaction.id for entry in entries if not concern.takes(entry.transaction, entry.receipt)}
     # Other transactions may be included if a selected one names them, such as the job in which data was used.
     if not others <= concern.named:
-        raise Untrusted("a transaction of the audit is not about its subject")
+        raise Untrusted("the audit contains a transaction that is not about its subject")

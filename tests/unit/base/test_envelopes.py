@@ -51,26 +51,26 @@ def test_the_recipient_opens_it_also_with_an_older_key() -> None:
 @pytest.mark.parametrize(
     ("changed", "words"),
     [
-        ({"data": "ada/others"}, "for data set ada/patients, not for ada/others"),
-        ({"version": 3}, "for version 2, not for 3"),
-        ({"basis": Digest(b"b" * 32)}, f"for request {BINDING.basis.hex()}, not for {(b'b' * 32).hex()}"),
-        ({"agreement": None}, f"for agreement {digest('agreement').hex()}, not for none"),
-        ({"recipient": OrgId("cid")}, "for recipient bob, not for cid"),
-        ({"chain": Digest(b"c" * 32)}, f"for network {BINDING.chain.hex()}, not for {(b'c' * 32).hex()}"),
+        ({"data": "ada/others"}, "for data set ada/patients, expected ada/others"),
+        ({"version": 3}, "for version 2, expected 3"),
+        ({"basis": Digest(b"b" * 32)}, f"for request {BINDING.basis.hex()}, expected {(b'b' * 32).hex()}"),
+        ({"agreement": None}, f"for agreement {digest('agreement').hex()}, expected none"),
+        ({"recipient": OrgId("cid")}, "for recipient bob, expected cid"),
+        ({"chain": Digest(b"c" * 32)}, f"for network {BINDING.chain.hex()}, expected {(b'c' * 32).hex()}"),
     ],
 )
 def test_one_for_something_else_says_so_and_does_not_open_under_another_name(changed, words) -> None:
     envelope, other = seal_version_key(PUBLIC, CONTENT, BINDING), replace(BINDING, **changed)
     assert words in refusal(envelope, other)
-    assert "opens with none" in refusal(replace(envelope, binding=other), other)
+    assert "cannot decrypt the key envelope" in refusal(replace(envelope, binding=other), other)
 
 
 def test_changed_bytes_and_another_key_do_not_open() -> None:
     envelope = seal_version_key(PUBLIC, CONTENT, BINDING)
     spoiled = replace(envelope, sealed=envelope.sealed[:-1] + bytes((envelope.sealed[-1] ^ 1,)))
-    assert "opens with none" in refusal(spoiled)
-    assert "opens with none" in refusal(envelope, BINDING, b"x" * 32)
-    assert "opens with none" in refusal(replace(envelope, sealed=b""))
+    assert "cannot decrypt the key envelope" in refusal(spoiled)
+    assert "cannot decrypt the key envelope" in refusal(envelope, BINDING, b"x" * 32)
+    assert "cannot decrypt the key envelope" in refusal(replace(envelope, sealed=b""))
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_changed_bytes_and_another_key_do_not_open() -> None:
 )
 def test_an_owner_that_seals_something_else_is_refused(content: bytes) -> None:
     info = b"lepton/envelope\x00" + encode(BINDING)
-    assert "no version's key" in refusal(Envelope(BINDING, seal(PUBLIC, content, info)))
+    assert "not contain a valid data set key" in refusal(Envelope(BINDING, seal(PUBLIC, content, info)))
 
 
 def test_a_peers_bytes() -> None:

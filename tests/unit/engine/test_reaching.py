@@ -57,7 +57,7 @@ async def test_a_peer_dials_nobody_more_often_than_it_says():
     world = World()
     await world.ada.ask(BOB)
 
-    with pytest.raises(LinkError, match="dials ada once in 30 s"):
+    with pytest.raises(LinkError, match="ada may request only one reachability check every 30 s"):
         await world.links["ada"].fetcher.ask(ChunkSource(BOB), ReachRequest(), 1_000)
     assert len(world.dialled) == 2
 

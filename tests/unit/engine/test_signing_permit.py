@@ -8,7 +8,7 @@ from node.ledger.protocol import LATEST
 from node.testing.signing import verify_hash
 
 ZERO = Digest(bytes(32))
-RISKY_ADVICE = "the chain cannot go on without this member: lepton recover"
+RISKY_ADVICE = "the network has no quorum without this member. To resume voting, run: lepton recover"
 
 
 def restored_permit():

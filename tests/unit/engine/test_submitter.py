@@ -132,11 +132,11 @@ def test_without_the_key_or_the_right_nothing_is_signed():
     desk = Desk(OLD)
 
     desk.key = PublicKey(NEW.public_key)
-    with pytest.raises(SubmissionRefused, match="does not hold it") as refused:
+    with pytest.raises(SubmissionRefused, match="does not have its current node key") as refused:
         desk.submit()
     assert refused.value.code == "no-key"
     desk.key = None
-    with pytest.raises(SubmissionRefused, match="may not sign"):
+    with pytest.raises(SubmissionRefused, match="cannot sign transactions"):
         desk.submit()
     assert desk.handed == []
 
@@ -217,7 +217,7 @@ def test_what_was_not_taken_is_logged_and_told_again_after_a_pause():
 
     assert [desk.told(at_ms, "refused") for at_ms in (0, AGAIN_FIRST_MS - 1, AGAIN_FIRST_MS)] == [1, 1, 2]
 
-    assert desk.logged == ["replicas.refused was not taken: submit it again later (too-many)"] * 2
+    assert desk.logged == ["replicas.refused was rejected: submit it again later (too-many)"] * 2
 
 
 def test_what_can_get_into_no_block_any_more_is_told_again_after_a_pause():

@@ -419,7 +419,7 @@ def test_a_window_of_times_still_finds_by_ids_from_before_it(story: Story, reade
     verify_audit(story.founding.genesis, window, verify_hash)
     assert shown_calls(window) == ["bob access.fetch ok"]
     assert claims(window, rows(window)) == []
-    with pytest.raises(Untrusted, match="outside of the audit's times"):
+    with pytest.raises(Untrusted, match="outside the audit's time range"):
         verify_audit(story.founding.genesis, dataclasses.replace(window, from_ms=window.from_ms + 1), verify_hash)
 
 
@@ -453,7 +453,7 @@ def test_what_is_more_than_one_audit_holds_comes_in_parts_of_which_none_passes_f
         [parts[0], parts[0]],
         [parts[0], dataclasses.replace(parts[1], subject=Subject("", "bob"))],
     ):
-        with pytest.raises(Untrusted, match="not the parts of one audit"):
+        with pytest.raises(Untrusted, match="not consecutive parts of one audit"):
             joined(wrong)
 
 
@@ -478,7 +478,7 @@ def test_an_authorisation_that_was_left_out_shows(story: Story, audit: Audit) ->
 
     key = b"sharing/grant/ada/rows/cid"
     kept = tuple(standing for standing in audit.standings if standing.key != key)
-    with pytest.raises(Untrusted, match="whether it is authorised"):
+    with pytest.raises(Untrusted, match="lacks the authorisation status"):
         verify_audit(story.founding.genesis, dataclasses.replace(hidden, standings=kept), verify_hash)
 
 

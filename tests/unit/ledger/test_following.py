@@ -40,5 +40,5 @@ def test_with_another_cel_than_a_height_was_decided_by_nothing_is_executed_again
 
     assert before == 2
     assert at_adoption.value.height == first
-    assert f"below height {first}; there contracts are decided by CEL {LATER}" in str(at_adoption.value)
+    assert f"below height {first}, but from there on contracts use CEL {LATER}" in str(at_adoption.value)
     assert from_the_start.value.height == 1

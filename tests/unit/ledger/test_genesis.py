@@ -55,7 +55,9 @@ BROKEN: dict[str, Callable[[Founding], Genesis]] = {
     "time": lambda f: signed(f, replace(f.body, time_ms=-1)),
     "at least one member": lambda f: signed(f, replace(f.body, cards=())),
     "ascending": lambda f: signed(f, replace(f.body, cards=f.body.cards[::-1])),
-    "ascending order of organisation, each once": lambda f: signed(f, replace(f.body, cards=f.body.cards[:1] * 2)),
+    "ascending order of organisation, or contain duplicates": lambda f: signed(
+        f, replace(f.body, cards=f.body.cards[:1] * 2)
+    ),
     "TLS term": lambda f: signed(f, recarded(f, 1, tls_until_ms=f.body.time_ms)),
     "cards count up": lambda f: signed(f, recarded(f, 1, sequence=0)),
     "share one node key": lambda f: signed(f, recarded(f, 1, node_key=f.body.cards[0].body.node_key)),
@@ -70,9 +72,9 @@ BROKEN: dict[str, Callable[[Founding], Genesis]] = {
     "3 of 4": lambda f: replace(f.genesis, signatures=f.genesis.signatures[:3]),
     "signature of ada": lambda f: replace(f.genesis, signatures=f.genesis.signatures[::-1]),
     "signature of": lambda f: replace(f.genesis, body=replace(f.body, name="renamed")),
-    "sense together": lambda f: signed(f, replace(f.body, parameters=Parameters(motion_ms=0))),
+    "or inconsistent": lambda f: signed(f, replace(f.body, parameters=Parameters(motion_ms=0))),
     "parameters": lambda f: signed(f, replace(f.body, parameters=Parameters(round_timeout_ms=0))),
-    "make no sense": lambda f: signed(f, replace(f.body, parameters=Parameters(block_bytes_max=1 << 10))),
+    "parameters are out of range": lambda f: signed(f, replace(f.body, parameters=Parameters(block_bytes_max=1 << 10))),
 }
 
 

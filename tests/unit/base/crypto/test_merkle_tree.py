@@ -20,5 +20,5 @@ def test_the_root_is_the_plain_one_and_all_range_proofs_hold(size):
 
 @pytest.mark.parametrize(("start", "stop"), [(0, 0), (3, 2), (-1, 2), (0, 6)])
 def test_runs_outside_the_tree_are_refused(start, stop):
-    with pytest.raises(ValueError, match="no run"):
+    with pytest.raises(ValueError, match="not a valid range"):
         MerkleTree(HASHES[:5]).prove_range(start, stop)

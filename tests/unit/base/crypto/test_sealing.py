@@ -17,5 +17,5 @@ def test_what_is_sealed_opens_with_the_key_in_its_context_alone() -> None:
 
 @pytest.mark.parametrize("key", [bytes(32), b"\x01" + bytes(31), b"\xec" + b"\xff" * 30 + b"\x7f"])
 def test_nothing_is_sealed_to_a_key_of_a_small_order(key: bytes) -> None:
-    with pytest.raises(SealError, match="must renew"):
+    with pytest.raises(SealError, match="must rotate"):
         seal(key, b"words", b"")

@@ -54,5 +54,5 @@ def test_a_text_full_of_strays_is_not_given_to_the_library(sign):
         LANGUAGE.compile(text)
 
     assert refused.value.reason is Reason.SYNTAX
-    assert "does not belong here" in refused.value.words
+    assert "unexpected character" in refused.value.words
     assert refused.value.place == Place(2, 1)
