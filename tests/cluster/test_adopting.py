@@ -84,8 +84,8 @@ async def test_who_lacks_the_adopted_cel_waits_and_says_so(tmp_path, tools):
         assert waiting == verified["height"] == first - 1
         assert "does not vote" in shown
         for told in (status, doctor):
-            assert f"decides contracts by CEL {LATER}" in told
+            assert f"evaluates contracts with CEL {LATER}" in told
             assert f"install cel-expr-python {LATER}" in told
-        assert f"below height {first}; there contracts are decided by CEL {LATER}" in replayed
+        assert f"below height {first}, but from there on contracts use CEL {LATER}" in replayed
     finally:
         site.stop()

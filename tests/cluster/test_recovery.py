@@ -88,7 +88,7 @@ async def test_a_wiped_folder_rejoins_by_itself_and_a_halt_stops_all_at_one_bloc
     assert "already belongs to a network" in refusal
     assert "the vote log was lost" in silent["silent_because"]
     assert silent["silent_until"] == silent["height"] + 3
-    assert "not silent" in refused
+    assert "already allowed to vote" in refused
     assert all(outcome.accepted for outcome in outcomes)
     assert {org: pid for org, pid in kept.items() if pid is None} == {}
     assert needed.accepted

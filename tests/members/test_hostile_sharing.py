@@ -182,7 +182,7 @@ async def test_a_sealed_key_for_another_data_set_does_not_open_and_says_so(tmp_p
         await cluster[FRIEND].up.backend.fetch_data("m4/rows", b"", 0)
 
         found = await stopped(cluster[FRIEND])
-        assert "the envelope was sealed for data set m4/other, not for m4/rows" in found["why"]
+        assert "the key envelope is for data set m4/other, expected m4/rows" in found["why"]
 
 
 async def test_a_data_key_to_which_nothing_can_be_sealed_costs_its_owner_the_data_and_nobody_else(tmp_path):

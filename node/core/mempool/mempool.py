@@ -286,7 +286,7 @@ class Mempool:
             if waiting.id != included.id:
                 effects.append(
                     Refused(
-                        waiting.id, "replay", f"Another transaction used nonce {body.nonce}; submit this one again."
+                        waiting.id, "replay", f"Nonce {body.nonce} was taken by another transaction; submit it again."
                     )
                 )
         for org, nonce in highest.items():

@@ -426,7 +426,7 @@ def test_a_file_that_is_no_backup_is_said_so(tmp_path: Path) -> None:
 def test_a_chain_that_another_cel_decided_is_not_taken_for_damaged(tmp_path: Path) -> None:
     member = Member(tmp_path / "member", cel_version="0.0.9")
     file = member.export()
-    words = r"decided by CEL 0\.0\.9, and here .* is installed"
+    words = r"contracts use CEL 0\.0\.9, and the installed .* may give different results"
 
     with pytest.raises(OtherCel, match=words):
         backup.damage_of(member.folder, member.genesis, quiet)
