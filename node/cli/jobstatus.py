@@ -37,7 +37,9 @@ class Notices:
         self._polls = self._polls + 1 if wait == self._wait else 1
         self._wait = wait
         if job["awaited"] and self._polls >= WAITING_POLLS:
-            messages.append(f"Training round {job['training_round']} is waiting for: {', '.join(job['awaited'])}.")
+            away = {peer["org"] for peer in status["peers"] if not peer["connected"]}
+            names = (f"{org} (not connected)" if org in away else org for org in job["awaited"])
+            messages.append(f"Training round {job['training_round']} is waiting for: {', '.join(names)}.")
             if job["upgrade_helps"]:
                 messages.append(UPGRADE_ADVICE)
         shown, self._shown = self._shown, set(messages)

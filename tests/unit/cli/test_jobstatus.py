@@ -11,7 +11,7 @@ JOB = {
     "notes": [],
     "unused_rounds": [],
 }
-STATUS = {"worked_on": "3f9a", "notes": [], "failing_jobs": {}}
+STATUS = {"worked_on": "3f9a", "notes": [], "failing_jobs": {}, "peers": []}
 
 
 def messages(*states, status=STATUS):
@@ -25,6 +25,14 @@ def test_a_lasting_wait_is_reported_once_and_a_short_one_never():
     assert messages(*[waiting] * (WAITING_POLLS - 1), {}) == []
     assert messages(*[waiting] * 20) == ["Training round 2 is waiting for: cid."]
     assert messages(*[waiting] * 20, waiting | {"upgrade_helps": True})[1:] == [UPGRADE_ADVICE]
+
+
+def test_an_awaited_member_without_a_connection_is_marked():
+    status = STATUS | {"peers": [{"org": "bob", "connected": True}, {"org": "cid", "connected": False}]}
+
+    (message,) = messages(*[{"awaited": ["bob", "cid"]}] * WAITING_POLLS, status=status)
+
+    assert message.endswith("waiting for: bob, cid (not connected).")
 
 
 def test_each_absence_is_reported_once_even_when_old_rounds_leave_the_list():
