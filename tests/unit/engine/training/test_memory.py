@@ -6,8 +6,9 @@ import tracemalloc
 
 import pytest
 
+from node.base.codec import encode
 from node.engine.training.engine import LINGER_DEADLINES
-from node.ledger.contracts.training import JobView, Phase
+from node.ledger.contracts.training import JobView, Phase, Stop
 from tests.tools.training import TrainingWorld
 
 pytestmark = pytest.mark.virtual_time
@@ -50,6 +51,18 @@ async def test_finished_rounds_and_jobs_are_freed(tmp_path, used_bytes, is_dropp
         assert used[1] - used[0] < MODEL_BYTES
 
         await world.until_done()
+        await idle(world)
+        assert used_bytes() - before < MODEL_BYTES / 2
+
+
+async def test_a_job_that_is_stopped_in_mid_training_is_freed(tmp_path, used_bytes):
+    async with TrainingWorld(tmp_path, 2, length=LENGTH) as world:
+        learner = world.members["m1"].learner
+        learner.gate.clear()
+        before = used_bytes()
+        world.approve()
+        await learner.began.wait()
+        world.take("m0", "stop", encode(Stop(world.id)))
         await idle(world)
         assert used_bytes() - before < MODEL_BYTES / 2
 
