@@ -21,8 +21,8 @@ def spawn(
     scenario: Annotated[
         str,
         typer.Option(
-            help="credit, digits, drives, flights or heart; or a folder with a job.json and one data file per "
-            "organisation, named after it."
+            help="A built-in scenario (credit, digits, drives, flights or heart), or a folder with a job.json and "
+            "one data file per organisation, such as north.csv."
         ),
     ] = "heart",
     members: Annotated[
@@ -30,40 +30,41 @@ def spawn(
         typer.Option(
             min=1,
             max=PARTICIPANTS_MAX,
-            help="How many organisations. If there are fewer data files, their rows are divided.",
+            help="Number of members. Default: one per data file. With more, the files are partitioned.",
         ),
     ] = None,
     rounds: Annotated[
-        int | None, typer.Option(min=1, max=ROUNDS_MAX, help="Training rounds. Default: the scenario's.")
+        int | None, typer.Option(min=1, max=ROUNDS_MAX, help="Number of training rounds. Default: the scenario's.")
     ] = None,
     seed: Annotated[
-        int, typer.Option(min=0, max=SEED_MAX, help="The seed for choosing the test rows and for training.")
+        int, typer.Option(min=0, max=SEED_MAX, help="Random seed for the train/test split and for training.")
     ] = 0,
-    keep: Annotated[bool, typer.Option("--keep", help="Leave the network running, and show how to use it.")] = False,
+    keep: Annotated[bool, typer.Option("--keep", help="Leave the network running afterwards.")] = False,
     dir: Annotated[
-        Path | None, typer.Option(help="The folder for the members' folders. Default: a new one in clusters/.")
+        Path | None, typer.Option(help="Where to create the network. Default: a new folder in clusters/.")
     ] = None,
     json: Annotated[Path | None, typer.Option(metavar="FILE", help="Also write the results to this JSON file.")] = None,
 ) -> None:
-    """Run several organisations on this machine, train together on real data, and show the results.
+    """Run a federated learning demo on this machine.
 
-    lepton spawn                                four hospitals predict heart disease
+    Starts one daemon per member, trains a model on real data, and compares it with local-only and centralized
+    baselines. By default, four hospitals train a model that predicts heart disease.
 
-    lepton spawn --scenario credit --rounds 5   one lender's loans, divided by region; five training rounds
+    lepton spawn --scenario credit --rounds 5   loan data, five rounds
 
-    lepton spawn --scenario ./own               your own data: ./own/job.json, ./own/north.csv, ./own/south.csv
+    lepton spawn --scenario ./own               your own job and data
 
-    lepton spawn --members 7 --seed 3           seven members, among which the hospitals' rows are divided
+    lepton spawn --members 7 --seed 3           seven members
 
-    lepton spawn --keep --dir hospitals         leave the network running, and show how to use it
+    lepton spawn --keep --dir hospitals         keep the network running
 
     Example: lepton spawn --scenario drives
     """
     # Imported here because it loads torch, which would slow down every other command.
     from node.local.command import Wanted, spawn
 
-    said = None if context.parent is None else context.parent.get_parameter_source("dir")
-    if dir is None and said is not None and said.name == "COMMANDLINE":
-        # `lepton --dir X spawn`: elsewhere --dir names a member's folder; here it can only mean the network's.
+    dir_source = None if context.parent is None else context.parent.get_parameter_source("dir")
+    if dir is None and dir_source is not None and dir_source.name == "COMMANDLINE":
+        # `lepton --dir X spawn`: the global --dir normally names a member's folder, but here the network's.
         dir = context.obj.dir
     raise typer.Exit(spawn(Wanted(scenario, members, rounds, seed, keep, dir, json)))

@@ -1,4 +1,4 @@
-"""`lepton spawn`: runs all steps in order, and stops everything at the end."""
+"""`lepton spawn`: starts a local network, trains a model on it, compares it with baselines, and shuts down."""
 
 import asyncio
 import json
@@ -19,15 +19,13 @@ from node.local.figures import Figures, measure
 from node.local.plan import Scenario, deal_rows, member_names, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import Ended, let_programs_run, propose_and_approve, settle, watch
-from node.local.screen import Screen, show_figures
+from node.local.screen import Screen, counted, print_line, short_path, show_figures
 from node.local.signals import until_signalled
-
-FILE_WIDTH = 120
 
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """The command's options. None means the scenario's value."""
+    """The command's options. None selects the scenario's default."""
 
     scenario: str
     members: int | None
@@ -39,7 +37,7 @@ class Wanted:
 
 
 def spawn(wanted: Wanted) -> int:
-    """Found the network, train, and show the results. Returns the exit code. Raises `ExplainedError`."""
+    """Create the network, train, and show the results. Returns the exit code. Raises `ExplainedError`."""
     return asyncio.run(until_signalled(_run(wanted), "spawn"))
 
 
@@ -52,70 +50,70 @@ async def _run(options: Wanted) -> int:
     if options.json is not None:
         require_writable(options.json)
     console = Console()
-    if not console.is_terminal:
-        # Files and pipes have no width. The default of 80 would cut the tables.
-        console = Console(width=FILE_WIDTH)
     cluster = ProcessCluster(root, [org for org, _ in members])
     approved = False
     try:
         with Screen(console) as screen:
-            screen.say(f"{scenario.title}: founding a network of {len(members)} members in {root}")
+            screen.say(scenario.title)
+            screen.step("Creating the network")
             scenario, job_file = write_job(scenario, root, options.seed)
             shares = await asyncio.to_thread(deal_rows, scenario, members, root, options.seed)
             await asyncio.to_thread(cluster.found, scenario.name)
             if program_in(json.dumps(scenario.recipe).encode()) is not None:
                 let_programs_run(cluster)
+            screen.step("Starting the members")
             await cluster.start()
-            screen.say(f"{len(members)} daemons are up and linked")
+            screen.say(f"Started {counted(len(members), 'member')} in {short_path(root)}")
             job = await propose_and_approve(cluster, job_file, shares, rounds, screen)
             approved = True
             entrance = entrance_of(Folder(cluster.folder(cluster.orgs[0])))
-            screen.say(f"watch it in a browser: {entrance.link()}")
+            screen.say(f"Watch the training in the dashboard:\n{entrance.link()}")
             if options.keep:
                 say_how_to_talk(console, cluster)
             await watch(cluster, job, rounds, screen)
             ended = await settle(cluster, job)
-        figures = await asyncio.to_thread(measure, scenario, shares, rounds, ended.model, screen.say)
+            screen.say(f"Finished {counted(ended.job['training_round'], 'round')} of federated training.")
+            figures = await asyncio.to_thread(measure, scenario, shares, rounds, ended.model, screen.step, screen.say)
         _report(console, options, scenario, rounds, cluster, ended, figures, time.monotonic() - started)
         return 0
     finally:
         if options.keep and approved:
             cluster.release()
-            console.print(f"the network in {root} keeps running")
+            print_line(console, f"\nThe network is still running in {short_path(root)}")
         else:
             cluster.stop()
 
 
 def clusters_folder() -> Path:
-    """The folder for local networks: `clusters/` in the checkout from which this runs, else in the current folder."""
+    """The default parent of local networks: `clusters/` in the checkout, or else in the working directory."""
     checkout = Path(node.__file__).parents[1]
     return (checkout if (checkout / "scripts" / "spawn").is_file() else Path.cwd()) / "clusters"
 
 
 def root_of(dir: Path | None, name: str) -> Path:
-    """The folder for the members' folders: `dir`, or a new one in `clusters/`. Raises `ClusterError`, `OSError`."""
+    """Create the network's folder: `dir`, or a new one in `clusters/`. Raises `ClusterError`, `OSError`."""
     root = (dir or clusters_folder() / f"{name}-{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}").resolve()
     if root.exists() and any(root.iterdir()):
-        raise ClusterError(f"{root} is not empty; name another folder with --dir")
+        raise ClusterError(f"{root} is not empty; choose another folder with --dir")
     root.mkdir(parents=True, exist_ok=True)
     return root
 
 
 def require_writable(file: Path) -> None:
-    """Raise `ClusterError` if the file cannot be written, before a long run."""
+    """Raise `ClusterError` if the file cannot be written, so that a long run fails early."""
     if file.is_dir() or not os.access(file if file.exists() else file.parent, os.W_OK):
-        raise ClusterError(f"{file} cannot be written: name another file with --json")
+        raise ClusterError(f"{file} cannot be written; choose another file with --json")
 
 
 def say_how_to_talk(console: Console, cluster: ProcessCluster) -> None:
-    """Print the commands for a network that keeps running."""
-    beside = Path(sys.executable).with_name("lepton")
-    lepton = beside if beside.exists() else f"{sys.executable} -m node.cli"
-    console.print("Commands for each member, also when this command has ended:")
+    """Print the commands for using a network that stays running."""
+    script = Path(sys.executable).with_name("lepton")
+    lepton = short_path(script) if script.exists() else f"{sys.executable} -m node.cli"
+    print_line(console, "The members keep running after this command exits. To inspect them, run:")
     for org in cluster.orgs:
-        console.print(f"  {lepton} --dir {cluster.folder(org)} status", soft_wrap=True, highlight=False)
-    console.print("Stop one with SIGTERM to its pid (in its status); start it again with:")
-    console.print(f"  {lepton} --dir {cluster.folder(cluster.orgs[0])} run", soft_wrap=True, highlight=False)
+        print_line(console, f"  {lepton} --dir {cluster.folder(org)} status")
+    print_line(console, "To stop a member, send SIGTERM to the pid in its status. To restart it, run:")
+    print_line(console, f"  {lepton} --dir {cluster.folder(cluster.orgs[0])} run")
 
 
 def _report(
@@ -128,13 +126,14 @@ def _report(
     figures: Figures,
     seconds: float,
 ) -> None:
-    show_figures(console, f"{scenario.title}: {rounds} training rounds, {seconds:.0f} s", figures)
     head = next(iter(ended.statuses.values()))
-    console.print(f"ledger: height {head['height']}, head {head['head_digest']}", soft_wrap=True, highlight=False)
-    console.print(f"model:  {ended.job['model']}", soft_wrap=True, highlight=False)
-    console.print(f"        {ended.model_path}", soft_wrap=True, highlight=False)
+    print_line(console, f"\nModel:   {short_path(Path(ended.model_path))}")
+    print_line(console, f"SHA-256: {ended.job['model']}")
+    print_line(console, f"Ledger:  height {head['height']}, head {head['head_digest'][:16]}")
+    print_line(console, f"Time:    {seconds:.0f} s")
     if not options.keep:
-        console.print("To try the other commands on such a network: lepton spawn --keep", highlight=False)
+        print_line(console, "Next:    add --keep to leave the network running and try other commands")
+    show_figures(console, figures)
     if options.json is not None:
         content = as_json(scenario.name, options.seed, rounds, cluster, ended, figures, seconds)
         options.json.write_text(json.dumps(content, indent=2) + "\n")

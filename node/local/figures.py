@@ -1,6 +1,6 @@
-"""Compares the model that the members trained together with models trained alone, and with one trained on all rows.
+"""Compares the federated model with local-only and centralized baselines.
 
-Only this command can do that, because it has the files of all members. Their daemons do not.
+Only `lepton spawn` can do this, because it has every member's data. A daemon has only its own.
 """
 
 import json
@@ -19,71 +19,79 @@ from node.local.plan import Scenario, Share
 
 @dataclass(frozen=True, slots=True)
 class MemberFigures:
-    """The results for one member; None if a model could not be trained."""
+    """One member's test metrics. The local-only ones are None if that model could not be trained."""
 
     org: str
     alone: Evaluation | None
-    """Its own model on its own held-out rows."""
+    """The local-only model on the member's test set."""
     together: Evaluation
-    """The shared model on its own held-out rows."""
+    """The federated model on the member's test set."""
     alone_everywhere: Evaluation | None
-    """Its own model on all held-out rows."""
+    """The local-only model on the combined test set."""
 
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """All results of a run."""
+    """The test metrics of a run."""
 
     members: tuple[MemberFigures, ...]
     together: Evaluation
-    """The shared model on all held-out rows."""
+    """The federated model on the combined test set."""
     pooled: Evaluation
-    """A model trained on all members' rows in one place, on all held-out rows."""
+    """The centralized model on the combined test set."""
 
     @property
     def alone_aucs(self) -> list[float]:
-        """The AUC of each member's own model on all held-out rows, where defined."""
-        found = [member.alone_everywhere for member in self.members]
-        return [one.auc for one in found if one is not None and one.auc is not None]
+        """The AUC of each local-only model on the combined test set, where defined."""
+        results = [member.alone_everywhere for member in self.members]
+        return [result.auc for result in results if result is not None and result.auc is not None]
 
     @property
     def auc_macro(self) -> float | None:
-        """The mean over all members of the shared model's AUC on their own rows, where defined."""
-        found = [member.together.auc for member in self.members if member.together.auc is not None]
-        return mean(found) if found else None
+        """The federated model's AUC, macro-averaged over the members' test sets, where defined."""
+        aucs = [member.together.auc for member in self.members if member.together.auc is not None]
+        return mean(aucs) if aucs else None
 
 
 def measure(
-    scenario: Scenario, shares: Sequence[Share], rounds: int, shared_model: bytes, say: Callable[[str], None]
+    scenario: Scenario,
+    shares: Sequence[Share],
+    rounds: int,
+    federated_model: bytes,
+    progress: Callable[[str, int, int], None],
+    say: Callable[[str], None],
 ) -> Figures:
-    """Train the models for comparison, and evaluate all. `say` prints a line. Raises `LearnerError`."""
-    # The person at this machine brought the program.
+    """Train the baselines and evaluate all models. Raises `LearnerError`.
+
+    `progress` receives a description, the number of finished baselines and their total. `say` prints a warning.
+    """
+    # The scenario's program is trusted, because the user supplied it.
     os.environ.setdefault(FILES_VARIABLE, str(scenario.folder))
     recipe = json.dumps(scenario.recipe, sort_keys=True, separators=(",", ":")).encode()
     members = []
-    for share in shares:
-        say(f"training {share.org} alone, for comparison")
-        model = _alone(recipe, share, rounds, say)
+    for index, share in enumerate(shares):
+        progress("Local-only baselines", index, len(shares) + 1)
+        model = _train_local_only(recipe, share, rounds, say)
         members.append(
             MemberFigures(
                 share.org,
-                alone=None if model is None else _on(model, [share]),
-                together=_on(shared_model, [share]),
-                alone_everywhere=None if model is None else _on(model, shares),
+                alone=None if model is None else _evaluate(model, [share]),
+                together=_evaluate(federated_model, [share]),
+                alone_everywhere=None if model is None else _evaluate(model, shares),
             )
         )
-    say("training on all rows put together, for comparison")
+    progress("Centralized baseline", len(shares), len(shares) + 1)
     pooled = train_alone(recipe, [share.train for share in shares], rounds)
-    return Figures(tuple(members), _on(shared_model, shares), _on(pooled, shares))
+    return Figures(tuple(members), _evaluate(federated_model, shares), _evaluate(pooled, shares))
 
 
-def _alone(recipe: bytes, share: Share, rounds: int, say: Callable[[str], None]) -> bytes | None:
+def _train_local_only(recipe: bytes, share: Share, rounds: int, say: Callable[[str], None]) -> bytes | None:
     try:
         return train_alone(recipe, [share.train], rounds)
     except LearnerError as error:
-        say(f"{share.org} cannot train alone: {error}")
+        say(f"No local-only baseline for {share.org}: {error}")
         return None
 
 
-def _on(model: bytes, shares: Sequence[Share]) -> Evaluation:
+def _evaluate(model: bytes, shares: Sequence[Share]) -> Evaluation:
     return judge(model, [share.held_out for share in shares])

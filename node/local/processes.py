@@ -1,6 +1,6 @@
 """Runs a network of real daemons on this machine, one process per member, for scripts and tests.
 
-Addresses are on loopback, and the system chooses the ports. Daemons are signalled by process id only.
+Daemons listen on ephemeral loopback ports. They are signalled by process id only.
 """
 
 import asyncio
@@ -21,14 +21,14 @@ from node.edge.storage import make_private_folder, write_atomically
 from node.operator import OperatorClient, OperatorError
 
 START_S_MAX = 60.0
-"""How long up to four daemons may take to start; the limit grows with their number."""
+"""The startup timeout for up to four daemons. It scales linearly for more."""
 STOP_S_MAX = 15.0
 POLL_S = 0.1
 LOG = "daemon.log"
 
 
 class ClusterError(ExplainedError):
-    """A local network failed to start or to reach a state in time; the message says where to look."""
+    """A local network failed to start or to reach a state in time."""
 
 
 class ProcessCluster:
@@ -49,8 +49,8 @@ class ProcessCluster:
     def __init__(self, root: Path, orgs: Sequence[str], *, one_session: bool = False) -> None:
         """`root` is the folder for the members' folders; `orgs` are the members' names.
 
-        With `one_session`, the daemons share this process's session. Where the kernel schedules by session, priorities
-        only count within one, so that a daemon can take precedence over other members' training processes.
+        With `one_session`, the daemons share this process's session. With autogroup scheduling, nice values only
+        apply within a session, so this lets a daemon take priority over other members' training processes.
         """
         self.root = root
         self._one_session = one_session
@@ -66,7 +66,7 @@ class ProcessCluster:
         return OperatorClient(self.folder(org))
 
     def pid(self, org: str) -> int | None:
-        """The process id of the member's daemon; None if it does not run."""
+        """The process id of the member's daemon; None if it is not running."""
         process = self._processes.get(OrgId(org))
         return process.pid if process is not None and process.poll() is None else None
 
@@ -76,7 +76,7 @@ class ProcessCluster:
         parameters: Parameters | None = None,
         addresses: Mapping[OrgId, tuple[str, ...]] | None = None,
     ) -> None:
-        """Create the members' folders and found the network, as with `lepton init` and `lepton network`.
+        """Create the members' folders and the genesis, like `lepton init` and `lepton network`.
 
         `addresses` are the addresses on the members' cards, if they differ from those on which the members listen.
         Raises `FileError`, `OSError`.
@@ -133,20 +133,20 @@ class ProcessCluster:
             self.launch(org)
         await self.until(
             lambda statuses: all(peer["connected"] for status in statuses.values() for peer in status["peers"]),
-            "all members to be linked",
+            "all members to connect",
             START_S_MAX * max(1.0, len(self.orgs) / 4),
         )
 
     async def statuses(self, orgs: Sequence[str] | None = None) -> dict[str, dict[str, Any]]:
-        """The status of each daemon. Raises `ClusterError` if a daemon has ended, or `OperatorError`."""
-        found = {}
+        """The status of each daemon. Raises `ClusterError` if a daemon has exited, or `OperatorError`."""
+        statuses = {}
         for org in orgs if orgs is not None else self.orgs:
             async with self.client(org) as client:
                 try:
-                    found[str(org)] = await client.status()
+                    statuses[str(org)] = await client.status()
                 except OperatorError as error:
-                    self._raise_if_ended(OrgId(org), error)
-        return found
+                    self._raise_if_exited(OrgId(org), error)
+        return statuses
 
     async def until(
         self,
@@ -155,7 +155,7 @@ class ProcessCluster:
         timeout_s: float,
         orgs: Sequence[str] | None = None,
     ) -> dict[str, dict[str, Any]]:
-        """Wait until `holds(statuses)` is true; `what` describes that. Raises `ClusterError` after `timeout_s`."""
+        """Poll until `holds(statuses)` is true. After `timeout_s`, raises a `ClusterError` that names `what`."""
         wanted = tuple(orgs if orgs is not None else self.orgs)
         deadline = asyncio.get_running_loop().time() + timeout_s
         while True:
@@ -166,21 +166,21 @@ class ProcessCluster:
             if len(statuses) == len(wanted) and holds(statuses):
                 return statuses
             if asyncio.get_running_loop().time() > deadline:
-                raise ClusterError(f"waited {timeout_s:.0f} s for {what}; the daemons' logs are in {self.root}/*/{LOG}")
+                raise ClusterError(f"timed out after {timeout_s:.0f} s waiting for {what}; see {self.root}/*/{LOG}")
             await asyncio.sleep(POLL_S)
 
     def kill(self, org: str) -> None:
-        """Kill the member's daemon (SIGKILL) and wait until it is gone."""
+        """Kill the member's daemon (SIGKILL) and wait for it to exit."""
         process = self._processes.pop(OrgId(org))
         process.send_signal(signal.SIGKILL)
         process.wait()
 
     def pause(self, org: str) -> None:
-        """Suspend the member's daemon (SIGSTOP) and wait until it stands still. It keeps its connections."""
+        """Suspend the member's daemon (SIGSTOP) and wait until it has stopped. Its connections stay open."""
         process = self._processes[OrgId(org)]
         process.send_signal(signal.SIGSTOP)
         if process.returncode is None:
-            # The parent is told when the last thread has stopped, or that the process had ended by itself.
+            # Returns once the last thread has stopped, or if the process has already exited.
             _, status = os.waitpid(process.pid, os.WUNTRACED)
             if not os.WIFSTOPPED(status):
                 process.returncode = os.waitstatus_to_exitcode(status)
@@ -190,7 +190,7 @@ class ProcessCluster:
         self._processes[OrgId(org)].send_signal(signal.SIGCONT)
 
     def end(self, org: str) -> int:
-        """Stop the member's daemon, and kill it if it does not end in time. Returns its exit code."""
+        """Stop the member's daemon, and kill it if it does not exit in time. Returns its exit code."""
         return ended_well([self._processes.pop(OrgId(org))])[0]
 
     def ended(self, org: str) -> int | None:
@@ -198,31 +198,31 @@ class ProcessCluster:
         return self._processes[OrgId(org)].poll()
 
     def release(self) -> None:
-        """Forget the daemons, so that `stop` leaves them running."""
+        """Detach the daemons, so that `stop` leaves them running."""
         self._processes.clear()
 
     def stop(self) -> dict[OrgId, int]:
-        """Stop all daemons, and kill those that do not end in time. Returns their exit codes."""
+        """Stop all daemons, and kill those that do not exit in time. Returns their exit codes."""
         codes = dict(zip(self._processes, ended_well(list(self._processes.values())), strict=True))
         self._processes.clear()
         return codes
 
     def log_tail(self, org: str, lines: int = 15) -> str:
-        """The end of the member's log."""
+        """The last lines of the member's log."""
         path = self.folder(org) / LOG
         return "\n".join(path.read_text(errors="replace").splitlines()[-lines:]) if path.exists() else ""
 
-    def _raise_if_ended(self, org: OrgId, error: OperatorError) -> None:
+    def _raise_if_exited(self, org: OrgId, error: OperatorError) -> None:
         process = self._processes.get(org)
         if process is not None and process.poll() is not None:
             raise ClusterError(
-                f"the daemon of {org} ended with exit code {process.returncode}; its log ends:\n{self.log_tail(org)}"
+                f"{org}'s daemon exited with code {process.returncode}; last log lines:\n{self.log_tail(org)}"
             ) from error
         raise error
 
 
 def ended_well(processes: Sequence[subprocess.Popen[bytes]]) -> list[int]:
-    """Stop the processes, also suspended ones, and kill those that do not end in time. Returns their exit codes.
+    """Terminate the processes, even suspended ones, and kill any that do not exit in time. Returns the exit codes.
 
     Each gets only one SIGTERM: a second one would kill a process that has already removed its signal handlers.
     """
@@ -230,10 +230,10 @@ def ended_well(processes: Sequence[subprocess.Popen[bytes]]) -> list[int]:
         if process.poll() is None:
             process.terminate()
             process.send_signal(signal.SIGCONT)
-    return [_waited(process) for process in processes]
+    return [_wait_or_kill(process) for process in processes]
 
 
-def _waited(process: subprocess.Popen[bytes]) -> int:
+def _wait_or_kill(process: subprocess.Popen[bytes]) -> int:
     try:
         return process.wait(STOP_S_MAX)
     except subprocess.TimeoutExpired:
@@ -243,11 +243,11 @@ def _waited(process: subprocess.Popen[bytes]) -> int:
 
 def wipe(folder: Folder) -> None:
     """Delete the member's ledger and vote log, as if it was restored from a backup of keys, card and genesis."""
-    doomed: Iterable[str] = (
+    names: Iterable[str] = (
         folder.ledger.name,
         f"{folder.ledger.name}-wal",
         f"{folder.ledger.name}-shm",
         folder.votes.name,
     )
-    for name in doomed:
+    for name in names:
         (folder.root / name).unlink(missing_ok=True)

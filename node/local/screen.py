@@ -1,124 +1,140 @@
-"""Prints the progress of `lepton spawn`, as a live table on a terminal or else line by line, and the results."""
+"""Console output of `lepton spawn`: progress while it runs, and the result tables."""
 
+import math
 from collections.abc import Mapping, Sequence
+from pathlib import Path
+from statistics import mean
 from types import TracebackType
 from typing import Any, Self
 
+from rich import box
 from rich.console import Console
-from rich.live import Live
-from rich.table import Table
+from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
+from rich.table import Column, Table
 
 from node.edge.learning.evaluation import Evaluation
 from node.local.figures import Figures
 
+ROUND_LINES_MAX = 4
+"""The number of training rounds to report when the output is not a terminal."""
+
 
 class Screen:
-    """Shows progress within its `with` block."""
+    """Shows a progress bar within its `with` block on a terminal, and prints a few lines otherwise."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
-        self._live = Live(console=console, refresh_per_second=4, transient=True) if console.is_terminal else None
-        self._last: str = ""
+        self._progress = Progress(
+            TextColumn("{task.description}", markup=False, table_column=Column(width=22, no_wrap=True)),
+            BarColumn(bar_width=20),
+            TimeElapsedColumn(),
+            TextColumn("{task.fields[detail]}", markup=False, table_column=Column(max_width=27, no_wrap=True)),
+            console=console,
+            refresh_per_second=4,
+            transient=True,
+        )
+        self._task = self._progress.add_task("Starting", total=None, detail="")
+        self._next_reported_round = 1
 
     def __enter__(self) -> Self:
-        if self._live is not None:
-            self._live.start()
+        if self._console.is_interactive:
+            self._progress.start()
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self._live is not None:
-            self._live.stop()
+        if self._console.is_interactive:
+            self._progress.stop()
 
     def say(self, text: str) -> None:
-        """Print a line."""
-        # Not wrapped: a terminal opens a link only if it has no line break.
-        self._console.print(text, highlight=False, soft_wrap=True)
+        """Print a line without inserting line breaks, so that links and paths can be copied."""
+        print_line(self._console, text)
+
+    def note(self, org: str, text: str) -> None:
+        """Print a note about a member's data, word-wrapped with a hanging indent."""
+        grid = Table.grid(Column(no_wrap=True), Column(overflow="fold"), padding=(0, 1))
+        grid.add_row(f"  {org}:", self._console.render_str(text, markup=False, highlight=False))
+        self._console.print(grid, style="dim")
+
+    def step(self, description: str, completed: int = 0, total: int | None = None, detail: str = "") -> None:
+        """Update the progress bar. It pulses until a step has a `total`."""
+        self._progress.update(self._task, description=description, completed=completed, total=total, detail=detail)
 
     def show(
         self, orgs: Sequence[str], statuses: Mapping[str, dict[str, Any]], job: dict[str, Any] | None, rounds: int
     ) -> None:
-        """Show the current state of all members."""
-        if self._live is not None:
-            self._live.update(_members_table(orgs, statuses, rounds))
+        """Show the job's progress. `statuses` has the members that are running, and `job` is None if none is."""
+        current = 0 if job is None else job["training_round"]
+        losses = [status["loss"] for status in statuses.values() if status["loss"] is not None]
+        details = [f"loss {mean(losses):.3f}"] if losses else []
+        if len(statuses) < len(orgs):
+            details.append(f"{len(orgs) - len(statuses)} offline")
+        if current == 0:
+            self.step("Waiting for members" if job is None else "Preprocessing", detail=", ".join(details))
             return
-        line = _line(statuses, job, rounds)
-        if line != self._last:
-            self._console.print(line, highlight=False)
-            self._last = line
+        self.step(f"Training round {current}/{rounds}", current - 1, rounds, ", ".join(details))
+        if not self._console.is_interactive and current >= self._next_reported_round:
+            self.say(", ".join([f"Training round {current} of {rounds}", *details]))
+            self._next_reported_round = current + math.ceil(rounds / ROUND_LINES_MAX)
 
 
-def _members_table(orgs: Sequence[str], statuses: Mapping[str, dict[str, Any]], rounds: int) -> Table:
-    table = Table()
-    for column in ("member", "height", "peers", "training round", "phase", "loss"):
-        table.add_column(column)
-    for org in orgs:
-        status = statuses.get(org)
-        if status is None:
-            table.add_row(org, "down", "", "", "", "")
-            continue
-        connected = sum(peer["connected"] for peer in status["peers"])
-        round_ = status["training_round"]
-        table.add_row(
-            org,
-            str(status["height"]),
-            f"{connected}/{len(status['peers'])}",
-            "" if round_ is None else f"{round_} of {rounds}",
-            status["phase"] or "",
-            number(status["loss"]),
-        )
+def print_line(console: Console, text: str = "") -> None:
+    """Print `text` literally, without markup or line breaks."""
+    console.print(text, markup=False, highlight=False, soft_wrap=True)
+
+
+def counted(count: int, noun: str) -> str:
+    """`count` followed by the singular or the plural of `noun`."""
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+
+
+def short_path(path: Path) -> Path:
+    """`path` relative to the working directory, if it is inside it."""
+    return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
+
+
+def show_figures(console: Console, figures: Figures) -> None:
+    """Print the test metrics per member, then those of all models on the combined test set."""
+    metric = "AUC" if figures.pooled.mean_error is None else "R²"
+    print_line(console, f"\n{metric} on each member's own test set (higher is better)")
+    console.print(_member_table(figures))
+    print_line(console, f"\n{metric} on the combined test set ({counted(figures.together.rows, 'row')})")
+    console.print(_model_table(figures, metric))
+
+
+def _member_table(figures: Figures) -> Table:
+    is_binary = figures.together.negatives is not None
+    counts = ("Test rows", "Positives") if is_binary else ("Test rows",)
+    table = _table(("Member",), (*counts, "Local-only", "Federated"))
+    for member in figures.members:
+        positives = [str(member.together.positives)] if is_binary else []
+        rows = str(member.together.rows)
+        table.add_row(member.org, rows, *positives, _metric(member.alone), _metric(member.together))
     return table
 
 
-def _line(statuses: Mapping[str, dict[str, Any]], job: dict[str, Any] | None, rounds: int) -> str:
-    losses = " ".join(
-        f"{org} {number(status['loss'])}" for org, status in statuses.items() if status["loss"] is not None
-    )
-    if job is None:
-        return f"{len(statuses)} members up"
-    height = max((status["height"] for status in statuses.values()), default=0)
-    where = f"training round {job['training_round']} of {rounds}, {job['phase'] or job['state']}"
-    return f"{where}, height {height}, {len(statuses)} members, loss: {losses or '-'}"
-
-
-def number(value: float | None) -> str:
-    """Format a number with three decimals; a dash for None."""
-    return "-" if value is None else f"{value:.3f}"
-
-
-def _headline(found: Evaluation | None) -> str:
-    """The main figure, with its standard error if it has one, since differences on few rows are often chance."""
-    if found is None or found.auc_error is None:
-        return number(None if found is None else found.headline)
-    return f"{found.auc:.3f} ± {found.auc_error:.3f}"
-
-
-def _rows(found: Evaluation) -> str:
-    """The number of rows with label 1 and label 0; for other labels the number of all rows."""
-    return f"{found.positives}/{found.negatives}" if found.negatives is not None else f"{found.positives}"
-
-
-def show_figures(console: Console, title: str, figures: Figures) -> None:
-    """Print the table with the results on held-out rows. It has at most 80 columns."""
-    caption = "On all rows: the members' own models, the one of all, one on all rows in one place. ±: standard error."
-    figure = "AUC" if figures.pooled.mean_error is None else "R²"
-    # Not as the table's title, which would be wrapped at the table's width.
-    console.print(title, highlight=False)
-    table = Table(caption=caption, caption_justify="left")
-    table.add_column("member", no_wrap=True)
-    for column in ("held out +/-", f"{figure} alone", f"{figure} together", f"{figure} on all rows"):
-        table.add_column(column, justify="right", no_wrap=True)
+def _model_table(figures: Figures, metric: str) -> Table:
+    has_error = figures.together.auc_error is not None
+    table = _table(("Model", "Trained on"), (f"{metric} ± std. error" if has_error else metric,))
     for member in figures.members:
-        alone, together = member.alone, member.together
-        table.add_row(
-            member.org,
-            _rows(together),
-            number(alone.headline if alone else None),
-            number(together.headline),
-            _headline(member.alone_everywhere),
-        )
+        table.add_row("Local-only", member.org, _metric_with_error(member.alone_everywhere))
     table.add_section()
-    for name, found in (("together", figures.together), ("pooled", figures.pooled)):
-        table.add_row(name, _rows(found), "", "", _headline(found))
-    console.print(table)
+    table.add_row("Federated", "all members, data stays local", _metric_with_error(figures.together), style="bold")
+    table.add_row("Centralized", "all data copied to one place", _metric_with_error(figures.pooled))
+    return table
+
+
+def _table(labels: Sequence[str], numbers: Sequence[str]) -> Table:
+    return Table(*labels, *(Column(header, justify="right", no_wrap=True) for header in numbers), box=box.SQUARE)
+
+
+def _metric(evaluation: Evaluation | None) -> str:
+    return "-" if evaluation is None or evaluation.headline is None else f"{evaluation.headline:.3f}"
+
+
+def _metric_with_error(evaluation: Evaluation | None) -> str:
+    """The main metric with its standard error, if it has one: differences on small test sets are often noise."""
+    if evaluation is None or evaluation.auc_error is None:
+        return _metric(evaluation)
+    return f"{evaluation.auc:.3f} ± {evaluation.auc_error:.3f}"

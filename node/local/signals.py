@@ -1,4 +1,4 @@
-"""Ends a command properly when it gets a signal to stop: it cleans up, prints a message, and exits with 130."""
+"""Graceful shutdown for commands: on SIGINT, SIGTERM or SIGHUP, clean up, print a message and exit with 130."""
 
 import asyncio
 import signal
@@ -10,13 +10,13 @@ from typing import Any
 
 INTERRUPTED = 130
 """The exit code that shells use after Ctrl-C."""
-_ENDS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 @contextmanager
 def raised() -> Iterator[None]:
-    """Within the `with` block, signals to stop raise `KeyboardInterrupt`."""
-    before = [(number, signal.signal(number, _interrupt)) for number in _heeded()]
+    """Within the `with` block, stop signals raise `KeyboardInterrupt`."""
+    before = [(number, signal.signal(number, _interrupt)) for number in _handled_signals()]
     try:
         yield
     finally:
@@ -25,9 +25,9 @@ def raised() -> Iterator[None]:
 
 
 async def until_signalled(work: Coroutine[Any, Any, int], command: str) -> int:
-    """Run `work`, which returns the exit code. A signal to stop cancels it, so that it can clean up."""
+    """Run `work`, which returns the exit code. A stop signal cancels it, so that it can clean up."""
     running = asyncio.ensure_future(work)
-    for number in _heeded():
+    for number in _handled_signals():
         asyncio.get_running_loop().add_signal_handler(number, running.cancel)
     try:
         return await running
@@ -35,15 +35,15 @@ async def until_signalled(work: Coroutine[Any, Any, int], command: str) -> int:
         return interrupted(command)
 
 
-def interrupted(command: str, words: str = "") -> int:
-    """Print that the command was interrupted, followed by `words`. Returns the exit code."""
-    print(f"{command}: interrupted{words}", file=sys.stderr)
+def interrupted(command: str, suffix: str = "") -> int:
+    """Print that the command was interrupted, followed by `suffix`. Returns the exit code."""
+    print(f"{command}: interrupted{suffix}", file=sys.stderr)
     return INTERRUPTED
 
 
-def _heeded() -> list[signal.Signals]:
-    """The signals to stop, without those that the parent process ignores, as `nohup` does."""
-    return [number for number in _ENDS if signal.getsignal(number) != signal.SIG_IGN]
+def _handled_signals() -> list[signal.Signals]:
+    """The stop signals, except those inherited as ignored, such as SIGHUP under `nohup`."""
+    return [number for number in _STOP_SIGNALS if signal.getsignal(number) != signal.SIG_IGN]
 
 
 def _interrupt(number: int, frame: FrameType | None) -> None:

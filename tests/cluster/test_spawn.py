@@ -71,7 +71,7 @@ def until_training(site, spawned, tmp_path, tools) -> list[psutil.Process]:
 
     def training() -> bool:
         assert spawned.poll() is None, said(tmp_path)
-        return "training round 1 of" in said(tmp_path)
+        return "Training round 1 of" in said(tmp_path)
 
     tools.wait_for(training, "training round 1 to open")
     return site.daemons()
@@ -165,7 +165,7 @@ def test_killed_in_mid_training_with_keep_the_job_ends_on_idle_daemons_without_t
         assert job["state"] in ("training", "done"), job
         return job if job["state"] == "done" and job["model_path"] else None
 
-    assert "training round 3 of 3, closed" not in said(tmp_path), "killed before the end"
+    assert "Finished 3 rounds" not in said(tmp_path), "killed before the end"
     job = tools.wait_for(done, "the job to end without the script")
     contents = tools.wait_for(lambda: models_of(site, 3), "all models to be on disk")
     assert {hashlib.sha256(content).hexdigest() for content in contents} == {job["model"]}

@@ -12,5 +12,5 @@ def test_a_folder_that_has_something_is_refused_on_either_side_of_the_command(tm
 
     done = CliRunner().invoke(lepton, [word.format(tmp_path) for word in words])
 
-    assert f"{tmp_path} is not empty; name another folder with --dir" in str(done.exception)
+    assert f"{tmp_path} is not empty; choose another folder with --dir" in str(done.exception)
     assert [path.name for path in tmp_path.iterdir()] == ["letter"]

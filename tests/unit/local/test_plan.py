@@ -60,7 +60,7 @@ def test_a_job_and_a_file_named_after_each_organisation_are_a_scenario(own, monk
 def test_a_member_whose_name_would_lead_out_of_the_networks_folder_is_refused(own, org):
     (own / "job.json").write_text(json.dumps({**JOB, "members": {org: "north.csv"}}))
 
-    with pytest.raises(ExplainedError, match="no organisation's name"):
+    with pytest.raises(ExplainedError, match="not a valid organisation name"):
         deal_rows(scenario := read_scenario(str(own)), member_names(scenario, None), own.parent / "net", seed=0)
 
     assert [path.name for path in own.parent.iterdir()] == ["own"]
@@ -71,10 +71,10 @@ def test_a_member_whose_name_would_lead_out_of_the_networks_folder_is_refused(ow
     [
         (lambda own: (own / "job.json").unlink(), "has no job.json"),
         (lambda own: (own / "job.json").write_text("{}"), "with `name`, `purpose`, `rounds` and `recipe`"),
-        (lambda own: [file.unlink() for file in own.glob("*.csv")], "has no data: put one file there"),
+        (lambda own: [file.unlink() for file in own.glob("*.csv")], "has no data files: add one per organisation"),
         (lambda own: (own / "north.csv").rename(own / "The North.csv"), "named after its organisation"),
-        (lambda own: (own / "north.parquet").touch(), "two data files of north"),
-        (lambda own: (own / "job.json").write_text(json.dumps({**JOB, "members": ["north"]})), "`members` names"),
+        (lambda own: (own / "north.parquet").touch(), "two data files for north"),
+        (lambda own: (own / "job.json").write_text(json.dumps({**JOB, "members": ["north"]})), "`members` must map"),
         (
             lambda own: (own / "job.json").write_text(json.dumps({**JOB, "members": {"east": "east.csv"}})),
             "data file of east is missing",
@@ -96,7 +96,7 @@ def test_the_jobs_limits_are_proposed_and_other_participants_refused(own):
     described = json.loads(proposed.read_text())
     assert (described["minimum"], described["deadline_ms"], described["recipe"]["seed"]) == (1, 9_000, 3)
     (own / "job.json").write_text(json.dumps({**JOB, "participants": ["north"]}))
-    with pytest.raises(ExplainedError, match="leave `participants` out"):
+    with pytest.raises(ExplainedError, match="remove `participants`"):
         read_scenario(str(own))
 
 
@@ -113,12 +113,12 @@ def test_a_data_file_without_a_column_of_the_job_is_named(own):
     (own / "south.csv").write_text("km\n1\n")
     scenario = read_scenario(str(own))
 
-    with pytest.raises(ExplainedError, match=r"south\.csv lacks the column late, which job\.json names"):
+    with pytest.raises(ExplainedError, match=r"south\.csv is missing columns that the job needs: late"):
         deal_rows(scenario, member_names(scenario, None), own.parent / "net", seed=0)
 
 
 def test_a_scenario_that_does_not_exist_is_told_with_those_that_do():
-    with pytest.raises(ExplainedError, match="credit, digits, drives, flights, heart, or a folder of your own"):
+    with pytest.raises(ExplainedError, match="credit, digits, drives, flights, heart, or a folder with a job"):
         read_scenario("hart")
 
 
