@@ -1,4 +1,4 @@
-"""`lepton web`: print the dashboard's address."""
+"""`lepton web`: print a login link for the dashboard."""
 
 import typer
 
@@ -13,14 +13,14 @@ def add_to(lepton: typer.Typer) -> None:
 
 
 def web(context: typer.Context, json: Json = False) -> None:
-    """Print a link to this member's dashboard: its state, jobs, data and history in a browser.
+    """Print a login link for this member's web dashboard.
 
-    Whoever has the link can do there what you can, so keep it to yourself. It expires after ten minutes; the browser
-    that opened it stays signed in for twelve hours.
+    Keep the link private: anyone who has it can act as this member. It expires after 10 minutes, and a browser that
+    opened it stays signed in for 12 hours.
 
     Example: lepton --dir north web
     """
-    # The daemon may have ended without notice, and left the address of a dashboard that is gone.
+    # Check that the daemon is running: after a crash, the published address is stale.
     ask(context.obj, lambda client: client.status())
     link = entrance_of(Folder(context.obj.dir)).link()
     if json:

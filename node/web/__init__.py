@@ -1,6 +1,6 @@
-"""The dashboard that every daemon serves: what its member sees and can do, in a browser.
+"""The web dashboard that each daemon serves.
 
-It reads and acts through the operator's API, as the command line does.
+Like the command line, it reads and acts through the operator API.
 """
 
 from node.web.listening import Dashboard

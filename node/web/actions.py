@@ -1,8 +1,8 @@
-"""What a person does in the dashboard: methods of the Python client, with the questions that it asks.
+"""Form handling: maps dashboard forms to methods of the Python client.
 
-A form posts to `/do/TOPIC.METHOD`, and its fields have the names of the method's arguments. Where the client asks
-before it publishes or deletes something, the question is shown with a button that sends the same fields again, and a
-digest of what was shown. If the question has changed by then, it is asked again.
+A form posts to `/do/TOPIC.METHOD`, with fields named after the method's arguments. If the client asks for confirmation,
+the prompt is shown with a button that resubmits the fields along with a digest of the prompt. If the prompt has changed
+in the meantime, the user is asked again.
 """
 
 import hashlib
@@ -42,12 +42,12 @@ ACTIONS = frozenset(
 )
 FORM_BYTES_MAX = 1 << 20
 SEEN, BACK, LIST, UPLOAD = "_seen", "_back", "[]", "@"
-"""Fields that are no arguments: the digest of the question that was shown, and the page to return to. The ends of names
-of arguments that are lists, and of those that name an uploaded file."""
+"""`SEEN` and `BACK` are reserved fields: the digest of the confirmed prompt, and the page to return to. `LIST` and
+`UPLOAD` are field name suffixes that mark list arguments and upload tokens."""
 
 
 class Unconfirmed(ExplainedError):
-    """The person has not seen yet what is about to be done."""
+    """The action needs a confirmation that the user has not given yet."""
 
     def __init__(self, question: Question) -> None:
         super().__init__(question.words)
@@ -63,7 +63,7 @@ class Actions:
         self._uploads = uploads
 
     async def act(self, request: Request) -> Response:
-        """The endpoint of all forms."""
+        """Handle a form submission."""
         fields = await _fields(request)
         seen, back = dict(fields).get(SEEN, ""), _local(dict(fields).get(BACK, "/"))
         remarks: list[str] = []
@@ -72,21 +72,21 @@ class Actions:
         def confirm(question: Question) -> None:
             if digest_of(question) != seen:
                 raise Unconfirmed(question)
-            # They were shown with the question.
+            # These were already shown with the prompt.
             remarks.clear()
 
         try:
             async with Member(self._folder, confirm=confirm, say=remarks.append) as member:
                 outcome = await _call(member, request.path_params["action"], self._arguments(fields))
         except Unconfirmed as asked:
-            # The confirmation names them again.
+            # Keep the uploads for the confirmed submission.
             finished_uploads.clear()
             kept = [field for field in fields if field[0] != SEEN]
             facts = {"question": asked.question, "fields": [*kept, (SEEN, digest_of(asked.question))], "back": back}
             return self._pages.answer(request, "question.html", asked.question.words, {**facts, "remarks": remarks})
         except EXPLAINED as error:
             return self._pages.answer(
-                request, "outcome.html", "Nothing was done", {"why": str(error), "remarks": remarks, "back": back}, 422
+                request, "outcome.html", "Action failed", {"why": str(error), "remarks": remarks, "back": back}, 422
             )
         finally:
             self._uploads.remove(finished_uploads)
@@ -95,7 +95,7 @@ class Actions:
             remarks += outcome.notes
             back = back.replace("{id}", outcome.id)
         if isinstance(outcome, Invited):
-            remarks += [outcome.line, f"Whoever has this line types: lepton network join LINE. Code: {outcome.code}"]
+            remarks += [outcome.line, f"To join, run: lepton network join INVITE. Verification code: {outcome.code}"]
         if remarks:
             return self._pages.answer(request, "outcome.html", "Done", {"why": "", "remarks": remarks, "back": back})
         return RedirectResponse(back, 303)
@@ -115,41 +115,41 @@ class Actions:
 async def _call(member: Member, action: str, arguments: Mapping[str, Any]) -> Any:
     """Raises `ExplainedError`, `OSError`."""
     if action not in ACTIONS:
-        raise InvalidArgument(f"the dashboard has no action {action}")
+        raise InvalidArgument(f"unknown dashboard action: {action}")
     topic, _, name = action.partition(".")
     method = getattr(getattr(member, topic), name)
     signature = inspect.signature(method)
     try:
         signature.bind(**arguments)
-        typed = {one: _typed(value, signature.parameters[one].annotation) for one, value in arguments.items()}
+        typed = {key: _typed(value, signature.parameters[key].annotation) for key, value in arguments.items()}
     except (TypeError, ValueError) as error:
-        raise InvalidArgument(f"the form does not fit the action: {error}") from error
+        raise InvalidArgument(f"invalid form fields for {action}: {error}") from error
     outcome = method(**typed)
     return await outcome if inspect.isawaitable(outcome) else outcome
 
 
 def _typed(value: Any, annotation: Any) -> Any:
-    """A form's text as the argument's type. Raises `ValueError`."""
+    """Convert a field's text to the argument's type. Raises `ValueError`."""
     if annotation in (int, int | None):
         return int(value)
     return value == "yes" if annotation is bool else value
 
 
 async def _fields(request: Request) -> list[tuple[str, str]]:
-    """The fields of a form that are filled in."""
+    """The form's non-empty fields."""
     body = bytearray()
     async for chunk in request.stream():
         body += chunk
         if len(body) > FORM_BYTES_MAX:
-            raise InvalidArgument("this form is too long")
+            raise InvalidArgument(f"the form is larger than {FORM_BYTES_MAX:,} bytes")
     return parse_qsl(body.decode(errors="replace"))
 
 
 def digest_of(question: Question) -> str:
-    """Tells one question from another."""
+    """A digest that identifies the exact prompt."""
     return hashlib.sha256(repr(question).encode()).hexdigest()
 
 
 def _local(page: str) -> str:
-    """The page to return to, if it is one of the dashboard."""
+    """`page` if it is a local path, else `/`. Prevents open redirects."""
     return page if page.startswith("/") and not page.startswith(("//", "/\\")) else "/"

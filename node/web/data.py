@@ -1,4 +1,4 @@
-"""The pages of data sets, and of the requests and agreements about them."""
+"""Pages for data sets, access requests and agreements."""
 
 import asyncio
 
@@ -23,27 +23,27 @@ async def data(member: Member, request: Request) -> Shown:
         "Data",
         {
             "org": org,
-            "own": [one for one in sets if one["owner"] == org],
-            "others": [one for one in sets if one["owner"] != org],
-            "grants": [grant for one in sets for grant in one["grants"]],
+            "own": [data_set for data_set in sets if data_set["owner"] == org],
+            "others": [data_set for data_set in sets if data_set["owner"] != org],
+            "grants": [grant for data_set in sets for grant in data_set["grants"]],
             "requests": requests,
             "agreements": agreements,
             "operations": OPERATIONS,
-            "orgs": [one["org"] for one in network["members"] if one["org"] != org],
+            "orgs": [peer["org"] for peer in network["members"] if peer["org"] != org],
         },
     )
 
 
 async def request(member: Member, request: Request) -> Shown:
     """The page `/requests/ID`."""
-    found, status = await asyncio.gather(member.requests.get(request.path_params["request"]), member.status())
-    releases_rows = Operation[found["operation"].upper()] in ROW_OPERATIONS
+    access, status = await asyncio.gather(member.requests.get(request.path_params["request"]), member.status())
+    releases_rows = Operation[access["operation"].upper()] in ROW_OPERATIONS
     return Shown(
-        "request.html", found["data"], {"request": found, "org": status["org"], "releases_rows": releases_rows}
+        "request.html", access["data"], {"request": access, "org": status["org"], "releases_rows": releases_rows}
     )
 
 
 async def agreement(member: Member, request: Request) -> Shown:
     """The page `/agreements/ID`."""
-    found, status = await asyncio.gather(member.agreements.get(request.path_params["agreement"]), member.status())
-    return Shown("agreement.html", found["title"], {"agreement": found, "org": status["org"]})
+    terms, status = await asyncio.gather(member.agreements.get(request.path_params["agreement"]), member.status())
+    return Shown("agreement.html", terms["title"], {"agreement": terms, "org": status["org"]})

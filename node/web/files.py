@@ -1,4 +1,4 @@
-"""What the dashboard hands out as files, and where its search leads."""
+"""File downloads and the search endpoint."""
 
 import asyncio
 import tempfile
@@ -12,15 +12,15 @@ from starlette.responses import FileResponse, RedirectResponse, Response
 
 from node.api import InvalidArgument, Member
 from node.base.errors import ExplainedError
-from node.web.history import audited
+from node.web.history import run_audit
 
 
 async def model(request: Request) -> Response:
     """The model of a training round: `/jobs/ID/models/ROUND`."""
     member: Member = request.app.state.member
     job, number = request.path_params["job"], request.path_params["training_round"]
-    found = await member.models.show(f"{job}/{number}")
-    return FileResponse(found.path, filename=f"{job[:8]}-{found.path.name}")
+    version = await member.models.show(f"{job}/{number}")
+    return FileResponse(version.path, filename=f"{job[:8]}-{version.path.name}")
 
 
 async def proof(request: Request) -> Response:
@@ -28,45 +28,45 @@ async def proof(request: Request) -> Response:
     member: Member = request.app.state.member
     id_ = request.path_params["transaction"]
     text = await member.ledger.prove_transaction(id_)
-    return Response(text, media_type="application/json", headers=_named(f"proof-{id_[:8]}.json"))
+    return Response(text, media_type="application/json", headers=_attachment(f"proof-{id_[:8]}.json"))
 
 
 async def audit(request: Request) -> Response:
-    """An audit with its proofs: `/history/audit/file`. One too long for a file is an archive of several."""
+    """An audit with its proofs: `/history/audit/file`. A multi-file audit is sent as a ZIP archive."""
     subject = {name: request.query_params.get(name, "") for name in ("data", "org")}
-    place = tempfile.TemporaryDirectory(prefix="lepton-audit-")
+    directory = tempfile.TemporaryDirectory(prefix="lepton-audit-")
     try:
-        await audited(request.app.state.folder, subject, f"--out={place.name}/audit.json")
-        file = await asyncio.to_thread(_one_file, Path(place.name))
+        await run_audit(request.app.state.folder, subject, f"--out={directory.name}/audit.json")
+        file = await asyncio.to_thread(_one_file, Path(directory.name))
     except BaseException:
-        place.cleanup()
+        directory.cleanup()
         raise
-    return FileResponse(file, filename=file.name, background=BackgroundTask(place.cleanup))
+    return FileResponse(file, filename=file.name, background=BackgroundTask(directory.cleanup))
 
 
-async def found(request: Request) -> Response:
-    """Leads to what a height or an id names: `/history/search?q=`."""
+async def search(request: Request) -> Response:
+    """Redirect to the page for a height or an id: `/history/search?q=`."""
     member: Member = request.app.state.member
     text = request.query_params.get("q", "").strip().lower()
     if text.isdecimal() and len(text) < 20:
         return RedirectResponse(f"/history/blocks/{int(text)}", 303)
-    places = (member.jobs.get, "/jobs/"), (member.agreements.get, "/agreements/"), (member.requests.get, "/requests/")
-    for get, page in places if text else ():
+    lookups = (member.jobs.get, "/jobs/"), (member.agreements.get, "/agreements/"), (member.requests.get, "/requests/")
+    for get, page in lookups if text else ():
         with suppress(ExplainedError):
             return RedirectResponse(page + (await get(text))["id"], 303)
     if len(text) == 64:
         return RedirectResponse(f"/history/transactions/{text}", 303)
     raise InvalidArgument(
-        "Nothing is found. Type a block's height, a transaction's whole id, or the begin of another id."
+        "No match. Enter a block height, a full transaction ID, or the start of a job, request or agreement ID."
     )
 
 
-def _named(name: str) -> dict[str, str]:
+def _attachment(name: str) -> dict[str, str]:
     return {"Content-Disposition": f'attachment; filename="{name}"'}
 
 
 def _one_file(folder: Path) -> Path:
-    """The only file of a folder, or an archive of all."""
+    """The folder's only file, or a ZIP archive if it has several."""
     parts = sorted(folder.iterdir())
     if len(parts) == 1:
         return parts[0]

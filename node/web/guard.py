@@ -1,9 +1,8 @@
-"""Decides who may use the dashboard, and tells browsers what its pages may do.
+"""Authentication and security headers for the dashboard.
 
-- Requests carry a token in a cookie. It comes from a link that `lepton web` prints, and both expire.
-- The `Host` header must be an IP address or a name of this machine. With a name of its own that points to this machine,
-  a foreign page could else read the dashboard (DNS rebinding).
-- What changes something must come from a page of the same address (`Origin`).
+- Requests need a session cookie, which is set by the login link that `lepton web` prints. Both expire.
+- The `Host` header must be an IP address or a name of this machine. This prevents DNS rebinding.
+- State-changing requests must have a same-origin `Origin` header. This prevents CSRF.
 """
 
 import re
@@ -36,19 +35,17 @@ _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?")
 
 
 class Guard:
-    """An ASGI application around the dashboard's."""
+    """ASGI middleware that applies these checks."""
 
     def __init__(self, app: ASGIApp, entrance: Entrance, notice: Callable[[Request, int, str], Response]) -> None:
-        """`notice` makes a page that says why a request was refused."""
+        """`notice` renders the error page for a rejected request."""
         self._app = app
         self._notice = notice
         self._entrance = entrance
-        # Cookies of one host go to all its ports, so four members on one machine need four names.
+        # Cookies are shared across ports, so each member on a host needs its own cookie name.
         self._cookie = f"lepton-{urlsplit(entrance.address).port}"
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer a request, or refuse it."""
-
         async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 headers = MutableHeaders(scope=message)
@@ -57,7 +54,7 @@ class Guard:
             await send(message)
 
         request = Request(scope)
-        answer = self._refusal(request) or self._entered(request) or self._app
+        answer = self._refusal(request) or self._log_in(request) or self._app
         await answer(scope, receive, send_with_headers)
 
     def _refusal(self, request: Request) -> Response | None:
@@ -67,22 +64,24 @@ class Guard:
         except ValueError:
             return self._notice(request, 400, "The request's Host or Origin header is malformed.")
         if not _is_own(name, self._entrance.address):
-            return self._notice(request, 421, "Open the dashboard by the address that lepton web prints.")
+            return self._notice(request, 421, "Unknown host name. Use the address that lepton web prints.")
         if request.method not in ("GET", "HEAD") and origin != host:
-            return self._notice(request, 403, "A page of another address sent this, so nothing was done.")
-        # Not `request.url`, which older versions of starlette put together from the caller's `Host` header.
+            return self._notice(request, 403, "Rejected a cross-origin request. Nothing was changed.")
+        # Not `request.url`, which older versions of starlette build from the client's `Host` header.
         is_open = request.scope["path"].startswith(OPEN)
         if not is_open and not self._entrance.admits("visit", request.cookies.get(self._cookie, "")):
-            return self._notice(request, 401, "This dashboard opens with a link, which lepton web prints.")
+            return self._notice(request, 401, "You are not signed in. Run lepton web to get a login link.")
         return None
 
-    def _entered(self, request: Request) -> Response | None:
-        """Exchange a link's token for a cookie."""
+    def _log_in(self, request: Request) -> Response | None:
+        """Exchange a login token for a session cookie."""
         if request.scope["path"] != "/enter":
             return None
         if not self._entrance.admits("link", request.query_params.get("token", "")):
-            return self._notice(request, 401, "This link has expired: lepton web prints a new one.")
-        # No redirect: when the link was clicked on another site, the browser would hold back the new cookie.
+            return self._notice(
+                request, 401, "This login link is invalid or has expired. Run lepton web to get a new one."
+            )
+        # No redirect: if the link was clicked on another site, the browser would withhold the SameSite cookie.
         response = HTMLResponse(LANDING)
         response.set_cookie(
             self._cookie, self._entrance.token("visit", VISIT_S), max_age=VISIT_S, httponly=True, samesite="strict"
@@ -98,7 +97,7 @@ def _host_name(host: str) -> str:
 
 
 def _is_own(name: str, address: str) -> bool:
-    """Whether a host name means this machine: an address, `localhost`, or what the settings listen on."""
+    """Whether a host name is an IP address, `localhost`, or the configured listen host."""
     try:
         ip_address(name)
     except ValueError:

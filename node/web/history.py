@@ -1,4 +1,4 @@
-"""The pages of the ledger: blocks, transactions, and who had access to what."""
+"""Ledger pages: blocks, transactions and the data access audit."""
 
 import asyncio
 import json
@@ -23,8 +23,8 @@ async def blocks(member: Member, request: Request) -> Shown:
 
 async def block(member: Member, request: Request) -> Shown:
     """The page `/history/blocks/HEIGHT`."""
-    found = await member.ledger.block(request.path_params["height"])
-    return Shown("block.html", "Block", {"block": found}, is_live=False)
+    height = request.path_params["height"]
+    return Shown("block.html", "Block", {"block": await member.ledger.block(height)}, is_live=False)
 
 
 async def transaction(member: Member, request: Request) -> Shown:
@@ -38,17 +38,17 @@ async def transaction(member: Member, request: Request) -> Shown:
 async def audit(member: Member, request: Request) -> Shown:
     """The page `/history/audit`, for a data set or an organisation that the query names."""
     subject = {name: request.query_params.get(name, "").strip() for name in ("data", "org")}
-    found = None if not any(subject.values()) else json.loads(await audited(request.app.state.folder, subject))
-    return Shown("audit.html", "Who had access", {"subject": subject, "audit": found}, is_live=False)
+    report = None if not any(subject.values()) else json.loads(await run_audit(request.app.state.folder, subject))
+    return Shown("audit.html", "Data access audit", {"subject": subject, "audit": report}, is_live=False)
 
 
-async def audited(folder: Path, subject: Mapping[str, str], *more: str) -> bytes:
-    """What `lepton audit --json` prints. Raises `InvalidArgument`.
+async def run_audit(folder: Path, subject: Mapping[str, str], *options: str) -> bytes:
+    """Run `lepton audit --json` and return its output. Raises `InvalidArgument`.
 
-    A process of its own reads the ledger, because that may take long, in which this one must go on voting.
+    It runs in a subprocess because scanning the ledger can be slow and must not block consensus.
     """
-    named = [f"--{name}={value}" for name, value in subject.items() if value]
-    command = (sys.executable, "-P", "-m", "node.cli", "--dir", str(folder), "audit", "--json", *named, *more)
+    filters = [f"--{name}={value}" for name, value in subject.items() if value]
+    command = (sys.executable, "-P", "-m", "node.cli", "--dir", str(folder), "audit", "--json", *filters, *options)
     process = await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE, env=child_environment())
     out, errors = await process.communicate()
     if process.returncode:

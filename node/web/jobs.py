@@ -1,4 +1,4 @@
-"""The pages of training jobs: the list, and one job with its curves, contributors and models."""
+"""Training pages: the job list, and a job's learning curves, contributors and models."""
 
 import asyncio
 from typing import Any
@@ -10,15 +10,15 @@ from node.base.errors import ExplainedError
 from node.web.pages import Shown
 
 GRID_ROUNDS_MAX = 60
-"""Training rounds in the grid of contributors; of a longer job the newest."""
+"""The width of the contributor grid. Longer jobs show only their latest rounds."""
 
 
-async def every(member: Member, request: Request) -> Shown:
+async def job_list(member: Member, request: Request) -> Shown:
     """The page `/jobs`."""
     return Shown("jobs.html", "Training jobs", {"jobs": await member.jobs.list()})
 
 
-async def one(member: Member, request: Request) -> Shown:
+async def job_detail(member: Member, request: Request) -> Shown:
     """The page `/jobs/ID`."""
     id_ = request.path_params["job"]
     job, versions, status, data = await asyncio.gather(
@@ -31,14 +31,16 @@ async def one(member: Member, request: Request) -> Shown:
         {
             "job": job,
             "org": status["org"],
-            "usable": [one["data"] for one in data if one["owner"] == status["org"] or one["here"]],
-            "program": await _to_allow(member, job, status["org"]),
-            "measure": _measure(job),
+            "usable": [entry["data"] for entry in data if entry["owner"] == status["org"] or entry["here"]],
+            "program": await _program_to_review(member, job, status["org"]),
+            "measure": _metric_name(job),
             "versions": versions[::-1],
-            "result": next((one for one in versions if one["is_result"] and one["training_round"] > 0), None),
+            "result": next(
+                (version for version in versions if version["is_result"] and version["training_round"] > 0), None
+            ),
             "grid": _grid(job, versions),
             "curves": _curves(job) or (_losses(status) if is_worked_on else None),
-            "is_judged": any(entry["training_round"] > 0 for entry in job["figures"]),
+            "is_evaluated": any(entry["training_round"] > 0 for entry in job["figures"]),
             "holds_out": isinstance(job["recipe"], dict) and bool(job["recipe"].get("held_out")),
             "progress": sorted(status["progress"].items()) if is_worked_on else [],
             "trouble": status["trouble"] if is_worked_on else "",
@@ -47,7 +49,7 @@ async def one(member: Member, request: Request) -> Shown:
     )
 
 
-async def _to_allow(member: Member, job: dict[str, Any], org: str) -> str | None:
+async def _program_to_review(member: Member, job: dict[str, Any], org: str) -> str | None:
     """The source of the job's program, if this member has to allow it before it can take part."""
     if job["state"] != "proposed" or org not in job["participants"]:
         return None
@@ -58,19 +60,21 @@ async def _to_allow(member: Member, job: dict[str, Any], org: str) -> str | None
         return None
     if member.programs.is_allowed(program):
         return None
-    # Characters that turn the direction of text would show other code than runs.
-    return "".join(one if one.isprintable() or one in "\n\t" else "\N{REPLACEMENT CHARACTER}" for one in program.source)
+    # Bidirectional control characters could make the displayed code differ from what runs.
+    return "".join(
+        char if char.isprintable() or char in "\n\t" else "\N{REPLACEMENT CHARACTER}" for char in program.source
+    )
 
 
-def _measure(job: dict[str, Any]) -> str:
-    """What the members' figures are of."""
+def _metric_name(job: dict[str, Any]) -> str:
+    """The name of the job's main metric."""
     label = job["recipe"].get("label") if isinstance(job["recipe"], dict) else None
     return "R²" if isinstance(label, dict) and label.get("kind") == "numeric" else "AUC"
 
 
 def _curves(job: dict[str, Any]) -> dict[str, Any] | None:
-    """The figures of all judged models, for `page.js` to draw; None where no model was judged."""
-    # The model of round 0 has learnt nothing yet.
+    """The metrics per round, for `page.js` to plot. None if no model was evaluated."""
+    # The model of round 0 is untrained.
     entries = [entry for entry in job["figures"] if entry["training_round"] > 0]
     if not entries:
         return None
@@ -84,7 +88,7 @@ def _curves(job: dict[str, Any]) -> dict[str, Any] | None:
 
 
 def _losses(status: dict[str, Any]) -> dict[str, Any] | None:
-    """The loss of this member's own training, where no held-out rows judge the models."""
+    """The local training loss per round, plotted when the job has no held-out data."""
     losses = {int(number): loss for number, loss in status["losses"].items()}
     if not losses:
         return None
@@ -92,9 +96,11 @@ def _losses(status: dict[str, Any]) -> dict[str, Any] | None:
 
 
 def _grid(job: dict[str, Any], versions: list[dict[str, Any]]) -> dict[str, Any]:
-    """Who contributed to which training round, as an SVG path for each member, a unit wide for each round."""
-    # Round 0 prepares; nobody contributes to it.
-    rounds = {one["training_round"]: one["contributors"] for one in versions if one["training_round"] > 0}
+    """The contributor grid: an SVG path per member, with a unit square for each round that it contributed to."""
+    # Round 0 is preprocessing and has no contributors.
+    rounds = {
+        version["training_round"]: version["contributors"] for version in versions if version["training_round"] > 0
+    }
     if job["training_round"] > 0 and job["phase"] not in (None, "closed"):
         rounds.setdefault(job["training_round"], job["contributors"])
     last = max(rounds, default=0)

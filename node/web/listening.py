@@ -1,4 +1,4 @@
-"""Listens for browsers, and loads the dashboard when the first one comes: until then it costs no memory."""
+"""The dashboard's listening socket. To save memory, the web server is imported on the first connection."""
 
 import asyncio
 import socket
@@ -20,7 +20,7 @@ ANY_PORT = "127.0.0.1:0"
 
 
 class Dashboard(Capability):
-    """Serves the pages of the member in `folder`. Where that fails, the member runs without them, and says so."""
+    """Serves a member's dashboard. If that fails, the daemon logs a warning and runs without it."""
 
     def __init__(self, folder: Folder, settings: Settings, backend: OperatorBackend) -> None:
         self._folder = folder
@@ -28,7 +28,7 @@ class Dashboard(Capability):
         self._backend = backend
 
     async def run(self) -> None:
-        """Answer browsers until cancelled."""
+        """Serve until cancelled."""
         self._folder.web.unlink(missing_ok=True)
         # Without a usable temporary directory there is nothing to clean up.
         with suppress(OSError):
@@ -40,21 +40,21 @@ class Dashboard(Capability):
             with _listener(listen) as listener:
                 entrance = Entrance(_address(listener, listen))
                 publish(self._folder, entrance)
-                await _first_browser(listener)
-                # In a thread, because it takes a third of a second, in which this member must go on voting.
+                await _wait_for_connection(listener)
+                # The import takes about 0.3 s, which must not block consensus.
                 server = await asyncio.to_thread(import_module, "node.web.server")
                 await server.serve(listener, self._folder, entrance, self._backend, self._settings.upload_bytes)
         except OSError as error:
-            log.warning("no dashboard until the next start", listen=listen, why=str(error))
+            log.warning("dashboard unavailable until the daemon restarts", listen=listen, why=str(error))
         finally:
             self._folder.web.unlink(missing_ok=True)
 
 
-async def _first_browser(listener: socket.socket) -> None:
-    loop, came = asyncio.get_running_loop(), asyncio.Event()
-    loop.add_reader(listener, came.set)
+async def _wait_for_connection(listener: socket.socket) -> None:
+    loop, readable = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(listener, readable.set)
     try:
-        await came.wait()
+        await readable.wait()
     finally:
         loop.remove_reader(listener)
 
@@ -66,10 +66,10 @@ def _listener(listen: str) -> socket.socket:
 
 
 def _address(listener: socket.socket, listen: str) -> str:
-    """Where a browser on this machine finds it."""
+    """The dashboard's URL for a browser on this machine."""
     host, port = listen.rpartition(":")[0], listener.getsockname()[1]
     try:
-        is_everywhere = ip_address(host.strip("[]")).is_unspecified
+        is_wildcard = ip_address(host.strip("[]")).is_unspecified
     except ValueError:
-        is_everywhere = False
-    return f"http://{'127.0.0.1' if is_everywhere else host}:{port}"
+        is_wildcard = False
+    return f"http://{'127.0.0.1' if is_wildcard else host}:{port}"

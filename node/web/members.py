@@ -1,4 +1,4 @@
-"""The page of the network's members, of motions on who belongs to it, and of organisations that ask to join."""
+"""The members page: members, open motions and join requests."""
 
 import asyncio
 
@@ -19,10 +19,10 @@ async def members(member: Member, request: Request) -> Shown:
 
 async def applicants(member: Member, network: Membership) -> list[dict[str, str]]:
     """The organisations that asked this member to join the network, and have not been admitted."""
-    admitted = {one["organisation_key"] for one in network["members"] if one["state"] in ("candidate", "member")}
-    found = await asyncio.to_thread(member.network.applicants)
+    admitted = {entry["organisation_key"] for entry in network["members"] if entry["state"] in ("candidate", "member")}
+    pending = await asyncio.to_thread(member.network.applicants)
     return [
-        {"org": one.card.body.org, "code": code_of(one.card.body.organisation_key), "file": str(one.file)}
-        for one in found
-        if one.card.body.organisation_key.hex() not in admitted
+        {"org": entry.card.body.org, "code": code_of(entry.card.body.organisation_key), "file": str(entry.file)}
+        for entry in pending
+        if entry.card.body.organisation_key.hex() not in admitted
     ]

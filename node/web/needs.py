@@ -1,4 +1,4 @@
-"""Finds what waits for this member's operator: decisions on the ledger, and trouble of the daemon."""
+"""Collects what needs the operator's attention: pending decisions and daemon errors."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -8,13 +8,13 @@ from node.api.shapes import Agreement, JobSummary, Membership, Request, Status
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """Something that a person should decide or look at."""
+    """An item that needs attention."""
 
     text: str
-    """What it is, in English; its `{names}` are in `facts`."""
+    """An English format string, filled in from `facts`."""
     facts: dict[str, object]
     link: str = ""
-    """The page where it can be decided; empty for what the page cannot help with."""
+    """The page on which to act, or empty if there is none."""
 
 
 def needs(
@@ -25,46 +25,51 @@ def needs(
     agreements: Sequence[Agreement],
     applicants: Sequence[dict[str, str]],
 ) -> list[Need]:
-    """What waits, the daemon's own trouble first. The arguments are the operator API's answers."""
+    """The items that need attention, daemon errors first. The arguments are operator API responses."""
     org = status["org"]
-    troubles = [status["silent_because"], status["unfit_because"], *status["warnings"]]
+    errors = [status["silent_because"], status["unfit_because"], *status["warnings"]]
     if status["trouble"]:
-        troubles.append(status["trouble"])
-    found = [Need("{trouble}", {"trouble": trouble}) for trouble in troubles if trouble]
-    found += [
-        Need("{by} asks you to train: {job}", {"by": job["proposer"], "job": job["name"]}, f"/jobs/{job['id']}")
+        errors.append(status["trouble"])
+    items = [Need("{trouble}", {"trouble": error}) for error in errors if error]
+    items += [
+        Need("{by} proposed a training job: {job}", {"by": job["proposer"], "job": job["name"]}, f"/jobs/{job['id']}")
         for job in jobs
         if job["state"] == "proposed" and org in job["participants"] and org not in job["approved"]
     ]
-    found += [
+    items += [
         Need(
-            "{by} asks for {data}: {purpose}",
-            {"by": one["requester"], "data": one["data"], "purpose": one["purpose"]},
-            f"/requests/{one['id']}",
+            "{by} requests access to {data}: {purpose}",
+            {"by": request["requester"], "data": request["data"], "purpose": request["purpose"]},
+            f"/requests/{request['id']}",
         )
-        for one in requests
-        if one["state"] == "waiting" and one["data"].partition("/")[0] == org
+        for request in requests
+        if request["state"] == "waiting" and request["data"].partition("/")[0] == org
     ]
-    found += [
+    items += [
         Need(
-            "{by} asks you to sign: {title}", {"by": one["drafter"], "title": one["title"]}, f"/agreements/{one['id']}"
+            "{by} asks you to sign: {title}",
+            {"by": agreement["drafter"], "title": agreement["title"]},
+            f"/agreements/{agreement['id']}",
         )
-        for one in agreements
-        if org in one["missing"] and one["withdrawn"] is None and one["state"] != "expired"
+        for agreement in agreements
+        if org in agreement["missing"] and agreement["withdrawn"] is None and agreement["state"] != "expired"
     ]
     votes = any(member["org"] == org and member["votes"] for member in network["members"])
-    found += [
+    items += [
         Need(
             "{by} asks for your vote: {kind} {org}",
             {
-                "by": one["opener"],
-                "kind": one["kind"],
-                "org": one["org"] or one["about"].get("cel_version") or one["about"].get("protocol", ""),
+                "by": motion["opener"],
+                "kind": motion["kind"],
+                "org": motion["org"] or motion["about"].get("cel_version") or motion["about"].get("protocol", ""),
             },
             "/members#motions",
         )
-        for one in network["motions"]
-        if votes and org not in one["supporters"] and not one["run_out"]
+        for motion in network["motions"]
+        if votes and org not in motion["supporters"] and not motion["run_out"]
     ]
-    asking = [Need("{org} asks to join the network", {"org": one["org"]}, "/members#applicants") for one in applicants]
-    return found + asking
+    joins = [
+        Need("{org} asks to join the network", {"org": applicant["org"]}, "/members#applicants")
+        for applicant in applicants
+    ]
+    return items + joins

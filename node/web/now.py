@@ -1,4 +1,4 @@
-"""The first page: whether the network works, what needs a person, who trains, and the members with their links."""
+"""The overview page: network health, items that need attention, active jobs and member connections."""
 
 from typing import Any
 
@@ -15,7 +15,7 @@ ACTIVE = ("proposed", "preparing", "training")
 
 async def now(member: Member, request: Request) -> Shown:
     """The page `/`."""
-    # One after the other: these read in the daemon's own process, and tasks would only queue behind its other work.
+    # Sequential on purpose: these run in the daemon's process, where tasks would only queue behind other work.
     status, jobs, network = await member.status(), await member.jobs.list(), await member.network.members()
     requests, agreements = await member.requests.list(), await member.agreements.list()
     return Shown(
@@ -33,7 +33,7 @@ async def now(member: Member, request: Request) -> Shown:
 
 
 def _linked(status: Status) -> dict[str, int] | None:
-    """How many members there are, how many are linked, and how many must agree; None before the first step."""
+    """The number of members, the number online, and the quorum. None until consensus has started."""
     agreement = status["agreement"]
     if agreement is None:
         return None
@@ -43,7 +43,7 @@ def _linked(status: Status) -> dict[str, int] | None:
 
 
 def _members(status: Status, network: Membership) -> list[dict[str, Any]]:
-    """Each organisation with its standing on the ledger, and its link as this member sees it."""
+    """Each organisation's membership status and its connection to this member."""
     peers = {peer["org"]: peer for peer in status["peers"]}
     return [
         {

@@ -1,4 +1,4 @@
-"""The page of tasks, and of the machines that members lend to each other."""
+"""The resources page: tasks, offers, leases and usage."""
 
 import asyncio
 
@@ -14,7 +14,7 @@ async def resources(member: Member, request: Request) -> Shown:
     status, lent, tasks, held = await asyncio.gather(
         member.status(), member.resources.get(), member.tasks.list(), asyncio.to_thread(member.tasks.waiting)
     )
-    most = max((max(one["gave"], one["used"]) for one in lent["accounts"].values()), default=0)
+    most = max((max(account["gave"], account["used"]) for account in lent["accounts"].values()), default=0)
     return Shown(
         "resources.html",
         "Resources",

@@ -37,13 +37,13 @@ register_url_convertor("number", _Number())
 
 
 def application(member: Member, org: str, folder: Path, entrance: Entrance, uploads: Uploads) -> Guard:
-    """The dashboard of `member`, the organisation `org` with this folder."""
+    """Build the dashboard's ASGI application."""
     pages = Pages(member, org)
     app = Starlette(
         routes=[
             Route("/", pages.shown(now.now)),
-            Route("/jobs", pages.shown(jobs.every)),
-            Route("/jobs/{job}", pages.shown(jobs.one)),
+            Route("/jobs", pages.shown(jobs.job_list)),
+            Route("/jobs/{job}", pages.shown(jobs.job_detail)),
             Route("/jobs/{job}/models/{training_round:number}", files.model),
             Route("/data", pages.shown(data.data)),
             Route("/requests/{request}", pages.shown(data.request)),
@@ -51,7 +51,7 @@ def application(member: Member, org: str, folder: Path, entrance: Entrance, uplo
             Route("/resources", pages.shown(resources.resources)),
             Route("/members", pages.shown(members.members)),
             Route("/history", pages.shown(history.blocks)),
-            Route("/history/search", files.found),
+            Route("/history/search", files.search),
             Route("/history/blocks/{height:number}", pages.shown(history.block)),
             Route("/history/transactions/{transaction}", pages.shown(history.transaction)),
             Route("/history/transactions/{transaction}/proof.json", files.proof),
@@ -70,7 +70,7 @@ def application(member: Member, org: str, folder: Path, entrance: Entrance, uplo
 async def serve(
     listener: socket.socket, folder: Folder, entrance: Entrance, backend: OperatorBackend, upload_bytes_max: int
 ) -> None:
-    """Answer browsers until cancelled."""
+    """Serve the dashboard until cancelled."""
     uploads = Uploads(upload_bytes_max)
     try:
         async with Member(folder.root, connect=lambda root: InsideClient(root, backend)) as member:
@@ -85,7 +85,7 @@ async def serve(
                 ws="none",
                 proxy_headers=False,
                 limit_concurrency=CONNECTIONS_MAX,
-                # Open pages would keep the daemon from ending.
+                # Open event streams would otherwise block shutdown.
                 timeout_graceful_shutdown=0,
             )
             server = _Server(config)
@@ -104,5 +104,4 @@ class _Server(uvicorn.Server):
 
     @contextmanager
     def capture_signals(self) -> Iterator[None]:
-        """Nothing is captured."""
         yield

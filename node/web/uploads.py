@@ -1,6 +1,7 @@
-"""Keeps files that a browser sent until the action that uses them is done.
+"""Stores uploaded files until the action that uses them has finished.
 
-They lie outside the member's folder, readable by its owner alone: what lies inside would be used in place, unencrypted.
+Uploads are readable only by the daemon's user. They are kept outside the member's folder, because a file inside it
+would be used in place, unencrypted.
 """
 
 import asyncio
@@ -18,9 +19,9 @@ from node.api import InvalidArgument
 from node.web.staging import StagingDirectory
 
 KEPT_MAX = 8
-"""Files that wait for an answer to a question; beyond that the oldest is deleted."""
+"""The limit on uploads awaiting confirmation. Beyond it, the oldest is deleted."""
 KEPT_S = 3_600.0
-"""How long a file waits for that answer."""
+"""How long an upload is kept without confirmation."""
 IDLE_S = 60.0
 """An upload is aborted if nothing arrives for this long."""
 NAME_BYTES_MAX = 255
@@ -46,7 +47,7 @@ class Uploads:
         self._kept: dict[str, _Upload] = {}
 
     async def take(self, request: Request) -> Response:
-        """The endpoint `/uploads/NAME`, which takes a file as it is and answers with its token, or with an error."""
+        """The endpoint `/uploads/NAME`: stores the raw request body and responds with its token, or with an error."""
         name = request.path_params["name"]
         if name in (".", "..") or "\0" in name or len(name.encode()) > NAME_BYTES_MAX:
             return PlainTextResponse("This file name cannot be used. Rename the file.", 400)
@@ -67,7 +68,7 @@ class Uploads:
         """The file with this token, which is kept for another `KEPT_S`. Raises `InvalidArgument` if it is gone."""
         upload = self._kept.get(token)
         if upload is None:
-            raise InvalidArgument("the file is no longer here: choose it again")
+            raise InvalidArgument("the upload has expired; choose the file again")
         upload.expiry.cancel()
         upload.expiry = self._expiry(token)
         return upload.path
@@ -88,7 +89,7 @@ class Uploads:
         # The HTTP server has verified that this header is a number.
         if int(request.headers.get("content-length", 0)) > self._bytes_max:
             raise _TooLarge
-        # A directory for each, since the client looks at the file's name.
+        # One directory per upload preserves the file name, which the client uses.
         directory, token = StagingDirectory(), secrets.token_urlsafe(16)
         with ExitStack() as on_failure:
             on_failure.callback(directory.remove)

@@ -1,4 +1,4 @@
-"""The languages of the dashboard. English texts stand in the pages; `languages/` translates them."""
+"""Dashboard translations. The English text is the lookup key in the catalogues in `languages/`."""
 
 import json
 from functools import cache
@@ -11,23 +11,23 @@ COOKIE = "lepton-language"
 
 
 class Words:
-    """The texts of one language. Called with an English text, it returns that text in the language."""
+    """Translates English text into one language."""
 
     def __init__(self, language: str) -> None:
         self.language = language
         self._texts = _catalogue(language)
 
     def __call__(self, text: str, **facts: object) -> str:
-        """`text`, with `facts` in place of its `{names}`."""
-        found = self._texts.get(text, text)
-        return found.format_map(facts) if facts else found
+        """Translate `text` and fill its placeholders from `facts`."""
+        translated = self._texts.get(text, text)
+        return translated.format_map(facts) if facts else translated
 
 
 def language_of(request: Request) -> str:
-    """What the person chose, else the first language of the browser's that there is."""
+    """The language in the cookie, else the first supported one in `Accept-Language`, else English."""
     wanted = [request.cookies.get(COOKIE, "")]
-    wanted += [one.strip().partition(";")[0] for one in request.headers.get("accept-language", "").split(",")]
-    return next((code for one in wanted if (code := one[:2].lower()) in LANGUAGES), "en")
+    wanted += [tag.strip().partition(";")[0] for tag in request.headers.get("accept-language", "").split(",")]
+    return next((code for tag in wanted if (code := tag[:2].lower()) in LANGUAGES), "en")
 
 
 @cache

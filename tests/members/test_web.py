@@ -111,7 +111,7 @@ async def test_requests_of_foreign_pages_are_refused():
         posted, _, text = await browser.open("/do/agreements.draft", {"title": "x"}, Origin="http://127.0.0.1:1")
 
         assert (rebound, forwarded, posted) == (421, 200, 403)
-        assert "nothing was done" in text
+        assert "Rejected a cross-origin request" in text
 
 
 async def test_pages_show_the_ledger_escaped_under_a_strict_policy():
@@ -154,7 +154,7 @@ async def test_a_job_of_three_at_version_1_names_the_absent_member_and_advises_t
 
         _, _, text = await browser.open(f"/jobs/{id_.hex()}")
 
-        assert re.search("waits for [^<]*m3", text)
+        assert re.search("waiting for [^<]*m3", text)
         assert "lepton network upgrade" in text
 
 
@@ -357,6 +357,6 @@ async def test_the_grant_prompt_says_who_gets_the_rows_and_the_data_page_shows_g
 
         page = " ".join(re.sub(r"<[^>]*>", " ", (await browser.open("/data"))[2]).split())
 
-        assert "m1/rows m2 statistics granted stay with the owner 0" in page
+        assert "m1/rows m2 statistics granted data stays with the owner 0" in page
         assert "m1/rows m2 train granted key released: version 1 1" in page
         assert "m2 m2 (1)" in page

@@ -1,4 +1,4 @@
-// Shows times as the reader says them, draws curves, and tells when the page is no longer current.
+// Localizes times, plots learning curves, uploads files, and warns when live updates stop.
 "use strict";
 
 const language = document.documentElement.lang;
@@ -65,13 +65,13 @@ function draw(figure, curves) {
 }
 
 function resolved(value) {
-  // A canvas knows no variables, and no light-dark().
+  // A canvas cannot resolve CSS variables or light-dark().
   const probe = document.createElement("i");
   probe.style.color = value;
   document.body.append(probe);
-  const found = getComputedStyle(probe).color;
+  const colour = getComputedStyle(probe).color;
   probe.remove();
-  return found;
+  return colour;
 }
 
 function loaded(name, attributes) {
@@ -90,7 +90,7 @@ function show() {
   showCurves();
 }
 
-// Files travel by themselves, before the form: it may be sent twice, as the second time answers a question.
+// Files are uploaded separately first, because a form that needs confirmation is submitted twice.
 async function send(event) {
   const form = event.target;
   if (form.method !== "post") return;
