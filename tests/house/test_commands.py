@@ -17,7 +17,7 @@ from node.edge.learning import recipe
 from node.tables import conversions
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md")), *sorted(ROOT.glob("node/**/*.md"))]
+PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md")), *sorted(ROOT.glob("node/**/*.md"))]
 SHELL = re.compile(r"^```sh.*?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 TYPED = re.compile(r"(?:^|[(\s])(scripts/spawn(?: .*)?|lepton .*)$")
 IN_TEXT = re.compile(r"`(lepton [^`]+)`")

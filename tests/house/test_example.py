@@ -1,4 +1,4 @@
-"""The example of `node/README.md`: a contract with its engine part, reading and commands, built in a copy and used."""
+"""Builds the example in `docs/internals/extending.md` in a copy of the package, and runs its commands."""
 
 import os
 import re
@@ -8,8 +8,9 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+PAGE = "docs/internals/extending.md"
 FILES_MAX = 9
-"""What a new contract with all that belongs to it may touch below `node/`."""
+"""The most files below `node/` that a new capability may add or change."""
 USE = """
 import asyncio, json, sys
 from node.operator import OperatorServer
@@ -47,12 +48,12 @@ def build(root: Path) -> set[str]:
     """Copy `node/` and do what the page says. Returns the files that were touched."""
     shutil.copytree(ROOT / "node", root / "node", ignore=shutil.ignore_patterns("__pycache__"))
     touched = {"node/ledger/contracts/notices.py": blocks("node/ledger/contracts/README.md", "python")[0]}
-    for code in blocks("node/README.md", "python"):
+    for code in blocks(PAGE, "python"):
         touched[code.partition("\n")[0].removeprefix("# ")] = code
     for path, code in touched.items():
         assert not (root / path).exists()
         (root / path).write_text(code)
-    (diff,) = blocks("node/README.md", "diff")
+    (diff,) = blocks(PAGE, "diff")
     for change in diff.split("--- ")[1:]:
         path, *lines = change.splitlines()
         text, at = (root / path).read_text(), 0
@@ -83,4 +84,4 @@ def test_a_contract_with_all_that_belongs_to_it_takes_few_files_and_works(tmp_pa
 
     assert len(touched) <= FILES_MAX
     assert done.returncode == 0, done.stderr
-    assert done.stdout.splitlines()[-1] == '[[{"owner": "ada", "words": "We halt on Sunday."}], 1]'
+    assert done.stdout.splitlines()[-1] == '[[{"owner": "ada", "text": "We halt on Sunday."}], 1]'
