@@ -30,7 +30,8 @@ from tests.tools.noise import write_noise
 COUNT = 100
 SAMPLE_S = 0.05
 POLL_S = 0.2
-SETTLE_S = 3.0
+SETTLE_S = 13.0
+"""Before the last reading: a finished job keeps its last sums for two deadlines."""
 BLOCK_S_MAX = 60.0
 MODEL = {"kind": "mlp", "hidden": [2000, 2000]}
 TRAINING = {"epochs": 1, "optimiser": "sgd", "learning_rate": 0.01, "batch_rows": 256}
