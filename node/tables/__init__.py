@@ -1,7 +1,7 @@
-"""Reads, checks, converts and writes tables in users' files. Begin with `reading.open_rows`.
+"""Reads, validates, converts and writes tabular files. The entry point is `reading.open_rows`.
 
-Tables are streamed, never loaded whole. The commands and the learning process use this package; the daemon never does.
-Only the owner of the rows is shown their values.
+Tables are streamed, never loaded whole. The CLI and the training process use this package; the daemon never does. Cell
+values are only ever shown to the data owner.
 """
 
 from node.tables.causes import cause_of

@@ -1,4 +1,4 @@
-"""Reads the next part of a table in a thread while the caller works on the current one."""
+"""Prefetches the next part of a table on a background thread."""
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -8,9 +8,9 @@ T = TypeVar("T")
 
 
 def one_ahead(items: Iterator[T]) -> Iterator[T]:
-    """Yield the same items, each made one ahead by a thread that ends with this iterator."""
+    """Yield `items`, prefetching one at a time on a thread that exits with this iterator."""
     with ThreadPoolExecutor(1) as pool:
-        coming = pool.submit(next, items, None)
-        while (item := coming.result()) is not None:
-            coming = pool.submit(next, items, None)
+        prefetched = pool.submit(next, items, None)
+        while (item := prefetched.result()) is not None:
+            prefetched = pool.submit(next, items, None)
             yield item

@@ -1,4 +1,4 @@
-"""Conversions that an operator declares in a file, and what they do to a batch of rows.
+"""Parses a conversions file and applies it to batches of rows.
 
 ```toml
 drop = ["patient_id"]                  # columns to leave out
@@ -19,7 +19,7 @@ otherwise = "missing"                  # for values not named in map: "refuse" (
 type = "boolean"                       # boolean, integer, number, text, date or time
 ```
 
-A column's steps are done in this order: missing, map, unit, type, rename. Columns that are not named stay as they are.
+A column's steps run in this order: missing, map, unit, type, rename. Unlisted columns are unchanged.
 The operator gives factors and offsets: 1 mmol/l is 38.67 mg/dl for cholesterol, and something else for glucose.
 """
 
@@ -42,7 +42,7 @@ from node.tables.typed import as_python, as_text, plain, typed
 
 CONVERSIONS_BYTES_MAX = 1 << 20
 VALUES_MAX = 10_000
-"""Values named by one map or list."""
+"""Maximum number of entries in one map or list."""
 
 _EXACT = Context(prec=1_000)
 
@@ -51,13 +51,13 @@ Type = Literal["boolean", "integer", "number", "text", "date", "time"]
 
 
 class Part(BaseModel):
-    """Base of the file's parts: types are strict and unknown fields are refused."""
+    """Base model for the file's sections: types are strict and unknown fields are rejected."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True, allow_inf_nan=False, populate_by_name=True)
 
 
 class Unit(Part):
-    """Another unit: value * factor + offset."""
+    """A unit conversion: value * factor + offset."""
 
     factor: float | int = 1
     offset: float | int = 0
@@ -68,7 +68,7 @@ class Unit(Part):
 
 
 class Conversion(Part):
-    """What is done to one column."""
+    """The conversion steps for one column."""
 
     missing: tuple[Scalar, ...] = Field(default=(), max_length=VALUES_MAX, strict=False)
     map: Mapping[str, Scalar] = Field(default={}, max_length=VALUES_MAX)
@@ -79,7 +79,7 @@ class Conversion(Part):
 
 
 class Conversions(Part):
-    """The whole file."""
+    """A parsed conversions file."""
 
     drop: tuple[str, ...] = Field(default=(), strict=False)
     constant: Mapping[str, Scalar] = {}
@@ -97,16 +97,16 @@ class Converted:
 
 
 def read_conversions(text: str) -> Conversions:
-    """The file's content. Raises `TableError`, which says which part is wrong."""
+    """Parse a conversions file. Raises `TableError` naming the invalid field."""
     if len(text) > CONVERSIONS_BYTES_MAX:
-        raise TableError(f"conversions have at most {CONVERSIONS_BYTES_MAX} characters")
+        raise TableError(f"the conversions file is longer than {CONVERSIONS_BYTES_MAX} characters")
     try:
         return Conversions.model_validate(tomllib.loads(text))
     except ValidationError as error:
-        raise TableError(f"the conversions cannot be used: {faults_in_words(error)}") from error
+        raise TableError(f"invalid conversions file: {faults_in_words(error)}") from error
     except (ValueError, RecursionError) as error:
         # Python also raises these for numbers that are too long and lists that are nested too deeply.
-        raise TableError(f"the conversions are no TOML: {error}") from error
+        raise TableError(f"the conversions file is not valid TOML: {error}") from error
 
 
 class Converter:
@@ -122,7 +122,7 @@ class Converter:
             raise TableError(f"the table has no column {', '.join(map(repr, absent))}; it has {', '.join(names)}")
         both = sorted(set(conversions.drop) & set(conversions.column))
         if both:
-            raise TableError(f"{', '.join(map(repr, both))} cannot be dropped and converted")
+            raise TableError(f"{', '.join(map(repr, both))} cannot be both dropped and converted")
         self._constant = dict(conversions.constant)
         self._steps = {
             name: conversions.column.get(name, Conversion()) for name in names if name not in conversions.drop
@@ -132,26 +132,27 @@ class Converter:
         self.names = (*self.kept.values(), *self._constant)
         """The columns of the converted table."""
         twice = sorted({name for name in self.names if self.names.count(name) > 1})
-        if twice or not 0 < len(self.names) <= COLUMNS_MAX:
-            raise TableError(f"1 to {COLUMNS_MAX} columns must come out, each of another name: {', '.join(twice)}")
+        if twice:
+            raise TableError(f"the converted table would have duplicate column names: {', '.join(twice)}")
+        if not 0 < len(self.names) <= COLUMNS_MAX:
+            raise TableError(f"the converted table must have 1 to {COLUMNS_MAX} columns, not {len(self.names)}")
         self._types = {name: step.type or types.get(self.kept[name]) for name, step in self._steps.items()}
         self._constant_types = {name: types.get(name) for name in self._constant}
         self.touched = {name: self.kept[name] for name, step in self._steps.items() if step != Conversion()}
-        """The part of `kept` that the file converts in some way."""
+        """The subset of `kept` that has at least one conversion step."""
 
     def convert(self, batch: Batch) -> Converted:
-        """The batch after its conversions."""
         columns: dict[str, Any] = {}
         refused: list[Misfit] = []
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
             if name in self._steps:
                 original = plain(cells)
                 columns[self.kept[name]], faults = _converted(self._steps[name], self._types[name], original)
-                for rule, words, wrong in faults:
-                    places = pc.indices_nonzero(wrong)
+                for rule, reason, wrong in faults:
+                    indices = pc.indices_nonzero(wrong)
                     refused += [
-                        Misfit(int(batch.rows[at]), name, rule, shown_value(value), words)
-                        for at, value in zip(places.to_pylist(), as_python(original.take(places)), strict=True)
+                        Misfit(int(batch.rows[at]), name, rule, shown_value(value), reason)
+                        for at, value in zip(indices.to_pylist(), as_python(original.take(indices)), strict=True)
                     ]
         for name, value in self._constant.items():
             columns[name] = _constant(name, value, self._constant_types[name], batch.cells.num_rows)
@@ -164,7 +165,7 @@ def _constant(name: str, value: Scalar, kind: str | None, count: int) -> Any:
         return cells
     values, wrong = typed(kind, cells)
     if pc.any(wrong).as_py():
-        raise TableError(f"the constant {name} is not of the type {kind}, which the schema wants")
+        raise TableError(f"the constant {name} is not of type {kind}, which the schema requires")
     return values
 
 
@@ -174,17 +175,17 @@ _Faults = list[tuple[str, str, Any]]
 def _converted(step: Conversion, kind: str | None, cells: Any) -> tuple[Any, _Faults]:
     faults: _Faults = []
     if step.missing:
-        cells = _replaced(cells, _gap(step.missing))[0]
+        cells = _replaced(cells, _missing_replacer(step.missing))[0]
     if step.map:
         cells, unknown = _replaced(cells, partial(_mapped, _by_text(step.map), step.otherwise), as_texts=True)
-        faults.append(("map", 'a value that the map does not name; say what is meant with otherwise = "…"', unknown))
+        faults.append(("map", 'not in the map: add it, or set otherwise = "keep" or "missing"', unknown))
     if step.unit is not None:
         numbers, wrong = typed("number", cells)
-        faults.append(("unit", "no number", wrong))
+        faults.append(("unit", "not a number", wrong))
         cells = _in_unit(step.unit, numbers)
     if kind is not None:
         cells, wrong = typed(kind, cells)
-        faults.append(("type", f"not of the type {kind}", wrong))
+        faults.append(("type", f"not of type {kind}", wrong))
     return cells, [fault for fault in faults if pc.any(fault[2]).as_py()]
 
 
@@ -194,22 +195,22 @@ def _in_unit(unit: Unit, numbers: Any) -> Any:
 
 
 def _replaced(cells: Any, new: Callable[[str], tuple[str | None, bool]], *, as_texts: bool = False) -> tuple[Any, Any]:
-    """The cells after `new`, and which were refused.
+    """Apply `new` to each distinct value. Returns (new cells, mask of rejected cells).
 
-    `new` gets the text of each distinct value and returns (new text, or None for missing; whether it is refused).
+    `new` maps a value's text to (new text or None for missing, whether the value is rejected).
     """
-    packed = as_text(cells).dictionary_encode()
-    found = [new(value) for value in packed.dictionary.to_pylist()]
-    refused = pa.array([bad for _, bad in found], pa.bool_()).take(packed.indices)
+    encoded = as_text(cells).dictionary_encode()
+    results = [new(value) for value in encoded.dictionary.to_pylist()]
+    refused = pa.array([bad for _, bad in results], pa.bool_()).take(encoded.indices)
     if as_texts:
-        values = pa.array([value for value, _ in found], pa.string()).take(packed.indices)
+        values = pa.array([value for value, _ in results], pa.string()).take(encoded.indices)
     else:
-        gone = pa.array([value is None for value, _ in found], pa.bool_()).take(packed.indices)
-        values = pc.if_else(pc.fill_null(gone, True), pa.scalar(None, cells.type), cells)
+        is_missing = pa.array([value is None for value, _ in results], pa.bool_()).take(encoded.indices)
+        values = pc.if_else(pc.fill_null(is_missing, True), pa.scalar(None, cells.type), cells)
     return values, pc.fill_null(refused, False)
 
 
-def _gap(missing: Sequence[Scalar]) -> Callable[[str], tuple[str | None, bool]]:
+def _missing_replacer(missing: Sequence[Scalar]) -> Callable[[str], tuple[str | None, bool]]:
     known = {_key(value) for value in missing}
     return lambda value: (None if _key(value) in known else value, False)
 
@@ -226,7 +227,7 @@ def _mapped(values: Mapping[str, str], otherwise: str, value: str) -> tuple[str 
 
 
 def _key(value: Scalar) -> str:
-    """One key for all spellings of a value: 0, 0.0 and "0" are the same, and so are true and "True"."""
+    """Return a canonical key, so that 0, 0.0 and "0" compare equal, as do true and "True"."""
     text = value if isinstance(value, str) else _text(value)
     if text.lower() in ("true", "false"):
         return text.lower()

@@ -1,4 +1,4 @@
-"""Reads CSV, TSV and similar text files with a separator between the cells."""
+"""Reads CSV, TSV and other delimited text files."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -34,7 +34,7 @@ _AFTER_THE_END = " \t\r\n\x1a"
 
 
 def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
-    """The table in the file. Raises `TableError`."""
+    """Open a delimited text file. Raises `TableError`."""
     encoding = read_as.encoding or find_encoding(source)
     head, is_old_mac = _head(source, encoding)
     separator, first = find_separator(head, source.name)
@@ -56,7 +56,7 @@ def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
     return RawTable(
         names,
         batches,
-        (*_form(source.name, separator, encoding), *layout.notes),
+        (*_format_notes(source.name, separator, encoding), *layout.notes),
         is_sheet=True,
         unnamed=layout.unnamed,
         counter=layout.counter,
@@ -64,17 +64,17 @@ def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
     )
 
 
-def _form(name: str, separator: str, encoding: str) -> list[str]:
-    found = []
+def _format_notes(name: str, separator: str, encoding: str) -> list[str]:
+    notes = []
     if separator != {".tsv": "\t", ".tab": "\t"}.get(Path(name).suffix.lower(), ","):
-        found.append(f"the cells are separated by {_SEPARATORS.get(separator, repr(separator))}")
+        notes.append(f"the cells are separated by {_SEPARATORS.get(separator, repr(separator))}")
     if encoding not in ("utf-8", "utf-8-sig"):
-        found.append(f"the text is read as {'Windows-1252' if encoding == 'cp1252' else encoding.upper()}")
-    return found
+        notes.append(f"the text is read as {'Windows-1252' if encoding == 'cp1252' else encoding.upper()}")
+    return notes
 
 
 def _head(source: TableSource, encoding: str) -> tuple[str, bool]:
-    """The text of the first rows, and whether lines end in a carriage return alone, as in classic Mac OS."""
+    """Return the text of the first rows, and whether lines end in a bare CR (classic Mac OS)."""
     piece, _ = next(text_pieces(source, encoding), (b"", 0))
     is_old_mac = b"\n" not in piece and b"\r" in piece
     if is_old_mac:
@@ -95,13 +95,13 @@ def _batches(
         if not rows or rows.isspace():
             continue
         ragged: list[csv.InvalidRow] = []
-        table = _parsed(name, last, rows, names, separator, ragged)
+        table = _parse_rows(name, last, rows, names, separator, ragged)
         for row in ragged:
             if not row.text.strip(_AFTER_THE_END):
                 continue
-            # If the last line has no line break, the file was cut off there: that line is no remark.
+            # A last line without a line break means that the file was truncated, so it is not a footnote.
             is_remark = row.actual_columns == 1 and not is_number(row.text) and rows.endswith((b"\n", b"\r"))
-            broken.add(BrokenRow(last + row.number, _cells(row), is_remark))
+            broken.add(BrokenRow(last + row.number, _width_mismatch(row), is_remark))
         count = table.num_rows + len(ragged)
         numbers = np.delete(np.arange(1, count + 1, dtype=np.int64), [row.number - 1 for row in ragged]) + last
         last += count
@@ -110,16 +110,18 @@ def _batches(
         yield Batch(numbers, table, broken.taken(), read)
 
 
-def _cells(row: csv.InvalidRow) -> str:
-    return f"{row.actual_columns} cells; the header has {row.expected_columns}"
+def _width_mismatch(row: csv.InvalidRow) -> str:
+    return (
+        f"{row.actual_columns} {'cell' if row.actual_columns == 1 else 'cells'}; the header has {row.expected_columns}"
+    )
 
 
-def _parsed(
+def _parse_rows(
     name: str, last: int, rows: bytes, names: tuple[str, ...], separator: str, ragged: list[csv.InvalidRow]
 ) -> pa.RecordBatch:
     def note(row: csv.InvalidRow) -> str:
         ragged.append(row)
-        # "error" makes the library stop.
+        # Returning "error" aborts parsing.
         return "skip" if len(ragged) <= BROKEN_MAX else "error"
 
     has_quotes = b'"' in rows
@@ -130,7 +132,7 @@ def _parsed(
             read_options=csv.ReadOptions(column_names=names, use_threads=False, block_size=len(rows) + 1),
             parse_options=csv.ParseOptions(
                 delimiter=separator,
-                # Without quotes the library is faster.
+                # pyarrow parses faster with quoting disabled.
                 newlines_in_values=has_quotes,
                 quote_char='"' if has_quotes else False,
                 invalid_row_handler=note,
@@ -144,8 +146,8 @@ def _parsed(
     except pa.ArrowInvalid as error:
         if len(ragged) > BROKEN_MAX:
             raise TableError(
-                f"{name} has more than {BROKEN_MAX} rows that cannot be read, as row {last + ragged[0].number} with "
-                f"{_cells(ragged[0])}: this is another kind of file"
+                f"{name} has more than {BROKEN_MAX} unreadable rows, such as row {last + ragged[0].number} with "
+                f"{_width_mismatch(ragged[0])}: check the file format"
             ) from error
         raise TableError(f"{name}, after row {last}: {str(error).splitlines()[0]}") from error
     (batch,) = table.combine_chunks().to_batches() or [pa.RecordBatch.from_pylist([], schema=table.schema)]

@@ -1,6 +1,6 @@
-"""Drafts a schema from a table: each column's type, range, categories and missing values.
+"""Infers a draft schema from a table: each column's type, range, categories and missing values.
 
-The draft reveals something about the rows, so it goes to a file for their owner, who decides what to publish.
+The draft leaks information about the data, so it is written to a file and the owner decides what to publish.
 """
 
 from collections import Counter
@@ -19,12 +19,12 @@ TYPES = ("integer", "number", "boolean", "date", "time", "text")
 CATEGORIES_MAX = 32
 """Text columns with more distinct values have no categories."""
 CODES_MAX = 5
-"""Columns of whole numbers with more distinct values are quantities, not codes for categories."""
+"""Integer columns with more distinct values are treated as quantities, not category codes."""
 
 
 @dataclass(slots=True)
 class DraftColumn:
-    """What the rows so far show about one column."""
+    """Running statistics for one column."""
 
     name: str
     values: int = 0
@@ -34,7 +34,7 @@ class DraftColumn:
     types: list[str] = field(default_factory=lambda: list(TYPES))
     """The types that fit every value so far, the narrowest first."""
     counts: Counter[str] | None = field(default_factory=Counter)
-    """Rows by distinct value; None if there are too many values."""
+    """Row count per distinct value; None if there are too many values."""
 
     @property
     def type(self) -> str:
@@ -50,7 +50,7 @@ class DraftColumn:
         if self.type == "text":
             return tuple(sorted(self.counts))
         whole = {text.split(".")[0] for text in self.counts}
-        # Only single digits are taken for codes: a few distinct amounts of money are not categories.
+        # Only single digits count as codes: a few distinct amounts of money are not categories.
         return tuple(sorted(whole)) if len(whole) > 1 and all(len(digit) == 1 for digit in whole) else ()
 
     def rows_of(self, category: str) -> int:
@@ -67,20 +67,20 @@ def draft_columns(rows: Rows, progress: Any = lambda read_bytes: None) -> tuple[
     Raises `TableError`, also if any row cannot be read: a draft without it could be wrong.
     """
     if rows.broken is not None:
-        raise TableError(f"row {rows.broken.row} cannot be read ({rows.broken.words}): mend it")
+        raise TableError(f"row {rows.broken.row} cannot be read ({rows.broken.words}): fix or delete it")
     columns = {name: DraftColumn(name) for name in rows.names}
     for batch in rows.batches:
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
-            _see(columns[name], plain(cells))
+            _update_column(columns[name], plain(cells))
         progress(batch.read_bytes)
     return tuple(columns.values())
 
 
-def _see(column: DraftColumn, cells: Any) -> None:
+def _update_column(column: DraftColumn, cells: Any) -> None:
     column.missing += cells.null_count
     column.values += len(cells) - cells.null_count
     if pa.types.is_boolean(cells.type):
-        # In a Parquet file; as numbers they would fit as well.
+        # Parquet booleans would otherwise also be accepted as numbers.
         column.types = [kind for kind in column.types if kind not in ("integer", "number")]
     fitting = {}
     for kind in column.types:

@@ -1,7 +1,7 @@
-"""Detects a text file's encoding, and returns the text as UTF-8, piece by piece.
+"""Detects a text file's encoding and streams it as UTF-8.
 
-UTF-8 and UTF-16 can be recognised with certainty. Anything else is in some older regional encoding; Windows-1252
-(Western Europe) is assumed only if the letters it gives look like words.
+UTF-8 and UTF-16 are detected reliably. Anything else is a legacy code page; Windows-1252 is assumed only if the decoded
+text looks plausible.
 """
 
 import codecs
@@ -13,8 +13,8 @@ from node.tables.errors import TableError
 from node.tables.sources import TableSource
 
 PIECE_BYTES = 2 << 20
-_MARKS = (
-    # Must come before UTF-16, whose mark is the beginning of the first of these.
+_BOMS = (
+    # Must precede UTF-16, whose little-endian BOM is a prefix of UTF-32's.
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF8, "utf-8-sig"),
@@ -22,27 +22,27 @@ _MARKS = (
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
 _WESTERN = "cp1252"
-_STRANGE = re.compile(
+_MOJIBAKE = re.compile(
     # How other encodings look when read as Windows-1252: a symbol or a capital inside a word, or many accents in a row.
     "[a-zß-ÿ][‚„”…ˆ‡™³¹¿£§†‰‹›¥¦¬®©¤±×÷][a-zß-ÿ]|[a-zß-ÿ][ŽŠŸŒ]|[^\x00-\x7f]{4}"  # noqa: RUF001
     # UTF-8 that was cut or joined with something else.
     "|[ÂÃ][€‚ƒ„…†‡ˆ‰Š‹ŒŽ‘’“”•–—˜™š›œžŸ\xa0-¿]"  # noqa: RUF001
-    # ö and ü of old Macs; there are Slavic names with š between consonants, but only behind r and l.
+    # ö and ü in Mac Roman. Some Slavic names have š between consonants, but only after r and l.
     "|Ÿ[a-zß-ÿ]|[B-DF-HJKMNP-TV-Zb-df-hjkmnpqstv-z]š[b-df-hj-np-tv-z]"
 )
 
 
 def find_encoding(source: TableSource) -> str:
-    """The file's encoding, by its name in Python. Raises `TableError` if the user has to name it."""
+    """Return the Python codec name for the file. Raises `TableError` if the user must specify it."""
     with source.open() as file:
         head = file.read(1 << 12)
-        for mark, name in _MARKS:
+        for mark, name in _BOMS:
             if head.startswith(mark):
                 return name
-        if (without_mark := _utf_16_without_mark(head)) is not None:
+        if (without_mark := _detect_bomless_utf_16(head)) is not None:
             return without_mark
         file.seek(0)
-        return _eight_bits(source, file)
+        return _detect_8_bit_encoding(source, file)
 
 
 def text_pieces(source: TableSource, encoding: str) -> Iterator[tuple[bytes, int]]:
@@ -65,12 +65,12 @@ def text_pieces(source: TableSource, encoding: str) -> Iterator[tuple[bytes, int
 
 
 _ADVICE = (
-    "save it as UTF-8, or name its encoding with --read-as encoding=NAME "
-    "(as encoding=cp1250, or of an old Mac encoding=mac_roman)"
+    "save it as UTF-8, or specify its encoding with --read-as encoding=NAME "
+    "(such as encoding=cp1250 or encoding=mac_roman)"
 )
 
 
-def _utf_16_without_mark(head: bytes) -> str | None:
+def _detect_bomless_utf_16(head: bytes) -> str | None:
     """Recognise UTF-16 without a byte order mark: in mostly Latin text every other byte is zero."""
     for name, zeros in (("utf-16-le", head[1::2]), ("utf-16-be", head[::2])):
         if len(head) >= 4 and zeros.count(0) > len(zeros) // 2:
@@ -78,7 +78,7 @@ def _utf_16_without_mark(head: bytes) -> str | None:
     return None
 
 
-def _eight_bits(source: TableSource, file: BinaryIO) -> str:
+def _detect_8_bit_encoding(source: TableSource, file: BinaryIO) -> str:
     decoder = codecs.getincrementaldecoder("utf-8")()
     seen_utf_8 = False
     while piece := file.read(PIECE_BYTES):
@@ -92,11 +92,11 @@ def _eight_bits(source: TableSource, file: BinaryIO) -> str:
         if not decoder.getstate()[0]:
             return "utf-8"
     if seen_utf_8:
-        raise TableError(f"{source.name} is UTF-8 in one part and not in another: {_ADVICE}")
+        raise TableError(f"{source.name} mixes UTF-8 with another encoding: {_ADVICE}")
     file.seek(0)
     while piece := file.read(PIECE_BYTES):
         try:
-            strange = not piece.isascii() and _STRANGE.search(piece.decode(_WESTERN)) is not None
+            strange = not piece.isascii() and _MOJIBAKE.search(piece.decode(_WESTERN)) is not None
         except UnicodeDecodeError:
             strange = True
         if strange:

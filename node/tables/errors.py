@@ -1,7 +1,7 @@
-"""The error of this package. Rows that do not fit a schema are reported as results, not raised."""
+"""Table errors. Schema violations are returned as results, not raised."""
 
 from node.base.errors import ExplainedError
 
 
 class TableError(ExplainedError):
-    """The file cannot be read as a table, or converted as asked. The text says what to do."""
+    """The file cannot be read as a table, or converted as requested."""

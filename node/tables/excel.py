@@ -14,7 +14,7 @@ DIGITS_MAX: Final = 15
 """Excel rounds numbers to this many significant digits."""
 CHARACTERS_MAX: Final = 32_767
 _FIRST_DAY: Final = datetime.date(1900, 3, 1)
-"""Excel has no dates before 1900, and wrongly takes 1900 for a leap year."""
+"""Excel has no dates before 1900, and wrongly treats 1900 as a leap year."""
 # ECMA-376, ST_Xstring: a character that XML cannot hold is written as _xHHHH_, and so is an underscore that would
 # begin such a sequence.
 _TO_ESCAPE: Final = re.compile("[\x00-\x08\x0b-\x1f\ufffe\uffff]|_(?=x[0-9A-Fa-f]{4})")
@@ -22,7 +22,7 @@ _ESCAPED: Final = re.compile("_x(00[01][0-9A-F]|005F|FFF[EF])_")
 
 
 def excel_cell(sheet: Any, value: Any) -> Any:
-    """What to append to a write-only sheet for a Python value. Raises `TableError`."""
+    """Convert a Python value to a cell for a write-only sheet. Raises `TableError`."""
     match value:
         case str():
             return _text_cell(sheet, value)
@@ -41,7 +41,7 @@ def excel_cell(sheet: Any, value: Any) -> Any:
 
 
 def unescape_text(text: str) -> str:
-    """A cell's text with its control characters restored, which the library leaves escaped."""
+    """Restore the control characters that openpyxl leaves escaped."""
     return _ESCAPED.sub(lambda match: chr(int(match[1], 16)), text)
 
 
@@ -58,7 +58,7 @@ def _text_cell(sheet: Any, text: str) -> Any:
 def _float_cell(sheet: Any, value: float) -> Any:
     if not math.isfinite(value):
         return None if math.isnan(value) else _text_cell(sheet, str(value))
-    # The library would write 16 digits, and a double needs up to 17.
+    # openpyxl would write 16 digits, and a double needs up to 17.
     cell = WriteOnlyCell(sheet, repr(value).removesuffix(".0"))
     cell.data_type = "n"
     return cell

@@ -1,6 +1,6 @@
-"""Checks a table against a schema: counts what does not fit by column and rule, and keeps a few examples of each.
+"""Validates a table against a schema, counting violations by column and rule and keeping a few examples of each.
 
-Memory does not grow with the number of rows. Examples contain values, so only the owner of the rows may see them.
+Memory use is independent of the row count. Examples contain cell values, so only the data owner may see them.
 """
 
 from collections.abc import Iterator, Sequence
@@ -17,17 +17,18 @@ from node.tables.raw import Batch, BrokenRow
 from node.tables.typed import as_python, as_text, plain, typed
 
 RULES = ("column", "row", "missing", "type", "range", "category")
-"""What can be wrong: a column that is absent or not in the schema; a row that cannot be read; a value that is missing,
-of another type, out of range, or not one of the categories."""
+"""Kinds of violation: an absent or unexpected column; an unreadable row; a value that is missing, of the wrong type,
+out of range, or not one of the categories.
+"""
 EXAMPLES = 3
-"""Kept by default for each column and rule."""
+"""Default number of examples kept per column and rule."""
 EXAMPLES_MAX = 1_000
 VALUE_CHARACTERS_MAX = 60
 
 
 @dataclass(frozen=True, slots=True)
 class Misfit:
-    """One thing that does not fit."""
+    """One schema violation."""
 
     row: int | None
     """Counted from 1, the first row below the header; None if the whole column is wrong."""
@@ -42,14 +43,14 @@ class Misfit:
 
 @dataclass(slots=True)
 class ColumnFit:
-    """What was found in one column so far."""
+    """Running validation counts for one column."""
 
     name: str
     values: int = 0
     missing: int = 0
     """Counted even if the schema allows missing values."""
     misfits: dict[str, int] = field(default_factory=dict)
-    """How many, by rule."""
+    """Violation count per rule."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +71,7 @@ class Fit:
 
 
 class Fitting:
-    """Checks a table against a schema, batch by batch."""
+    """Validates a table against a schema, batch by batch."""
 
     def __init__(self, columns: Sequence[SchemaColumn], names: Sequence[str], *, examples: int = EXAMPLES) -> None:
         """`columns` are the schema's, `names` the table's."""
@@ -107,23 +108,23 @@ class Fitting:
         self._keep(Misfit(broken.row, "", "row", None, broken.words))
 
     def _take_column(self, batch: Batch, name: str, cells: Any) -> None:
-        found = self._columns[name]
-        found.missing += cells.null_count
-        found.values += len(cells) - cells.null_count
+        counts = self._columns[name]
+        counts.missing += cells.null_count
+        counts.values += len(cells) - cells.null_count
         column = self._schema.get(name)
         if column is None:
             return
-        for rule, words, wrong in _faults(column, cells):
+        for rule, reason, wrong in _faults(column, cells):
             count = pc.sum(wrong).as_py() or 0
             if not count:
                 continue
-            found.misfits[rule] = found.misfits.get(rule, 0) + count
+            counts.misfits[rule] = counts.misfits.get(rule, 0) + count
             room = self._kept_max - len(self._examples.get((name, rule), ()))
             shown = pc.indices_nonzero(wrong)[: max(0, room)]
             for at, value in zip(shown.to_pylist(), as_python(cells.take(shown)), strict=True):
                 cause = cause_of(value) if rule == "type" and isinstance(value, str) else None
                 more = f": {cause}" if cause else ""
-                self._keep(Misfit(int(batch.rows[at]), name, rule, shown_value(value), words + more))
+                self._keep(Misfit(int(batch.rows[at]), name, rule, shown_value(value), reason + more))
 
     def _add(self, misfit: Misfit) -> None:
         counts = self._columns[misfit.column].misfits
@@ -139,9 +140,9 @@ class Fitting:
 def _faults(column: SchemaColumn, cells: Any) -> Iterator[tuple[str, str, Any]]:
     """Yield (rule, explanation, mask of the cells that break it). A cell breaks one rule at most."""
     if not column.nullable:
-        yield "missing", "the schema allows no missing value", pc.is_null(cells)
+        yield "missing", "the schema does not allow missing values", pc.is_null(cells)
     values, wrong = typed(column.type, cells)
-    yield "type", f"not of the type {column.type}", wrong
+    yield "type", f"not of type {column.type}", wrong
     outside = _outside(column, values)
     if outside is not None:
         yield "range", f"not {range_words(column)}", outside
@@ -150,18 +151,18 @@ def _faults(column: SchemaColumn, cells: Any) -> Iterator[tuple[str, str, Any]]:
         known = pc.is_in(texts, value_set=pa.array(column.categories, pa.string()))
         if outside is not None:
             known = pc.or_(known, outside)
-        yield "category", "none of the schema's categories", pc.and_(pc.is_valid(values), pc.invert(known))
+        yield "category", "not one of the schema's categories", pc.and_(pc.is_valid(values), pc.invert(known))
 
 
 def range_words(column: SchemaColumn) -> str:
-    """A column's range in words; empty if it has none."""
+    """Describe a column's range; empty if it has none."""
     match column.least, column.most:
         case None, None:
             return ""
         case least, None:
-            return f"from {least} on"
+            return f"at least {least}"
         case None, most:
-            return f"up to {most}"
+            return f"at most {most}"
         case least, most:
             return f"from {least} to {most}"
 
@@ -178,7 +179,7 @@ def _outside(column: SchemaColumn, values: Any) -> Any | None:
 
 
 def shown_value(value: Any) -> str | None:
-    """A cell for display: escaped, so that it cannot control the terminal, and cut to `VALUE_CHARACTERS_MAX`."""
+    """Format a cell for display: escaped against terminal injection and truncated to `VALUE_CHARACTERS_MAX`."""
     if value is None:
         return None
     text = repr(value) if isinstance(value, str) else str(value)

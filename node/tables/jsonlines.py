@@ -1,4 +1,4 @@
-"""Reads JSON lines: each line is an object, one row by names."""
+"""Reads JSON Lines files, in which each line is an object holding one row."""
 
 import json
 from collections.abc import Iterator
@@ -9,23 +9,23 @@ from node.tables.raw import BATCH_CELLS, Batch, BrokenRow, BrokenRows, RawTable,
 from node.tables.sources import TableSource
 
 SAMPLE_LINES = 1_000
-"""The names in these lines are the table's columns."""
+"""The table's columns are the keys seen in this many leading lines."""
 LINE_BYTES_MAX = 4 << 20
 
 
 def read_json_lines(source: TableSource) -> RawTable:
-    """The table in the file. Raises `TableError`."""
-    found: dict[str, None] = {}
+    """Open a JSON Lines file. Raises `TableError`."""
+    keys: dict[str, None] = {}
     with source.open() as file:
         for at, (_, line) in enumerate(_lines(source, file)):
             if at == SAMPLE_LINES:
                 break
             row = _json_row(line)
-            if isinstance(row, dict) and _is_whole(line, dict.fromkeys(row)):
-                found.update(dict.fromkeys(row))
-    if not found:
-        raise TableError(f"{source.name} holds no row: each line is a JSON object, one row by names")
-    names = tuple(found)
+            if isinstance(row, dict) and _is_valid_unicode(line, dict.fromkeys(row)):
+                keys.update(dict.fromkeys(row))
+    if not keys:
+        raise TableError(f"{source.name} has no rows: each line must be a JSON object that maps column names to values")
+    names = tuple(keys)
 
     def batches() -> Iterator[Batch]:
         broken = BrokenRows(source.name)
@@ -34,7 +34,7 @@ def read_json_lines(source: TableSource) -> RawTable:
         columns: list[list[str | None]] = [[] for _ in names]
         with source.open() as file:
             for number, line in _lines(source, file):
-                if (row := _text_row(found, line, number, broken)) is not None:
+                if (row := _text_row(keys, line, number, broken)) is not None:
                     rows.append(number)
                     for name, column in zip(names, columns, strict=True):
                         column.append(row.get(name))
@@ -63,8 +63,8 @@ def _json_row(line: bytes) -> Any:
         return None
 
 
-def _is_whole(line: bytes, row: dict[str, Any]) -> bool:
-    """Whether all texts are valid Unicode. JSON can hold half an emoji, as programs write that cut texts in UTF-16."""
+def _is_valid_unicode(line: bytes, row: dict[str, Any]) -> bool:
+    """Whether the row has no lone surrogates, which appear when a program truncates UTF-16 text."""
     if b"\\u" not in line:
         return True
     try:
@@ -76,17 +76,17 @@ def _is_whole(line: bytes, row: dict[str, Any]) -> bool:
 
 def _text_row(names: dict[str, None], line: bytes, number: int, broken: BrokenRows) -> dict[str, str | None] | None:
     row = _json_row(line)
-    words = None
+    reason = None
     if not isinstance(row, dict):
-        words = "no JSON object"
+        reason = "not a JSON object"
     elif not row.keys() <= names.keys():
-        words = f"a name that none of the first {SAMPLE_LINES} rows has"
+        reason = f"a key that none of the first {SAMPLE_LINES} rows has"
     elif any(isinstance(value, list | dict) for value in row.values()):
-        words = "a list or an object where a single value belongs"
-    elif not _is_whole(line, row):
-        words = "a text that was cut in the middle of a character"
-    if words is not None:
-        broken.add(BrokenRow(number, words))
+        reason = "a list or object instead of a single value"
+    elif not _is_valid_unicode(line, row):
+        reason = "text that is truncated in the middle of a character"
+    if reason is not None:
+        broken.add(BrokenRow(number, reason))
         return None
     return {name: _text(value) for name, value in row.items()}
 

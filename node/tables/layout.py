@@ -1,7 +1,7 @@
-"""Finds the header line in a text file or a sheet, and skips what is not part of the table.
+"""Locates the header row in a text file or sheet, and skips lines that are not part of the table.
 
-There may be a title above the header, or units below it, or `sep=;` in the first line. A line above the header is
-skipped only if the rows below confirm it, by having numbers under the header's words.
+There may be a title above the header, units below it, or `sep=;` on the first line. Lines above the header are skipped
+only if the data confirms the header, with numeric columns under non-numeric names.
 """
 
 import csv
@@ -18,7 +18,7 @@ from node.tables.tidying import BLANKS
 SAMPLE_ROWS = 200
 SEPARATORS = ",;\t|"
 _RARE_SEPARATORS = "^~ "
-"""Used only if the columns that they give have numbers under words."""
+"""Used only if splitting by them gives a numeric column under a non-numeric header."""
 _NUMBER = re.compile(r"[+-]?[0-9]+([.,' ][0-9]+)*([eE][+-]?[0-9]+)?")
 
 Records = Sequence[Sequence[str]]
@@ -32,11 +32,11 @@ class Layout:
     names_at: int
     rows_at: int
     notes: tuple[str, ...]
-    """What is skipped, in words for the owner of the rows."""
+    """Notes for the user about what was skipped."""
     unnamed: frozenset[str]
-    """Columns without a name in the file; these names were made up here."""
+    """Generated names of the columns that have none in the file."""
     counter: str | None
-    """The unnamed column that only numbers the rows, if there is one."""
+    """The unnamed index column, if any."""
 
 
 def find_separator(head: str, name: str) -> tuple[str, int]:
@@ -44,19 +44,19 @@ def find_separator(head: str, name: str) -> tuple[str, int]:
     first = head.partition("\n")[0].strip().strip('"')
     if re.fullmatch("sep=.", first) or first == "sep=":
         return first[4:] or "\t", 1
-    found = ",", 0.0, 1
+    best = ",", 0.0, 1
     for separator in SEPARATORS:
         widths = Counter(len(record) for record in split_records(head, separator, name)[0] if any(record))
         if not widths:
             break
         width, rows = max(widths.items(), key=lambda item: (item[1], item[0]))
         share = rows / widths.total()
-        if width > 1 and (share, width) > found[1:]:
-            found = separator, share, width
-    if found[2] == 1:
+        if width > 1 and (share, width) > best[1:]:
+            best = separator, share, width
+    if best[2] == 1:
         rare = (mark for mark in _RARE_SEPARATORS if _separates(split_records(head, mark, name)[0]))
         return next(rare, ","), 0
-    return found[0], 0
+    return best[0], 0
 
 
 def _separates(records: Records) -> bool:
@@ -76,17 +76,17 @@ def require_one_column(names: Sequence[str], name: str) -> None:
     """Raise `TableError` if the only column looks like several that were not separated."""
     if len(names) == 1 and re.search(rf"[{SEPARATORS}^~]|\S  +\S|^<.*>$|\" \"", names[0]):
         raise TableError(
-            f"{name} would have a single column, which seems to hold several: save it as CSV, or say what stands "
-            "between them with --read-as separator=CHARACTER"
+            f"{name} seems to have several columns, but no separator was detected: save it as CSV, or specify "
+            "the separator with --read-as separator=CHARACTER"
         )
 
 
 def require_quotes_at_separators(head: str, separator: str, name: str) -> None:
-    """Raise `TableError` where most rows have a space before a quote, which is then no quotation mark."""
+    """Raise `TableError` if most rows have a space before an opening quote, which disables CSV quoting."""
     mark = re.escape(separator)
     spaced = re.findall(rf'{mark} +"[^"\n]*" *(?={mark}|$)', head, re.MULTILINE) if separator != " " else []
     if 2 * len(spaced) > head.count("\n"):
-        raise TableError(f"{name} has spaces between separators and quotes, so quotes would be text: leave them out")
+        raise TableError(f"{name} has spaces between separators and quotes, which breaks quoting: remove the spaces")
 
 
 def split_records(head: str, separator: str, name: str) -> tuple[list[list[str]], list[int]]:
@@ -109,14 +109,14 @@ def split_records(head: str, separator: str, name: str) -> tuple[list[list[str]]
             if len(records) == SAMPLE_ROWS:
                 break
     except csv.Error as error:
-        raise TableError(f"{name} is no table of text: {error}") from error
+        raise TableError(f"{name} is not a delimited text file: {error}") from error
     return records, ends
 
 
 def has_row_names(head: str, separator: str) -> bool:
-    """Whether each row begins with a quoted number, as R writes row names, under no column name.
+    """Whether each row starts with a quoted number that has no header, as R writes row names.
 
-    Either these numbers count the rows, or no other number is quoted.
+    The numbers must either count the rows or be the only quoted numbers.
     """
     mark = re.escape(separator)
     quoted = re.findall(rf'(^|{mark})"([0-9]+)"(?={mark}|$)', head, re.MULTILINE)
@@ -125,7 +125,7 @@ def has_row_names(head: str, separator: str) -> bool:
 
 
 def has_bare_gaps(head: str, separator: str) -> bool:
-    """Whether NA stands without quotes where all texts have them, as R writes what is missing, and not Namibia."""
+    """Whether NA is unquoted while all other text is quoted, which is how R writes missing values."""
     bare = set(re.split(rf"[{re.escape(separator)}\r\n]", re.sub('"(?:[^"]|"")*"', "", head)))
     return "NA" in bare and not any(cell[:1].isalpha() for cell in bare - {"NA", "TRUE", "FALSE", "NaN", "Inf"})
 
@@ -137,26 +137,26 @@ def find_layout(records: Records, name: str, first: int = 0, *, row_names: bool 
     """
     filled = [at for at in range(first, len(records)) if any(records[at])]
     if not filled:
-        raise TableError(f"{name} is no table: it has no line of names")
+        raise TableError(f"{name} is not a table: it has no header row")
     width = _width([records[at] for at in filled])
     names_at = next((at for at in filled if _is_full(records[at], width)), filled[0])
-    if names_at != filled[0] and not _proven(records, names_at, width):
+    if names_at != filled[0] and not _is_header(records, names_at, width):
         names_at = filled[0]
     below = [records[at] for at in filled if at > names_at]
     written = _as_wide_as_rows(records[names_at], below, row_names=row_names)
     names = tuple(name or f"column {at}" for at, name in enumerate(written, 1))
-    _require_names(written, below, name)
+    _require_header(written, below, name)
     notes = []
     counter = None
     if not written[0] and len(written) > 1 and _ascend([row[0] for row in below]):
         counter = names[0]
-        notes.append("the first column has no name and only counts the rows: it is skipped")
+        notes.append("skipped the first column, an unnamed row index")
     if above := filled.index(names_at):
-        notes.append(f"{_lines(above)} above the names of the columns {_is(above)} skipped")
+        notes.append(f"skipped {_lines(above)} above the header")
     rows_at = names_at + 1
     if below and _are_units(below[0], below[1:]):
         rows_at = next(at for at in filled if at > names_at) + 1
-        notes.append("the line below the names of the columns holds no value, as one of units does, and is skipped")
+        notes.append("skipped the line below the header, which looks like units, not data")
     unnamed = frozenset(name for name, own in zip(names, written, strict=True) if not own)
     return Layout(names, names_at, rows_at, tuple(notes), unnamed, counter)
 
@@ -179,7 +179,7 @@ def _ascend(cells: Sequence[str]) -> bool:
     """Whether these are ascending whole numbers, as R and pandas number rows."""
     if len(cells) < 2 or not all(re.fullmatch("[0-9]{1,18}", cell) for cell in cells):
         return False
-    return all(int(one) < int(next_one) for one, next_one in pairwise(cells))
+    return all(int(before) < int(after) for before, after in pairwise(cells))
 
 
 def _width(records: Records) -> int:
@@ -192,8 +192,8 @@ def _is_full(record: Sequence[str], width: int) -> bool:
     return len(record) == width and sum(map(bool, record)) * 2 > width
 
 
-def _proven(records: Records, at: int, width: int) -> bool:
-    """Whether a column has a word in this record and numbers below it, so that the record is a header."""
+def _is_header(records: Records, at: int, width: int) -> bool:
+    """Whether some column has text in this record and numbers below it."""
     below = [record for record in records[at + 1 :] if len(record) == width]
     return any(
         not is_number(records[at][column]) and _are_numbers([record[column] for record in below])
@@ -202,25 +202,25 @@ def _proven(records: Records, at: int, width: int) -> bool:
 
 
 def _are_numbers(cells: Sequence[str]) -> bool:
-    """Whether at least four fifths of the cells that are not empty are numbers."""
-    there = [cell for cell in cells if cell]
-    return bool(there) and sum(map(is_number, there)) * 5 >= len(there) * 4
+    """Whether at least 80% of the non-empty cells are numbers."""
+    filled = [cell for cell in cells if cell]
+    return bool(filled) and sum(map(is_number, filled)) * 5 >= len(filled) * 4
 
 
-def _require_names(names: Sequence[str], below: Records, name: str) -> None:
-    """Raise `TableError` if there is no header: column names are published, so the first row's values would be, too."""
+def _require_header(names: Sequence[str], below: Records, name: str) -> None:
+    """Raise `TableError` if there is no header. Column names are published, so the first row would leak."""
     numbers = [cell for cell in names if is_number(cell)]
-    if below and 2 * len(numbers) >= sum(map(bool, names)) and not _count_up(numbers):
-        raise TableError(f"{name} has no line of names: write the columns' names above the rows")
+    if below and 2 * len(numbers) >= sum(map(bool, names)) and not _are_years_or_scale(numbers):
+        raise TableError(f"{name} has no header row: add a first line with the column names")
 
 
-def _count_up(cells: Sequence[str]) -> bool:
+def _are_years_or_scale(cells: Sequence[str]) -> bool:
     """Whether these are years, or a scale such as 0, 1, 2 or 400, 410, 420, 430, which are common column names."""
     if not cells or not all(cell.isdecimal() for cell in cells):
         return not cells
     values = [int(cell) for cell in cells]
     steps = {after - before for before, after in pairwise(values)}
-    # Four numbers at one distance are a scale, as wavelengths are; a person's values are not so even.
+    # Four or more evenly spaced numbers are a scale, such as wavelengths. Real measurements are rarely so regular.
     counted = values == [0] or steps == {1} or (len(values) > 3 and len(steps) == 1 and min(steps) > 0)
     return counted or all(1900 <= value <= 2100 for value in values)
 
@@ -229,14 +229,14 @@ def _are_units(record: Sequence[str], below: Records) -> bool:
     """Whether a record has words, and no number, in the columns that hold numbers below it."""
     below = [row for row in below if len(row) == len(record)]
     numeric = [at for at in range(len(record)) if _are_numbers([row[at] for row in below])]
-    there = [record[at] for at in numeric if record[at]]
-    words = [cell for cell in there if not is_gap(cell)]
-    if not there or any(map(is_number, words)):
+    filled = [record[at] for at in numeric if record[at]]
+    texts = [cell for cell in filled if not is_gap(cell)]
+    if not filled or any(map(is_number, texts)):
         return False
     if any(record[at] for at in range(len(record)) if at not in numeric):
-        return len(words) > 1
-    # Also dashes alone, which would be a row without any value.
-    return bool(words) or len(record) > 1
+        return len(texts) > 1
+    # A row of only dashes also counts, since it has no values.
+    return bool(texts) or len(record) > 1
 
 
 GAPS = frozenset(
@@ -244,17 +244,13 @@ GAPS = frozenset(
     | {"nan", "nil", "missing", "\\n", "k.a.", "nd", "n.d.", "#div/0!", "#value!", "#wert!", "#ref!", "#num!"}
     | {"<na>", "nat", "*", "k. a.", "#nv"}
 )
-"""Texts that mean "missing" in a column of numbers or dates, in lower case."""
+"""Lower-case markers for a missing value in a numeric or date column."""
 
 
 def is_gap(cell: str) -> bool:
-    """Whether a text in a column of numbers means "missing"."""
+    """Whether a cell of a numeric column is a missing-value marker."""
     return cell.casefold() in GAPS
 
 
 def _lines(count: int) -> str:
     return "1 line" if count == 1 else f"{count} lines"
-
-
-def _is(count: int) -> str:
-    return "is" if count == 1 else "are"

@@ -1,7 +1,7 @@
-"""Matches names and categories that are spelled slightly differently.
+"""Matches column names and categories whose spelling differs slightly.
 
-Case, Unicode composition and extra spaces are ignored, since programs change them unnoticed. If two names would then be
-the same, only an exact match counts.
+Case, Unicode normalization and extra spaces are ignored, because programs change them silently. If that makes two names
+collide, only an exact match counts.
 """
 
 import re
@@ -34,18 +34,18 @@ def match_categories(wanted: Sequence[str], found: Sequence[str]) -> dict[str, s
 
 def with_categories(cells: Any, categories: Sequence[str]) -> Any:
     """Text cells in which every match of a category has that category's spelling."""
-    packed = cells.dictionary_encode()
-    there = packed.dictionary.to_pylist()
-    spelled = match_categories(categories, [text for text in there if text is not None])
+    encoded = cells.dictionary_encode()
+    distinct = encoded.dictionary.to_pylist()
+    spelled = match_categories(categories, [text for text in distinct if text is not None])
     if all(old == new for old, new in spelled.items()):
         return cells
-    return pa.array([spelled.get(text, text) for text in there], pa.string()).take(packed.indices)
+    return pa.array([spelled.get(text, text) for text in distinct], pa.string()).take(encoded.indices)
 
 
 def category_patterns(categories: Sequence[str]) -> list[str]:
-    """For each category, an RE2 pattern of the raw cells that are read as it: for matching outside of Python.
+    """Return an RE2 pattern per category that matches the raw cells read as it, for use outside Python.
 
-    Of Unicode's compatibility forms it covers the category's own, and full-width ASCII.
+    Unicode compatibility forms are covered only for the category's own spelling and full-width ASCII.
     """
     spellings = Counter(map(_folded, categories))
     patterns = []
@@ -69,7 +69,7 @@ def padded(pattern: str) -> str:
 
 def literal(text: str) -> str:
     """An RE2 pattern of exactly this text."""
-    return "".join(one if one.isascii() and one.isalnum() else rf"\x{{{ord(one):x}}}" for one in text)
+    return "".join(char if char.isascii() and char.isalnum() else rf"\x{{{ord(char):x}}}" for char in text)
 
 
 def _any_spelling(text: str) -> str:
@@ -102,11 +102,11 @@ def _matched(
     wanted: Sequence[str], found: Sequence[str], folded: Callable[[str], str], *, one_each: bool = False
 ) -> dict[str, str]:
     exact = set(wanted) & set(found)
-    meant: dict[str, str | None] = {}
+    by_folded: dict[str, str | None] = {}
     for name in wanted:
-        meant[folded(name)] = None if folded(name) in meant else name
+        by_folded[folded(name)] = None if folded(name) in by_folded else name
     spelled = {name: name for name in found if name in exact}
-    others = {name: meant.get(folded(name)) for name in found if name not in exact}
+    others = {name: by_folded.get(folded(name)) for name in found if name not in exact}
     repeated = Counter(others.values())
     for name, new in others.items():
         if new is not None and not (one_each and (new in exact or repeated[new] > 1)):

@@ -1,7 +1,7 @@
-"""Finds out from all rows how a column writes numbers, dates and missing values, and rewrites them in standard form.
+"""Infers how each column formats numbers, dates and missing values, and rewrites the cells in standard form.
 
-Standard form is a decimal point, no thousands separators, and dates as 2024-01-31. A column whose cells are mostly text
-stays text. A few texts among numbers stay as they are, so that the caller can report them.
+Standard form is a decimal point, no thousands separators, and ISO 8601 dates. A column that is mostly text stays text.
+Stray text in a numeric column is left unchanged, so that the caller can report it.
 """
 
 import re
@@ -43,7 +43,7 @@ _SHAPES: Final = {
     "whole": "^[+-]?(0|[1-9][0-9]{0,17})$",
     # Postcodes and long keys, which would lose digits as numbers.
     "digits": "^(0[0-9]+|[0-9]{19,})$",
-    # 1.234 can be read in two ways.
+    # 1.234 is ambiguous.
     "point or thousands": "^[+-]?[1-9][0-9]{0,2}[.][0-9]{3}$",
     "comma or thousands": "^[+-]?[1-9][0-9]{0,2},[0-9]{3}$",
     "point": f"^[+-]?([0-9]+[.][0-9]*|[.][0-9]+|[0-9]+){_EXPONENT}$",
@@ -82,42 +82,42 @@ _POINT_NUMBER = (
     f"^[+-]?([0-9]{{1,3}}(,[0-9]{{2,3}})*([, '\u2019\u00a0\u2009\u202f][0-9]{{3}})+|[0-9]*)([.][0-9]*)?{_EXPONENT}$"
 )
 _FEW = 100
-"""So many cells are enough to decide that a column is text."""
+"""Number of cells that is enough to classify a column as text."""
 _ODD_MAX = 20
-"""Texts among numbers or dates that are kept in order to explain them."""
+"""Number of unparsable cells kept per column for diagnostics."""
 GAP_TEXTS: Final = tuple(
     sorted({text for gap in GAPS for text in (gap, gap.upper(), gap.title())} | {"NaN", "NaT", "k.A.", "k. A.", "N/a"})
 )
-"""Texts that mean "missing" among numbers and dates, and then may mean it in the file's text columns, too."""
+"""Missing-value markers in numeric and date columns. Once seen there, they may also apply to text columns."""
 _GAP_TEXTS = pa.array(GAP_TEXTS)
 DATABASE_GAPS: Final = frozenset({"NULL", "\\N", "#NULL!", "<NA>"})
-"""Databases and statistics programs write these in text columns, too."""
+"""Markers that databases and statistics programs also write in text columns."""
 
 
 @dataclass(frozen=True, slots=True)
 class Notation:
-    """How one column is written."""
+    """The format of one column."""
 
     type: str = "string"
     """As Arrow names it: `int64`, `double`, `bool`, `date32[day]`, `timestamp[us]`, `string` or `null`."""
     decimal: str | None = None
     """`.` or `,` if the numbers are not in standard form."""
     follows_others: bool = False
-    """Whether numbers such as 1.234 have a decimal point only because those in other columns do."""
+    """Whether the decimal point in numbers such as 1.234 was inferred from other columns."""
     day_order: str | None = None
     """`dmy`, `mdy` or `ymd` if the dates are not written as 2024-01-31."""
     is_untidy: bool = False
     """Whether `tidied` would change any cell."""
     gaps: Mapping[str, int] = field(default_factory=dict)
-    """Texts that mean "missing", and the first row that has each."""
+    """The missing-value markers seen, each with its first row."""
     unclear: str | None = None
-    """If the column can be read in two ways: what is ambiguous, and how to decide it."""
+    """For an ambiguous column, the ambiguity and how to resolve it."""
     odd: str | None = None
-    """If the column is text but looks like numbers or dates: why it is not taken for them."""
+    """For a text column that looks like numbers or dates, why it was not parsed."""
 
 
 class Survey:
-    """Looks at all rows of a table, a batch at a time."""
+    """Collects format statistics for a table, batch by batch."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._columns = {name: _Column() for name in names}
@@ -130,39 +130,41 @@ class Survey:
     def notations(
         self, read_as: ReadAs, texts: Mapping[str, Collection[str]], gaps: Collection[str] = ()
     ) -> dict[str, Notation]:
-        """How each column is written. An ambiguous column is read as the unambiguous ones are.
+        """Infer each column's format. Ambiguous columns follow the unambiguous ones.
 
-        `texts` names columns that are text whatever they look like, each with texts that never mean "missing". `gaps`
-        are texts that always mean it.
+        `texts` maps columns that must be read as text to values that never count as missing. `gaps` are markers that
+        always count as missing.
         """
         seen = {shape for column in self._columns.values() if not column.is_mostly_text for shape in column.shapes}
         decimal = read_as.decimal or _only([(".", seen & {*_BY_POINT}), (",", seen & {*_BY_COMMA})])
         day_first = read_as.day_first
         if day_first is None:
             day_first = _only([(True, seen & {"day, month"}), (False, seen & {"month, day"})])
-        found = {name: column.notation(decimal, day_first) for name, column in self._columns.items()}
-        # A text that means "missing" in a column of numbers means it in text columns, too. Words are an exception:
-        # ND may be North Dakota there, and NA may be Namibia.
+        notations = {name: column.notation(decimal, day_first) for name, column in self._columns.items()}
+        # A missing-value marker seen in a numeric column also applies to text columns, unless it is alphabetic: there,
+        # ND may be North Dakota and NA may be Namibia.
         proven = {
-            gap for name, column in self._columns.items() if not column.is_mostly_text for gap in found[name].gaps
+            gap for name, column in self._columns.items() if not column.is_mostly_text for gap in notations[name].gaps
         }
         certain = {*DATABASE_GAPS, *gaps, *(gap for gap in proven if not gap.isalpha())}
         for name, column in self._columns.items():
             if name in texts:
-                found[name] = Notation(is_untidy=found[name].is_untidy, gaps=found[name].gaps)
+                notations[name] = Notation(is_untidy=notations[name].is_untidy, gaps=notations[name].gaps)
             if name in texts or column.is_mostly_text:
                 values = {text.casefold() for text in texts.get(name, ())}
-                # Where all values are named, a text that is none of them and a gap elsewhere is one here.
+                # If the column's categories are known, alphabetic markers apply too, unless they are a category.
                 known = certain | proven if values else certain
                 here = {
-                    gap: row for gap, row in found[name].gaps.items() if gap in known and gap.casefold() not in values
+                    gap: row
+                    for gap, row in notations[name].gaps.items()
+                    if gap in known and gap.casefold() not in values
                 }
-                found[name] = replace(found[name], gaps=here)
-        return found
+                notations[name] = replace(notations[name], gaps=here)
+        return notations
 
 
 class _Column:
-    """What the cells of one column looked like so far."""
+    """Running format statistics for one column."""
 
     def __init__(self) -> None:
         self.shapes: Counter[str] = Counter()
@@ -172,7 +174,7 @@ class _Column:
         self._is_untidy = False
         self._has_clocks = False
         self._has_odd_clocks = False
-        """Whether a time is midnight, or not written as 08:15."""
+        """Whether any time is midnight or not in HH:MM form."""
         self._odd: list[tuple[int, str]] = []
         """(row, text) of the first cells that are neither numbers nor dates."""
         self._gaps: dict[str, int] = {}
@@ -196,7 +198,7 @@ class _Column:
         if self._gaps:
             gaps = pc.or_(gaps, pc.is_in(cells, value_set=pa.array(list(self._gaps))))
         if pc.any(gaps).as_py():
-            cells, rows = _without(cells, gaps, rows)
+            cells, rows = _drop_masked(cells, gaps, rows)
         if len(cells) and not self._is_plain(cells):
             self._tally(cells, rows)
 
@@ -219,8 +221,8 @@ class _Column:
             cells = tidied(cells)
         gaps = pc.is_in(cells, value_set=_GAP_TEXTS)
         self._note_gaps(cells, gaps, rows)
-        left, rows = _without(cells, pc.or_(gaps, cells.is_null()), rows)
-        # Try the shapes first that were most common so far: most cells of a column are alike.
+        left, rows = _drop_masked(cells, pc.or_(gaps, cells.is_null()), rows)
+        # Try the most frequent shapes first, since most cells of a column are alike.
         for shape in sorted(_SHAPES, key=lambda shape: -self.shapes[shape]):
             if not len(left):
                 return
@@ -231,7 +233,7 @@ class _Column:
                 self._first.setdefault(shape, int(rows[pc.index(fits, True).as_py()]))
                 if shape in _DAYS:
                     self._see_clocks(left.filter(fits))
-                left, rows = _without(left, fits, rows)
+                left, rows = _drop_masked(left, fits, rows)
         for row, text in zip(rows[: _ODD_MAX - len(self._odd)].tolist(), left[:_ODD_MAX].to_pylist(), strict=False):
             self._odd.append((row, text))
         self.shapes["text"] += len(left)
@@ -252,70 +254,70 @@ class _Column:
         """`decimal` and `day_first` come from the other columns or from the user."""
         if self._arrow_type is not None:
             return Notation(self._arrow_type)
-        found = Notation("null", is_untidy=self._is_untidy, gaps=self._gaps)
+        notation = Notation("null", is_untidy=self._is_untidy, gaps=self._gaps)
         if self.is_mostly_text:
-            return replace(found, type="string", odd=_common_cause([text for _, text in self._odd]))
+            return replace(notation, type="string", odd=_common_cause([text for _, text in self._odd]))
         values = self.shapes.total()
         if not values:
-            return found
-        if (days := sum(self.shapes[shape] for shape in _DAYS)) * 2 > values:
-            found = self._days(found, day_first)
+            return notation
+        if (matching := sum(self.shapes[shape] for shape in _DAYS)) * 2 > values:
+            notation = self._days(notation, day_first)
         elif self.shapes["truth"] * 2 > values:
-            days, found = self.shapes["truth"], replace(found, type="bool")
+            matching, notation = self.shapes["truth"], replace(notation, type="bool")
         else:
-            days, found = sum(self.shapes[shape] for shape in _NUMBERS), self._numbers(found, decimal)
-        return found if days == values else replace(found, type="string", odd=self._odd_words())
+            matching, notation = sum(self.shapes[shape] for shape in _NUMBERS), self._numbers(notation, decimal)
+        return notation if matching == values else replace(notation, type="string", odd=self._explain_mixed_types())
 
-    def _odd_words(self) -> str:
+    def _explain_mixed_types(self) -> str:
         """Explain which row keeps the column from having a single type."""
         if not self._odd:
-            return "it holds numbers, days and truths together"
+            return "it mixes numbers, dates or booleans"
         row, text = self._odd[0]
         cause = cause_of(text)
         return f"row {row} differs from most others" + (f" ({cause})" if cause else "")
 
-    def _numbers(self, found: Notation, decimal: str | None) -> Notation:
+    def _numbers(self, notation: Notation, decimal: str | None) -> Notation:
         shapes = {shape for shape in _NUMBERS if self.shapes[shape]}
         proven = {mark for mark, proof in ((".", _BY_POINT), (",", _BY_COMMA)) if shapes & {*proof}}
         # A column that has both decimal points and decimal commas is ambiguous, too.
         decimal = None if len(proven) == 2 else (*proven, decimal)[0]
-        two_ways = [shape for shape in _UNCLEAR if shape in shapes]
-        if decimal is None and two_ways:
-            row = min(self._first[shape] for shape in two_ways)
-            mark = "." if two_ways[0].startswith("point") else ","
-            found = replace(
-                found,
-                unclear=f"row {row} has a number such as 1{mark}234, which may be 1234 or a little more than 1: "
-                "say --read-as decimal-comma or --read-as decimal-point",
+        ambiguous = [shape for shape in _UNCLEAR if shape in shapes]
+        if decimal is None and ambiguous:
+            row = min(self._first[shape] for shape in ambiguous)
+            mark = "." if ambiguous[0].startswith("point") else ","
+            notation = replace(
+                notation,
+                unclear=f"row {row} has a number such as 1{mark}234, where '{mark}' may mark decimals or thousands: "
+                "pass --read-as decimal-comma or --read-as decimal-point",
             )
-        as_programs = {"whole", "digits", "point"} | ({"point or thousands"} if decimal == "." else set())
+        standard = {"whole", "digits", "point"} | ({"point or thousands"} if decimal == "." else set())
         thousands = {"point or thousands" if decimal == "," else "comma or thousands"}
         if "digits" in shapes and shapes <= {"whole", "digits"}:
-            return replace(found, type="string")
+            return replace(notation, type="string")
         return replace(
-            found,
+            notation,
             type="int64" if shapes <= {"whole", "digits"} | thousands else "double",
-            decimal=None if shapes <= as_programs else decimal or ".",
+            decimal=None if shapes <= standard else decimal or ".",
             follows_others=not proven and decimal == "." and "point or thousands" in shapes,
         )
 
-    def _days(self, found: Notation, day_first: bool | None) -> Notation:
+    def _days(self, notation: Notation, day_first: bool | None) -> Notation:
         shapes = {shape for shape in _DAYS if self.shapes[shape]}
         proven = {_DAY_ORDERS[shape] for shape in shapes if shape in _DAY_ORDERS}
-        told = set() if day_first is None else {"dmy" if day_first else "mdy"}
+        preferred = set() if day_first is None else {"dmy" if day_first else "mdy"}
         if len(proven) > 1:
-            return replace(found, type="string", odd="its days are written in different orders")
-        order = next(iter(proven or told)) if proven or told else None
+            return replace(notation, type="string", odd="its dates have inconsistent day, month and year order")
+        order = next(iter(proven or preferred)) if proven or preferred else None
         if order is None and "day or month first" in shapes:
             row = self._first["day or month first"]
-            found = replace(
-                found,
-                unclear=f"row {row} has a day as 01/02/2024, which may be in January or in February: "
-                "say --read-as day-first or --read-as month-first",
+            notation = replace(
+                notation,
+                unclear=f"row {row} has a date such as 01/02/2024, which may be in January or in February: "
+                "pass --read-as day-first or --read-as month-first",
             )
         if shapes == {"day"}:
             order = "ymd" if self._has_odd_clocks else None
-        return replace(found, type="timestamp[s]" if self._has_clocks else "date32[day]", day_order=order)
+        return replace(notation, type="timestamp[s]" if self._has_clocks else "date32[day]", day_order=order)
 
 
 def without_units(batch: Batch, units: Sequence[str]) -> Batch:
@@ -356,7 +358,7 @@ def _with_points(cells: Any, decimal: str) -> Any:
 
 
 def _with_years_first(cells: Any, order: str, *, has_clocks: bool) -> Any:
-    """Dates as 2024-01-31, followed by times as 08:15 unless all are midnight."""
+    """Rewrite dates as YYYY-MM-DD, followed by HH:MM unless all times are midnight."""
     digits = {"y": "[0-9]{4}", "m": "[0-9]{1,2}", "d": "[0-9]{1,2}"}
     days = "[./年月-]".join(f"(?P<{part}>{digits[part]})" for part in order)
     numbered = cells
@@ -372,7 +374,7 @@ def _with_years_first(cells: Any, order: str, *, has_clocks: bool) -> Any:
 
 
 def _in_24_hours(clocks: Any) -> Any:
-    """Times in 24-hour form, as 08:15."""
+    """Rewrite times in 24-hour HH:MM form."""
     clocks = pc.replace_substring_regex(clocks, "^[ T:]+", " ")
     clocks = pc.replace_substring_regex(clocks, "^ ([0-9]):", r" 0\1:")
     if pc.any(pc.match_substring_regex(clocks, "[Mm]$")).as_py():
@@ -389,7 +391,7 @@ def _two_digits(cells: Any) -> Any:
 
 
 def _only(choices: Sequence[tuple[Any, set[str]]]) -> Any:
-    """The only choice that has proof; None if no choice or both have."""
+    """Return the only choice with evidence, or None if neither or both have any."""
     proven = [choice for choice, proof in choices if proof]
     return proven[0] if len(proven) == 1 else None
 
@@ -397,21 +399,21 @@ def _only(choices: Sequence[tuple[Any, set[str]]]) -> Any:
 def _fits(cells: Any, type_: Any) -> bool:
     """Whether all cells are values of the type. A few are tried first, since a failed conversion is slow."""
     try:
-        for some in (cells[:1], cells[-1:], cells[:_FEW], cells):
-            found = some.cast(type_)
+        for sample in (cells[:1], cells[-1:], cells[:_FEW], cells):
+            values = sample.cast(type_)
     except pa.ArrowInvalid:
         return False
-    # The library also accepts `nan` and `inf` as numbers.
-    return type_ != pa.float64() or bool(pc.all(pc.is_finite(found)).as_py())
+    # pyarrow also accepts `nan` and `inf` as numbers.
+    return type_ != pa.float64() or bool(pc.all(pc.is_finite(values)).as_py())
 
 
 def _common_cause(texts: Sequence[str]) -> str | None:
-    """Why most texts of a column are not numbers, if they are numbers with the same few characters around them."""
+    """Return the usual reason why these cells aren't numbers, if most are numbers with a common prefix or suffix."""
     around = {re.sub("[0-9.,' ]+", "", text) for text in texts}
     cause, count = Counter(map(cause_of, texts)).most_common(1)[0] if texts else (None, 0)
     return cause if 2 * count > len(texts) >= 2 * len(around) else None
 
 
-def _without(cells: Any, found: Any, rows: Any) -> tuple[Any, Any]:
-    left = pc.invert(found)
-    return cells.filter(left), rows[left.to_numpy(zero_copy_only=False)]
+def _drop_masked(cells: Any, mask: Any, rows: Any) -> tuple[Any, Any]:
+    keep = pc.invert(mask)
+    return cells.filter(keep), rows[keep.to_numpy(zero_copy_only=False)]

@@ -1,4 +1,4 @@
-"""Reads Parquet files, whose columns have types. Each is returned in one Arrow type, whichever program wrote it."""
+"""Reads Parquet files, normalizing each column to one Arrow type regardless of the writer."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -19,11 +19,11 @@ _INDEX = "__index_level_0__"
 
 
 def read_parquet(source: TableSource) -> RawTable:
-    """The table in the file. Raises `TableError`."""
+    """Open a Parquet file. Raises `TableError`."""
     with _opened(source) as table:
         names = tuple(table.schema_arrow.names)
     index = _INDEX if _INDEX in names else None
-    notes = (f"the column {_INDEX} only counts the rows for pandas: it is skipped",) if index else ()
+    notes = (f"skipped the pandas index column {_INDEX}",) if index else ()
     return RawTable(names, lambda: _batches(source, names), notes, counter=index)
 
 
@@ -33,7 +33,7 @@ def _opened(source: TableSource) -> Iterator[Any]:
         try:
             table = parquet.ParquetFile(
                 pa.PythonFile(file, mode="r"),
-                # These two keep the library from loading whole columns or row groups into memory.
+                # These two keep pyarrow from loading whole columns or row groups into memory.
                 buffer_size=_BUFFER_BYTES,
                 pre_buffer=False,
                 # Spark's timestamps: in nanoseconds, the default, years outside 1677 to 2262 overflow silently.
@@ -41,7 +41,7 @@ def _opened(source: TableSource) -> Iterator[Any]:
                 page_checksum_verification=True,
             )
         except (pa.ArrowException, OSError, UnicodeDecodeError) as error:
-            raise TableError(f"{source.name} is no Parquet file: {_line(error)}") from error
+            raise TableError(f"{source.name} is not a valid Parquet file: {_line(error)}") from error
         with table:
             yield table
 
@@ -53,14 +53,14 @@ def _batches(source: TableSource, names: tuple[str, ...]) -> Iterator[Batch]:
         total = table.metadata.num_rows
         try:
             for cells in table.iter_batches(batch_size=size, use_threads=False):
-                # The library does not check that text is UTF-8.
+                # pyarrow does not check that text is UTF-8.
                 cells.validate(full=True)
                 rows = np.arange(count + 1, count + 1 + cells.num_rows, dtype=np.int64)
                 cells = pa.RecordBatch.from_arrays([normalized(column) for column in cells.columns], names=names)
                 count += cells.num_rows
                 yield Batch(rows, cells, (), source.size_bytes * count // max(1, total))
         except (pa.ArrowException, OSError, UnicodeDecodeError) as error:
-            # The library reports a damaged page as an OSError without a number; one with a number is the disk's.
+            # pyarrow reports a corrupt page as an OSError without an errno. One with an errno is a real I/O error.
             if isinstance(error, OSError) and error.errno is not None:
                 raise
             raise _damaged(source, count, _line(error)) from error

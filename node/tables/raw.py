@@ -1,4 +1,4 @@
-"""Types for rows as the file has them, in batches, before their cells are interpreted."""
+"""Types for batches of raw rows, before their cells are parsed."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -11,7 +11,7 @@ from node.tables.errors import TableError
 
 COLUMNS_MAX = 4_096
 BROKEN_MAX = 10_000
-"""With more unreadable rows than this, the file is refused."""
+"""A file with more unreadable rows than this is rejected."""
 BATCH_CELLS = 1 << 19
 
 Numbers = np.ndarray[tuple[int], np.dtype[np.int64]]
@@ -25,40 +25,40 @@ class BrokenRow:
     words: str
     """What is wrong, without quoting a value."""
     is_remark: bool = False
-    """Whether it has a single cell of text, as a note below a table has."""
+    """Whether the row is a single text cell, like a footnote."""
 
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """Some rows."""
+    """A batch of rows."""
 
     rows: Numbers
     """Each row's number in the table, from 1."""
     cells: Any
     """`pyarrow.RecordBatch`."""
     broken: tuple[BrokenRow, ...]
-    """Unreadable rows found since the batch before."""
+    """Unreadable rows found since the previous batch."""
     read_bytes: int
     """How much of the source has been read so far."""
 
 
 @dataclass(frozen=True, slots=True)
 class RawTable:
-    """A table whose rows can be read again and again."""
+    """A table whose rows can be iterated more than once."""
 
     names: tuple[str, ...]
     batches: Callable[[], Iterator[Batch]]
-    """Raises `TableError`, and what reading the source raises."""
+    """Raises `TableError`, and any error from reading the source."""
     notes: tuple[str, ...] = ()
-    """What was assumed and skipped, in words for the owner of the rows."""
+    """Notes for the user about what was assumed or skipped."""
     is_sheet: bool = False
-    """Whether people edit such files by hand: there may be empty rows, and sums and notes below the last one."""
+    """Whether the format is often edited by hand, and so may have empty rows, totals and footnotes."""
     unnamed: frozenset[str] = frozenset()
-    """Columns without a name in the file; these names were made up here."""
+    """Generated names of the columns that have none in the file."""
     counter: str | None = None
-    """The unnamed column that only numbers the rows, if there is one."""
+    """The unnamed index column, if any."""
     gaps: frozenset[str] = frozenset()
-    """Texts that also mean "missing" in text columns, as the file itself proves."""
+    """Missing-value markers that, judging by the file, also apply to text columns."""
 
 
 class BrokenRows:
@@ -74,8 +74,8 @@ class BrokenRows:
         self._count += 1
         if self._count > BROKEN_MAX:
             raise TableError(
-                f"{self._name} has more than {BROKEN_MAX} rows that cannot be read, the last one row {row.row} "
-                f"({row.words}): this is another kind of file"
+                f"{self._name} has more than {BROKEN_MAX} unreadable rows, such as row {row.row} "
+                f"({row.words}): check the file format"
             )
         self._waiting.append(row)
 
@@ -88,6 +88,6 @@ class BrokenRows:
 def text_batch(
     names: tuple[str, ...], rows: list[int], columns: list[list[str | None]], broken: BrokenRows, read_bytes: int
 ) -> Batch:
-    """Make a batch from columns of texts."""
+    """Build a batch from text columns."""
     cells = pa.RecordBatch.from_arrays([pa.array(column, pa.string()) for column in columns], names=names)
     return Batch(np.array(rows, dtype=np.int64), cells, broken.taken(), read_bytes)

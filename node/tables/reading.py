@@ -1,8 +1,8 @@
-"""Reads tables in batches of rows: text files, workbooks, JSON lines and Parquet files, from a disk or from the vault.
+"""Reads text files, workbooks, JSON Lines and Parquet files in batches, from disk or from the vault.
 
-The file is read twice: first to find out how it writes numbers, dates and missing values, then to return the rows in
-standard form. Cells that the file has as text stay text. Rows are numbered from 1, the first row below the header. An
-unreadable row is reported and left out, but keeps its number. Memory does not grow with the number of rows.
+Reading takes two passes: the first infers the format of numbers, dates and missing values, and the second yields the
+rows in standard form. Cells stored as text stay text. Rows are numbered from 1, starting below the header. An
+unreadable row is reported and skipped, but keeps its number. Memory use is independent of the row count.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -28,15 +28,15 @@ from node.tables.workbook import read_workbook
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """A table's columns, and its rows, which can be read once."""
+    """A table's columns and a single-use iterator over its rows."""
 
     names: tuple[str, ...]
     types: Mapping[str, str]
     """Arrow's name of each column's type, which fits all rows."""
     batches: Iterator[Batch]
-    """Raises `TableError`, and what reading the source raises."""
+    """Raises `TableError`, and any error from reading the source."""
     notes: tuple[str, ...]
-    """What was assumed, skipped or read as missing, in words for the owner of the rows."""
+    """Notes for the user about what was assumed, skipped or read as missing."""
     count: int
     """The number of rows, including unreadable ones."""
     broken: BrokenRow | None
@@ -51,17 +51,17 @@ def open_rows(
     only: bool = False,
     read_as: ReadAs = NOTHING_SAID,
 ) -> Rows:
-    """Open a table. Raises `TableError` if the file is no table, or if it can be read in two ways.
+    """Open a table. Raises `TableError` if the file is not a table or its format is ambiguous.
 
-    `columns` are the names that a schema or a job expects: a column whose name differs only in spelling gets theirs.
-    `texts` names those of them that are text whatever they look like, each with texts that never mean "missing". With
-    `only`, all other columns are left out, whatever is in them.
+    `columns` are the names that a schema or job expects; a column that differs only in spelling is renamed to match.
+    `texts` maps those that must be read as text to values that never count as missing. With `only`, all other columns
+    are ignored, whatever they contain.
     """
     table = _read(source, read_as)
     spelled = match_names(columns, table.names)
     wanted = [name for name in table.names if name != table.counter and (not only or name in spelled)]
     _require_columns(source.name, wanted, is_part=only)
-    seen = _look_at(table)
+    seen = _scan(table)
     named = {name: texts[new] for name, new in spelled.items() if new in texts}
     notations = seen.survey.notations(read_as, named, table.gaps)
     wanted = [name for name in wanted if name not in table.unnamed or notations[name].type != "null"]
@@ -70,10 +70,10 @@ def open_rows(
         raise TableError(f"{source.name}, {unclear[0]}")
     notes = [
         *table.notes,
-        *(f"column {old!r} is taken for {new!r}" for old, new in spelled.items() if old != new),
+        *(f"column {old!r} is read as {new!r}" for old, new in spelled.items() if old != new),
         *_notes(notations, wanted, read_as),
         # Callers that pass `columns` know the types and report each cell that does not fit.
-        *(f"column {name} is taken for text: {odd}" for name in wanted if (odd := notations[name].odd) and not columns),
+        *(f"column {name} is read as text: {odd}" for name in wanted if (odd := notations[name].odd) and not columns),
         *seen.notes,
     ]
     names = {name: spelled.get(name, name) for name in wanted}
@@ -83,7 +83,7 @@ def open_rows(
 
 
 def column_names(source: TableSource) -> tuple[str, ...]:
-    """The names of the columns, without a look at the rows. Raises `TableError`."""
+    """Return the column names without scanning the rows. Raises `TableError`."""
     table = _read(source, NOTHING_SAID)
     return tuple(name for name in table.names if name != table.counter)
 
@@ -112,23 +112,21 @@ def _require_columns(name: str, columns: Sequence[str], *, is_part: bool) -> Non
 
 
 def _notes(notations: Mapping[str, Notation], columns: Sequence[str], read_as: ReadAs) -> list[str]:
-    """Tell the owner of the rows which columns were not in standard form, and how they were read."""
-    found = []
-    for mark, words in ((",", "decimal commas"), (".", "decimal points, with a sign between thousands")):
+    """Describe the columns that were not in standard form and how they were read."""
+    notes = []
+    for mark, style in ((",", "decimal commas"), (".", "decimal points and thousands separators")):
         if named := [name for name in columns if notations[name].decimal == mark]:
-            found.append(f"numbers are read with {words} in {_listed(named)}")
+            notes.append(f"numbers are read with {style} in {_listed(named)}")
     if read_as.decimal is None and (named := [name for name in columns if notations[name].follows_others]):
-        found.append(
-            f"numbers such as 1.234 in {_listed(named)} are read with a decimal point, as other columns have one"
-        )
-    for order, words in (("dmy", "day first"), ("mdy", "month first")):
+        notes.append(f"numbers such as 1.234 in {_listed(named)} are read with a decimal point, like the other columns")
+    for order, style in (("dmy", "day first"), ("mdy", "month first")):
         if named := [name for name in columns if notations[name].day_order == order]:
-            found.append(f"days are read with the {words} in {_listed(named)}")
+            notes.append(f"dates are read with the {style} in {_listed(named)}")
     for name in columns:
         if gaps := notations[name].gaps:
             texts = ", ".join(map(repr, gaps))
-            found.append(f"{texts} in {name} is taken for a missing value (first in row {min(gaps.values())})")
-    return found
+            notes.append(f"{texts} in {name} is read as a missing value (first in row {min(gaps.values())})")
+    return notes
 
 
 def _listed(names: Sequence[str]) -> str:
@@ -136,8 +134,8 @@ def _listed(names: Sequence[str]) -> str:
 
 
 @dataclass(slots=True)
-class _Seen:
-    """What the first pass over all rows found."""
+class _Scan:
+    """The result of the first pass."""
 
     survey: Survey
     rows: int = 0
@@ -145,24 +143,24 @@ class _Seen:
     count: int = 0
     broken: BrokenRow | None = None
     last_row: int = 0
-    """The last row of the table. Below it there are only sums and notes."""
+    """The last data row. Only totals and footnotes follow it."""
     has_remarks: bool = False
     empty: list[int] = field(default_factory=list)
 
     @property
     def notes(self) -> list[str]:
-        found = [] if self.count else ["there is no row below the names of the columns"]
+        notes = [] if self.count else ["there are no rows below the header"]
         if self.empty:
-            rows = "1 row is" if len(self.empty) == 1 else f"{len(self.empty)} rows are"
-            found.append(f"{rows} skipped, being empty or the line of names again (the first is row {self.empty[0]})")
+            rows = "1 row that is" if len(self.empty) == 1 else f"{len(self.empty)} rows that are"
+            notes.append(f"skipped {rows} empty or a repeated header (first in row {self.empty[0]})")
         if self.has_remarks:
-            found.append(f"what stands below row {self.last_row} is skipped: a sum or a remark, and no row")
-        return found
+            notes.append(f"skipped the totals or footnotes below row {self.last_row}")
+        return notes
 
 
-def _look_at(table: RawTable) -> _Seen:
-    """Look at all rows. The last ones are held back until it is clear whether they are rows, or sums and notes."""
-    seen = _Seen(Survey(table.names))
+def _scan(table: RawTable) -> _Scan:
+    """Scan all rows, holding back the last few until it is clear whether they are data, totals or footnotes."""
+    seen = _Scan(Survey(table.names))
     held: Batch | None = None
     broken: list[BrokenRow] = []
     for batch in table.batches():
@@ -190,7 +188,7 @@ def _look_at(table: RawTable) -> _Seen:
 
 
 def _batches(
-    table: RawTable, notations: Mapping[str, Notation], names: Mapping[str, str], seen: _Seen
+    table: RawTable, notations: Mapping[str, Notation], names: Mapping[str, str], seen: _Scan
 ) -> Iterator[Batch]:
     places = [table.names.index(name) for name in names]
     batches = table.batches()

@@ -1,4 +1,4 @@
-"""Cuts a text file into pieces that end where a row ends. A row may have line breaks within quotes."""
+"""Splits a text file into pieces at row boundaries. A quoted cell may contain line breaks."""
 
 import re
 from collections.abc import Iterator
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from node.tables.errors import TableError
 
 ROW_BYTES_MAX = 64 << 20
-OPEN_QUOTE = "a quote is opened here that nothing closes, so the rows below it would be lost: close it"
+OPEN_QUOTE = "an unclosed quote would swallow the rows below it: close the quote"
 _QUOTED = re.compile(rb'(?:\A|(?<=[^"\w]))"(?:[^"]|"")*+("|\Z)')
 
 
@@ -31,7 +31,7 @@ def whole_rows(pieces: Iterator[tuple[bytes, int]], name: str) -> Iterator[tuple
 
 def _is_left_open(text: bytes) -> bool:
     """Whether a quoted cell runs to the end of the text without being closed."""
-    return text.count(b'"') % 2 == 1 and any(found[1] == b"" for found in _QUOTED.finditer(text))
+    return text.count(b'"') % 2 == 1 and any(match[1] == b"" for match in _QUOTED.finditer(text))
 
 
 def _last_end(text: bytes) -> int:
@@ -45,5 +45,5 @@ def _last_end(text: bytes) -> int:
         end = before
     if end or b"\n" not in text:
         return end
-    # A quote inside a text, as in 5" pipe, makes every later count odd.
+    # A stray quote inside a cell, as in 5" pipe, makes every later count odd.
     return 0 if _is_left_open(text) else text.rfind(b"\n") + 1

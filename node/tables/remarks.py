@@ -1,4 +1,4 @@
-"""Recognises what is not data in hand-edited tables: empty rows, and sums and notes below the last row."""
+"""Detects non-data rows in hand-edited tables: empty rows, and totals and footnotes at the end."""
 
 import re
 from collections.abc import Collection, Mapping, Sequence
@@ -12,9 +12,9 @@ from node.tables.layout import is_number
 from node.tables.raw import Batch
 
 _SUMMED_MIN = 3
-"""With fewer rows, a lone number below them is not taken for their sum."""
+"""Minimum number of rows above a lone number for it to count as their total."""
 LAST_ROWS = 8
-"""How many rows at the end are searched for sums and notes."""
+"""Number of trailing rows searched for totals and footnotes."""
 _SUMS = (
     "total",
     "sum",
@@ -42,7 +42,7 @@ def last_row(last: int, held: Batch, empty: Collection[int], remarks: Collection
     while (
         last in remarks
         or last in empty
-        or (last in cells and _is_below(cells[last], above_is_empty=last - 1 in empty))
+        or (last in cells and _is_footer(cells[last], above_is_empty=last - 1 in empty))
         or (last in cells and _is_sum(cells[last], [row for number, row in cells.items() if number < last]))
     ):
         last -= 1
@@ -51,10 +51,10 @@ def last_row(last: int, held: Batch, empty: Collection[int], remarks: Collection
 
 def _is_sum(row: Mapping[str, Any], above: Sequence[Mapping[str, Any]]) -> bool:
     """Whether a row has only one number, greater than any above it: a sum without a label."""
-    there = [name for name, value in row.items() if value is not None]
-    if len(there) != 1 or len(row) == 1:
+    filled = [name for name, value in row.items() if value is not None]
+    if len(filled) != 1 or len(row) == 1:
         return False
-    numbers = [_digits(other[there[0]]) for other in (row, *above)]
+    numbers = [_digits(other[filled[0]]) for other in (row, *above)]
     return len(above) >= _SUMMED_MIN and numbers[0] > max(numbers[1:])
 
 
@@ -64,7 +64,7 @@ def _digits(value: Any) -> int:
     return int(re.sub("[^0-9]", "", text)) if is_number(text) and not re.search("[.,][0-9]{1,2}$|[eE]", text) else 0
 
 
-def _is_below(row: Mapping[str, Any], *, above_is_empty: bool) -> bool:
+def _is_footer(row: Mapping[str, Any], *, above_is_empty: bool) -> bool:
     """Whether a row is labelled as a sum, or is a note below an empty row."""
     texts = [value for value in row.values() if value is not None]
     if len(row) == 1 or len(texts) == len(row) or not isinstance(texts[0], str):
@@ -73,9 +73,9 @@ def _is_below(row: Mapping[str, Any], *, above_is_empty: bool) -> bool:
 
 
 def without_empty_rows(batch: Batch) -> Batch:
-    """Remove rows that are no data: rows without any value, which spreadsheets save, and repeated headers.
+    """Remove empty rows, which spreadsheets save, and repeated headers, which concatenated files have.
 
-    Files that were joined have a header before each part. A table with a single column may have both kinds as data.
+    Single-column tables are left alone, because there both can be data.
     """
     columns, names = batch.cells.columns, batch.cells.schema.names
     if len(columns) == 1:

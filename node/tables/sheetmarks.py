@@ -1,4 +1,4 @@
-"""Finds merged cells and formulas without results in a sheet's XML, which the library doesn't report when streaming."""
+"""Finds merged cells and formulas without results in a sheet's XML, which openpyxl doesn't report when streaming."""
 
 import re
 import zipfile
@@ -44,40 +44,40 @@ class SheetMarks:
 
         Call it with each row's number and cells, in order.
         """
-        beginning: dict[int, list[Merged]] = defaultdict(list)
+        by_first_row: dict[int, list[Merged]] = defaultdict(list)
         for merged in self.merged:
-            beginning[merged.first].append(merged)
-        under_way: dict[int, tuple[int, str | None]] = {}
+            by_first_row[merged.first].append(merged)
+        active: dict[int, tuple[int, str | None]] = {}
 
         def filled(number: int, row: list[str | None]) -> list[str | None]:
-            for column, (last, value) in list(under_way.items()):
+            for column, (last, value) in list(active.items()):
                 if number > last:
-                    del under_way[column]
+                    del active[column]
                 else:
                     row += [None] * (column + 1 - len(row))
                     row[column] = value
-            for merged in beginning.get(number, ()):
+            for merged in by_first_row.get(number, ()):
                 if merged.column < len(row):
-                    under_way[merged.column] = merged.last, row[merged.column]
+                    active[merged.column] = merged.last, row[merged.column]
             return row
 
         return filled
 
 
 def find_marks(source: TableSource, sheet: Any) -> SheetMarks:
-    """Look through the sheet. Raises `TableError` for a formula whose result is not in the file."""
-    found: set[bytes] = set()
+    """Scan the sheet. Raises `TableError` for a formula with no cached result."""
+    ranges: set[bytes] = set()
     for text in _pieces(source, sheet):
         if (formula := _WITHOUT_RESULT.search(text)) is not None:
             raise TableError(
-                f"{source.name}, cell {formula[1].decode()} has a formula without its result: open the file in a "
+                f"{source.name}, cell {formula[1].decode()} has a formula with no saved result: open the file in a "
                 "spreadsheet program and save it there"
             )
-        found.update(_MERGED.findall(text))
-        if len(found) > _MERGED_MAX:
+        ranges.update(_MERGED.findall(text))
+        if len(ranges) > _MERGED_MAX:
             raise TableError(f"{source.name} has more than {_MERGED_MAX} merged cells: save the sheet as CSV")
     merged = []
-    for cells in found:
+    for cells in ranges:
         bounds: Any = range_boundaries(cells.decode())
         column, first, _, last = bounds
         if last > first:

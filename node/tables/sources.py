@@ -1,4 +1,4 @@
-"""Where a table's bytes come from, and which kind of file they are."""
+"""Table sources and file format detection."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ class TableSource:
 
 
 def file_source(path: Path) -> TableSource:
-    """A file as a source. Its kind follows from its first bytes, else from its name. Raises `TableError`."""
+    """Wrap a file as a source, detecting its format by magic bytes, then by extension. Raises `TableError`."""
     try:
         with path.open("rb") as file:
             first = file.read(4)
@@ -36,11 +36,11 @@ def file_source(path: Path) -> TableSource:
         raise TableError(f"cannot read {path}: {error.strerror}") from error
     if first == _OLD_WORKBOOK:
         raise TableError(
-            f"{path.name} is a workbook with a password, or of Excel 2003 or older: save it as .xlsx without a password"
+            f"{path.name} is password-protected or in Excel 97-2003 format: save it as .xlsx without a password"
         )
     if first.startswith(_GZIP):
-        raise TableError(f"{path.name} is compressed: unpack it first, as with gunzip")
+        raise TableError(f"{path.name} is compressed: decompress it first, for example with gunzip")
     kind = _MAGIC.get(first) or (TABLE_KINDS.get(path.suffix.lower()) if path.suffix else "csv")
     if kind is None:
-        raise TableError(f"{path} is no table: give a file that ends in {', '.join(TABLE_KINDS)}")
+        raise TableError(f"{path} is not a table: use a file that ends in {', '.join(TABLE_KINDS)}")
     return TableSource(path.name, kind, size, lambda: path.open("rb"))

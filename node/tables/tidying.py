@@ -20,7 +20,7 @@ _UNTIDY = f"^[{BLANKS}]|[{BLANKS}]$|[\u0300-\u036f\uff10-\uff19]|^\u2212"
 def is_untidy(cells: Any) -> bool:
     """Whether `tidied` would change any cell."""
     ends = (match(cells, blank) for match in (pc.starts_with, pc.ends_with) for blank in (" ", "\t", "\0"))
-    if any(pc.any(found).as_py() for found in ends):
+    if any(pc.any(mask).as_py() for mask in ends):
         return True
     if pc.all(pc.string_is_ascii(cells)).as_py() is not False:
         return False

@@ -1,4 +1,4 @@
-"""Converts cells to a schema's types, and tells missing values from wrong ones.
+"""Casts cells to a schema's types, distinguishing missing values from invalid ones.
 
 The same rules apply to schemas, conversions and training: true, yes and 1 are boolean; 63.0 is an integer; an empty
 cell, null and NaN are missing. `notation` has already rewritten decimal commas and the like.
@@ -28,7 +28,7 @@ _KINDS: Final = {
 }
 """The schema type for each of Arrow's type names."""
 _EXACT: Final = float(1 << 53)
-_TRUTHS: Final = (
+_TRUE_TEXTS: Final = (
     "true",
     "1",
     "1.0",
@@ -43,7 +43,7 @@ _TRUTHS: Final = (
     "vero",
     "\N{CJK UNIFIED IDEOGRAPH-662F}",
 )
-_LIES: Final = (
+_FALSE_TEXTS: Final = (
     "false",
     "0",
     "0.0",
@@ -56,9 +56,9 @@ _LIES: Final = (
     "falso",
     "\N{CJK UNIFIED IDEOGRAPH-5426}",
 )
-_TRUE: Final = pa.array(_TRUTHS)
-_BOOLEAN: Final = pa.array([*_TRUTHS, *_LIES])
-"""In the languages in which spreadsheets and people write them."""
+_TRUE: Final = pa.array(_TRUE_TEXTS)
+_BOOLEAN: Final = pa.array([*_TRUE_TEXTS, *_FALSE_TEXTS])
+"""Boolean spellings in several languages."""
 _INTEGER: Final = r"^-?[0-9]{1,18}(\.0+)?$"
 _NUMBER: Final = r"^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,3})?$"
 _CLOCK = r"([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9](\.[0-9]{1,6})?)?"
@@ -96,9 +96,9 @@ def plain(cells: Any) -> Any:
 
 
 def typed(kind: str, cells: Any) -> tuple[Any, Any]:
-    """Convert `plain` cells: (values of the type `ARROW[kind]`, null if missing or wrong; mask of the wrong ones)."""
+    """Cast `plain` cells to `ARROW[kind]`. Returns (values, null if missing or invalid; mask of invalid cells)."""
     if cells.type == ARROW[kind]:
-        return _finite(cells) if kind == "number" else (cells, _none(cells))
+        return _finite(cells) if kind == "number" else (cells, _all_false(cells))
     if pa.types.is_string(cells.type):
         return _from_text(kind, cells)
     return _from_typed(kind, cells)
@@ -160,99 +160,101 @@ def _any_match(cells: Any, pattern: str) -> bool:
     return bool(pc.any(pc.match_substring_regex(cells, pattern)).as_py())
 
 
-def _none(cells: Any) -> Any:
+def _all_false(cells: Any) -> Any:
     return pa.repeat(pa.scalar(False), len(cells))
 
 
-def _kept(cells: Any, good: Any) -> tuple[Any, Any]:
-    """(the cells with null in place of bad ones; mask of the bad ones that were not null)."""
+def _null_invalid(cells: Any, good: Any) -> tuple[Any, Any]:
+    """Return (the cells with invalid ones set to null, mask of the invalid ones that were not already null)."""
     good = pc.fill_null(good, False)
     wrong = pc.and_(pc.is_valid(cells), pc.invert(good))
     return pc.if_else(good, cells, pa.scalar(None, cells.type)), wrong
 
 
 def _finite(cells: Any) -> tuple[Any, Any]:
-    return _kept(cells, pc.is_finite(cells))
+    return _null_invalid(cells, pc.is_finite(cells))
 
 
 def _from_text(kind: str, cells: Any) -> tuple[Any, Any]:
     match kind:
         case "boolean":
             lower = pc.utf8_lower(cells)
-            kept, wrong = _kept(lower, pc.is_in(lower, value_set=_BOOLEAN))
+            kept, wrong = _null_invalid(lower, pc.is_in(lower, value_set=_BOOLEAN))
             truths = pc.is_in(kept, value_set=_TRUE)
             return pc.if_else(pc.is_valid(kept), truths, pa.scalar(None, pa.bool_())), wrong
         case "integer":
-            kept, wrong = _kept(cells, pc.match_substring_regex(cells, _INTEGER))
-            return _without(kept, ".", r"\.0+$").cast(pa.int64()), wrong
+            kept, wrong = _null_invalid(cells, pc.match_substring_regex(cells, _INTEGER))
+            return _remove_pattern(kept, ".", r"\.0+$").cast(pa.int64()), wrong
         case "number":
-            kept, wrong = _kept(cells, pc.match_substring_regex(cells, _NUMBER))
-            values, infinite = _finite(_without(kept, "+", r"^\+").cast(pa.float64()))
+            kept, wrong = _null_invalid(cells, pc.match_substring_regex(cells, _NUMBER))
+            values, infinite = _finite(_remove_pattern(kept, "+", r"^\+").cast(pa.float64()))
             return values, pc.or_(wrong, infinite)
         case "date":
-            kept, wrong = _kept(cells, _is_day(cells))
+            kept, wrong = _null_invalid(cells, _is_date(cells))
             return kept.cast(pa.date32()), wrong
         case "time":
             days = pc.utf8_slice_codeunits(cells, 0, 10)
-            # A day alone is its midnight.
-            cells = pc.if_else(_is_day(cells), pc.binary_join_element_wise(cells, "00:00", " "), cells)
-            kept, wrong = _kept(cells, pc.and_(pc.match_substring_regex(cells, _TIME), _is_day(days)))
+            # A date without a time means midnight.
+            cells = pc.if_else(_is_date(cells), pc.binary_join_element_wise(cells, "00:00", " "), cells)
+            kept, wrong = _null_invalid(cells, pc.and_(pc.match_substring_regex(cells, _TIME), _is_date(days)))
             zoned = pc.fill_null(pc.match_substring_regex(kept, f"{_ZONE}$"), True)
             return pc.if_else(zoned, kept, pc.binary_join_element_wise(kept, "Z", "")).cast(ARROW["time"]), wrong
         case _:
-            return cells, _none(cells)
+            return cells, _all_false(cells)
 
 
-def _without(cells: Any, sign: str, pattern: str) -> Any:
-    """The texts without what matches; most columns have no such sign, and a search for it is ten times as fast."""
-    found = pc.any(pc.match_substring(cells, sign)).as_py()
-    return pc.replace_substring_regex(cells, pattern, "") if found else cells
+def _remove_pattern(cells: Any, sign: str, pattern: str) -> Any:
+    """Remove `pattern`. Searches for `sign` first, which is ten times faster and usually finds nothing."""
+    has_sign = pc.any(pc.match_substring(cells, sign)).as_py()
+    return pc.replace_substring_regex(cells, pattern, "") if has_sign else cells
 
 
-def _is_day(cells: Any) -> Any:
-    """Whether the text is a day of the calendar; the library reads 30 February as 2 March."""
+def _is_date(cells: Any) -> Any:
+    """Whether each cell is a valid calendar date. pyarrow alone would parse 30 February as 2 March."""
     days = pc.strptime(cells, "%Y-%m-%d", "s", error_is_null=True)
     return pc.fill_null(pc.equal(days.cast(pa.date32()).cast(pa.string()), cells), False)
 
 
 def _from_typed(kind: str, cells: Any) -> tuple[Any, Any]:
-    """Cells of a Parquet file that have another type than the schema's."""
+    """Cast Parquet cells whose type differs from the schema's."""
     type_ = cells.type
     numeric = pa.types.is_integer(type_) or pa.types.is_floating(type_) or pa.types.is_decimal(type_)
     if kind == "text" and (numeric or pa.types.is_boolean(type_) or pa.types.is_temporal(type_)):
-        return as_text(cells), _none(cells)
+        return as_text(cells), _all_false(cells)
     if kind == "number" and numeric:
         return _finite(cells.cast(pa.float64(), safe=False))
     if kind in ("integer", "boolean") and (numeric or pa.types.is_boolean(type_)):
-        return _whole(kind, cells)
+        return _cast_integral(kind, cells)
     if kind == "time" and (pa.types.is_timestamp(type_) or pa.types.is_date(type_)):
         moments = cells.cast(pa.timestamp("us"), safe=False) if pa.types.is_date(type_) else cells
-        return moments.cast(ARROW["time"], safe=False), _none(cells)
+        return moments.cast(ARROW["time"], safe=False), _all_false(cells)
     if kind == "date" and pa.types.is_date(type_):
-        return cells.cast(pa.date32()), _none(cells)
+        return cells.cast(pa.date32()), _all_false(cells)
     if kind == "date" and pa.types.is_timestamp(type_) and type_.tz is None:
-        # Programs without a type for days keep them as midnights.
-        kept, wrong = _kept(cells, pc.equal(cells, pc.floor_temporal(cells, unit="day")))
+        # Programs without a date type store dates as midnight timestamps.
+        kept, wrong = _null_invalid(cells, pc.equal(cells, pc.floor_temporal(cells, unit="day")))
         return kept.cast(pa.date32()), wrong
     return pa.nulls(len(cells), ARROW[kind]), pc.is_valid(cells)
 
 
-def _whole(kind: str, cells: Any) -> tuple[Any, Any]:
+def _cast_integral(kind: str, cells: Any) -> tuple[Any, Any]:
     if pa.types.is_boolean(cells.type):
-        return cells.cast(pa.int64()), _none(cells)
+        return cells.cast(pa.int64()), _all_false(cells)
     if pa.types.is_floating(cells.type):
         cells = cells.cast(pa.float64())
         whole = pc.and_(pc.equal(cells, pc.floor(cells)), pc.less_equal(pc.abs(cells), _EXACT))
-        cells, wrong = _kept(cells, whole)
+        cells, wrong = _null_invalid(cells, whole)
     elif pa.types.is_decimal(cells.type):
-        # Databases export long keys so; as floats they would lose their last digits.
+        # Databases export long keys as decimals, which would lose their last digits as floats.
         is_short = pc.less(pc.abs(cells.cast(pa.float64())), float(1 << 63))
-        cells, wrong = _kept(cells, pc.and_(pc.equal(cells, pc.trunc(cells)), is_short))
+        cells, wrong = _null_invalid(cells, pc.and_(pc.equal(cells, pc.trunc(cells)), is_short))
     else:
         limit = pa.scalar((1 << 63) - 1, pa.uint64()) if pa.types.is_uint64(cells.type) else None
-        cells, wrong = _kept(cells, pc.less_equal(cells, limit)) if limit is not None else (cells, _none(cells))
+        cells, wrong = (
+            _null_invalid(cells, pc.less_equal(cells, limit)) if limit is not None else (cells, _all_false(cells))
+        )
     values = cells.cast(pa.int64())
     if kind == "integer":
         return values, wrong
-    kept, other = _kept(values, pc.and_(pc.greater_equal(values, 0), pc.less_equal(values, 1)))
+    kept, other = _null_invalid(values, pc.and_(pc.greater_equal(values, 0), pc.less_equal(values, 1)))
     return kept.cast(pa.bool_()), pc.or_(wrong, other)

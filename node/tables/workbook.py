@@ -21,14 +21,14 @@ from node.tables.sources import TableSource
 from node.tables.tidying import BLANKS
 
 _BROKEN = (InvalidFileException, zipfile.BadZipFile, LookupError, ValueError, OSError, AttributeError, SyntaxError)
-"""What the library raises for a file that it cannot read; `SyntaxError` comes from its XML parser."""
+"""What openpyxl raises for an unreadable file; `SyntaxError` comes from its XML parser."""
 
 
 def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
-    """The table in the sheet. Raises `TableError`."""
+    """Open a sheet of a workbook. Raises `TableError`."""
     with _opened(source) as book:
         sheet = _find_sheet(source, book, read_as.sheet)
-        others = len(book.worksheets) > 1
+        has_other_sheets = len(book.worksheets) > 1
         marks = find_marks(source, sheet)
         records = _sample(sheet, marks)
     name = sheet.title
@@ -42,16 +42,16 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
         with _opened(source) as book:
             rows = islice(_texts(book[name], marks), layout.rows_at, None)
             first = 1
-            while some := list(islice(rows, size)):
-                padded = ((row + [None] * width)[:width] for row in some)
+            while chunk := list(islice(rows, size)):
+                padded = ((row + [None] * width)[:width] for row in chunk)
                 columns = [list(column) for column in zip(*padded, strict=True)]
-                numbers = list(range(first, first + len(some)))
-                first += len(some)
+                numbers = list(range(first, first + len(chunk)))
+                first += len(chunk)
                 yield text_batch(names, numbers, columns, nothing_broken, 0)
 
-    notes = [f"the sheet {name!r} is read: --read-as sheet=NAME takes another"] if others else []
+    notes = [f"reading sheet {name!r}: use --read-as sheet=NAME to choose another"] if has_other_sheets else []
     if any(merged.first > layout.names_at + 1 for merged in marks.merged):
-        notes.append("cells that are merged over several rows count for each of them")
+        notes.append("the value of a merged cell is repeated in each row that it spans")
     return RawTable(
         names, batches, (*notes, *layout.notes), is_sheet=True, unnamed=layout.unnamed, counter=layout.counter
     )
@@ -60,13 +60,13 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
 @contextmanager
 def _opened(source: TableSource) -> Iterator[Any]:
     with source.open() as file, warnings.catch_warnings():
-        # The library warns about styles and extensions that do not affect the cells.
+        # openpyxl warns about styles and extensions that do not affect the cells.
         warnings.simplefilter("ignore")
         try:
             book = load_workbook(file, read_only=True, data_only=True)
         except _BROKEN as error:
             raise TableError(
-                f"{source.name} is no Excel workbook that can be read: save it as .xlsx anew, or "
+                f"{source.name} is not a readable Excel workbook: save it again as .xlsx, or "
                 "unpack it if it is a ZIP file"
             ) from error
         try:
@@ -81,12 +81,12 @@ def _opened(source: TableSource) -> Iterator[Any]:
 def _find_sheet(source: TableSource, book: Any, name: str | None) -> Any:
     names = [sheet.title for sheet in book.worksheets]
     if not names or (name is not None and name not in names):
-        raise TableError(f"{source.name} has no sheet {name or 'with cells'!r}, but: {', '.join(names)}")
+        raise TableError(f"{source.name} has no sheet {name or 'with cells'!r}; its sheets are: {', '.join(names)}")
     if name is not None:
         return book[name]
-    seen = [sheet for sheet in book.worksheets if sheet.sheet_state == "visible"] or book.worksheets
+    visible = [sheet for sheet in book.worksheets if sheet.sheet_state == "visible"] or book.worksheets
     # The first sheet may be a description of the others.
-    return next((sheet for sheet in seen if len(seen) == 1 or _has_columns(sheet)), seen[0])
+    return next((sheet for sheet in visible if len(visible) == 1 or _has_columns(sheet)), visible[0])
 
 
 def _has_columns(sheet: Any) -> bool:

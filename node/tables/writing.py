@@ -1,7 +1,7 @@
-"""Writes tables to a new file: CSV, Parquet, JSON lines or an Excel workbook, by the ending of its name.
+"""Writes a table to a new CSV, Parquet, JSON Lines or Excel file, chosen by extension.
 
-The file appears under its name only when all of it is written and synced; after a failure there is none. Only its owner
-can read it, since it holds rows. Spreadsheets do not evaluate any of its text as a formula.
+The file appears atomically once it is fully written and synced; a failure leaves no file. It is readable only by its
+owner. Text is escaped so that spreadsheets do not evaluate it as a formula.
 """
 
 import io
@@ -42,7 +42,7 @@ class TableWriter(Protocol):
         ...
 
     def finish(self) -> None:
-        """Write what is left."""
+        """Flush any buffered output."""
         ...
 
 
@@ -54,9 +54,9 @@ def open_writer(path: Path, *, escape: bool = True) -> Iterator[TableWriter]:
     """
     kind = TABLE_KINDS.get(path.suffix.lower())
     if kind is None:
-        raise TableError(f"{path} is no name for a table: it must end in {', '.join(TABLE_KINDS)}")
+        raise TableError(f"{path} has an unsupported extension: it must end in {', '.join(TABLE_KINDS)}")
     if path.exists():
-        raise TableError(f"{path} exists already and is not overwritten: choose another name")
+        raise TableError(f"{path} already exists: choose another name")
     with draft_of(path) as file:
         writer = _writer(path, kind, file, escape=escape)
         try:
@@ -98,8 +98,10 @@ class _CsvWriter(TableWriter):
             self._write(cells)
         except (pa.ArrowNotImplementedError, pa.ArrowInvalid) as error:
             # Parquet files can hold lists, structs and bytes, which CSV cannot.
-            words = str(error).splitlines()[0]
-            raise TableError(f"a column has no form in CSV ({words}): drop it, or write a Parquet file") from error
+            reason = str(error).splitlines()[0]
+            raise TableError(
+                f"a column cannot be written as CSV ({reason}): drop it, or write a Parquet file"
+            ) from error
 
     def finish(self) -> None:
         pass
@@ -115,7 +117,7 @@ class _CsvWriter(TableWriter):
 
     def _write(self, cells: Any) -> None:
         cells = pa.RecordBatch.from_arrays([self._column(column) for column in cells.columns], names=cells.schema.names)
-        # The library quotes every text or none, so quote only if some text needs it.
+        # pyarrow quotes all text or none, so enable quoting only if some cell needs it.
         texts = [column for column in cells.columns if pa.types.is_string(column.type)]
         quoted = any(pc.any(pc.match_substring_regex(column, _STRUCTURAL)).as_py() for column in texts)
         if cells.num_columns == 1:
@@ -160,7 +162,7 @@ class _JsonLinesWriter(TableWriter):
 
 
 class _WorkbookWriter(TableWriter):
-    """Writes an Excel sheet. The library keeps the rows in a temporary file until `finish`."""
+    """Writes an Excel sheet. openpyxl buffers the rows in a temporary file until `finish`."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
@@ -180,7 +182,7 @@ class _WorkbookWriter(TableWriter):
     def _append(self, row: Sequence[Any]) -> None:
         self._rows += 1
         if self._rows > SHEET_ROWS_MAX:
-            raise TableError(f"a sheet has room for {SHEET_ROWS_MAX} rows: write a CSV or Parquet file")
+            raise TableError(f"an Excel sheet holds at most {SHEET_ROWS_MAX} rows: write a CSV or Parquet file")
         self._sheet.append([excel_cell(self._sheet, value) for value in row])
 
 

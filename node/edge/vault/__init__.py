@@ -1,4 +1,4 @@
-"""Stores data sets encrypted, an organisation's own and those received from others. Begin with `vault`."""
+"""Encrypted storage for a member's own and received data sets. The entry point is `vault.Vault`."""
 
 from node.edge.vault.arrivals import Arrival, Arrivals, Copies, Copy, Envelopes
 from node.edge.vault.chunks import chunk_digest, chunks_root, sealed_bytes_max

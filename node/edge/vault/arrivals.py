@@ -1,7 +1,7 @@
-"""Stores what this member exchanges with others: data sets that it fetches, copies that it keeps, and envelopes.
+"""On-disk state of data exchange: downloads in progress, replicas held for others, and key envelopes.
 
-Envelopes contain the encrypted keys of data sets: of own ones for other members, and of others' for this member. All
-are small files, which are replaced atomically. The daemon uses this module on worker threads.
+An envelope holds a data set's key, encrypted for one recipient. Everything here is a small file that is replaced
+atomically. The daemon uses this module on worker threads.
 """
 
 from collections.abc import Callable, Sequence
@@ -18,22 +18,22 @@ from node.edge.vault.records import CHUNKS_MAX, RECORD_BYTES_MAX, WriteFile
 from node.edge.vault.vault import CHUNKS, RECEIVED
 
 ARRIVALS_MAX = 256
-"""The maximum number of data sets that are being fetched, including those whose fetch was stopped."""
+"""Maximum number of downloads, including stopped ones."""
 ARRIVAL_BYTES_MAX = 1 << 20
 ENVELOPES_MAX = 1_024
-"""Without a limit, a member could fill the disk by requests that a contract grants and that it then cancels."""
+"""Without a limit, a member could fill the disk by repeatedly making and cancelling auto-granted requests."""
 
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """A data set that is being fetched. A restarted daemon continues from this."""
+    """A download in progress, persisted so that it resumes after a restart."""
 
     fetch: Digest
     basis: Digest
     data: str
     version: int
     operation: str
-    """What the data may be used for; empty if for anything."""
+    """The permitted use of the data; empty if unrestricted."""
     envelope: bytes = b""
     """The encoded envelope from the owner; empty until it arrives."""
     stopped: str = ""
@@ -41,9 +41,9 @@ class Arrival:
 
 
 class Arrivals:
-    """The data sets that are being fetched into a vault. Create only one object for a vault at a time.
+    """A vault's downloads in progress. Create only one instance per vault at a time.
 
-    Keeps a list in memory, because it is needed after every block. All methods but `all` access the disk.
+    The list is cached in memory because it is read after every block. Every method except `all` accesses the disk.
     """
 
     def __init__(self, vault: Path, write: WriteFile) -> None:
@@ -51,21 +51,21 @@ class Arrivals:
         self._folder = vault / RECEIVED / "under-way"
         self._write = write
         paths = sorted(self._folder.glob("*.arrival"), key=lambda path: path.stat().st_mtime_ns)
-        self._known = {path.stem: found for path in paths if (found := _arrival(path)) is not None}
+        self._known = {path.stem: download for path in paths if (download := _arrival(path)) is not None}
 
     def all(self) -> list[Arrival]:
         """All fetches, sorted by id."""
-        return [found for _, found in sorted(self._known.items())]
+        return [download for _, download in sorted(self._known.items())]
 
     def keep(self, arrival: Arrival) -> None:
         """Write or replace a fetch. Raises `OSError`, and `VaultError` if there are too many."""
         path = self._path(arrival.fetch)
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         if path.stem not in self._known and len(self._known) >= ARRIVALS_MAX:
-            # A stopped fetch without chunks can be deleted. It only tells the operator why it was stopped.
-            over = (known for known in self._known.values() if known.stopped and not self.digests(known.fetch))
-            if (oldest := next(over, None)) is None:
-                raise VaultError(f"{ARRIVALS_MAX} data sets are on their way already: wait until some are here")
+            # Evict a stopped download that has no chunks. Its record only holds the reason it stopped.
+            evictable = (known for known in self._known.values() if known.stopped and not self.digests(known.fetch))
+            if (oldest := next(evictable, None)) is None:
+                raise VaultError(f"{ARRIVALS_MAX} downloads are already in progress: wait for one to finish")
             self.forget(oldest.fetch)
         self._write(path, encode(arrival))
         self._known[path.stem] = arrival
@@ -105,7 +105,7 @@ def _arrival(path: Path) -> Arrival | None:
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """A copy of another member's data set that this member keeps."""
+    """A replica of another member's data set."""
 
     data: str
     version: int
@@ -115,10 +115,10 @@ class Copy:
 
 
 class Copies:
-    """The copies that a member keeps for others. Create only one object for a vault at a time.
+    """The replicas that a member holds for others. Create only one instance per vault at a time.
 
-    Keeps a list in memory, because it is needed after every block. All methods but `all`, `files_bytes` and
-    `all_in_part` access the disk.
+    The list is cached in memory because it is read after every block. Every method except `all`, `files_bytes` and
+    `all_in_part` accesses the disk.
     """
 
     def __init__(self, vault: Path, write: WriteFile) -> None:
@@ -128,7 +128,7 @@ class Copies:
         self._known = {_copy_at(path): self._files_bytes(path) for path in self._folder.glob("sets/*/*/*.chunks")}
         self._in_part = {_copy_at(path) for path in self._folder.glob("sets/*/*/*.part")}
         self._lists = Lock()
-        """Protects the lists of chunks: to delete one copy, all others' lists are needed."""
+        """Guards the chunk lists, because deleting one replica reads the lists of all the others."""
 
     @property
     def place(self) -> str:
@@ -171,7 +171,7 @@ class Copies:
         return sorted(self._known)
 
     def files_bytes(self, data: str, version: int) -> int:
-        """The size of the chunk with the list of files, which is not in the data set's description on the ledger."""
+        """The size of the manifest chunk, which the data set's description on the ledger does not include."""
         return self._known[data, version]
 
     def all_in_part(self) -> list[tuple[str, int]]:
@@ -190,7 +190,7 @@ class Copies:
             # Two data sets can have the same chunks, because a member can register data that it received as its own.
             paths = [path for path in self._folder.glob("sets/*/*/*") if path.suffix in (".chunks", ".part")]
             others = (path for path in paths if _copy_at(path) != (data, version))
-            for digest in _listed(base.with_suffix(".part")).difference(*map(_listed, others)):
+            for digest in _read_chunk_list(base.with_suffix(".part")).difference(*map(_read_chunk_list, others)):
                 sweep(digest)
         self.forget(data, version)
 
@@ -213,7 +213,7 @@ class Copies:
 
     def _base(self, data: str, version: int) -> Path:
         owner = data_owner(data)
-        assert owner is not None, "the ledger knows no other names"
+        assert owner is not None, "data set names on the ledger always have an owner"
         return self._folder / "sets" / owner / data.partition("/")[2] / f"{version:08}"
 
 
@@ -221,8 +221,8 @@ def _copy_at(path: Path) -> tuple[str, int]:
     return f"{path.parent.parent.name}/{path.parent.name}", int(path.stem)
 
 
-def _listed(path: Path) -> set[Digest]:
-    """The digests in a list of chunks. If the file was cut off, returns the complete ones."""
+def _read_chunk_list(path: Path) -> set[Digest]:
+    """Read the digests in a chunk list, ignoring a truncated last entry."""
     raw = path.read_bytes()
     return set(split_digests(raw[: len(raw) // 32 * 32]))
 

@@ -1,9 +1,9 @@
 """Compresses and encrypts the chunks of data sets.
 
-Each version of a data set has its own AES-256-GCM key, and the nonce is the chunk's index. No nonce is used twice with
-a key, because a new attempt to add data also uses a new key. The encryption is bound to the data set, the version, the
-index, and whether the chunk is the last one. So chunks cannot be swapped, moved to another data set, or removed at the
-end. Chunk 0 is the manifest, the list of files; the data begin at chunk 1.
+Each version of a data set has its own AES-256-GCM key, and the nonce is the chunk's index. Nonces are never reused,
+because a retried add also gets a new key. The associated data holds the data set, version, index and a last-chunk flag,
+so chunks cannot be reordered, moved to another data set or truncated. Chunk 0 is the manifest (the list of files); the
+data starts at chunk 1.
 """
 
 import hashlib
@@ -19,15 +19,15 @@ from node.base.crypto import merkle_root
 from node.base.types import Digest
 
 CHUNK_BYTES = (2 << 20) - 4096 - 17
-"""How many bytes of data a chunk contains; the last one may have fewer. Encrypted, a chunk fits in one frame of the
-transport, and an uncompressed one fills whole disk blocks."""
+"""Plaintext bytes per chunk; the last chunk may be shorter. Chosen so that an encrypted chunk fits in one transport
+frame, and an uncompressed one fills whole disk blocks.
+"""
 SEALED_BYTES_MAX = 2 << 20
 MANIFEST_BYTES_MAX = 64 << 20
 COMPRESSION_LEVEL = 1
 """The fastest level, so that compression keeps up with the disk."""
 SAMPLE_BYTES = 32 << 10
-"""So many bytes from the middle of a chunk are compressed first. If they don't get smaller, the chunk is not
-compressed."""
+"""Size of the trial sample from the middle of a chunk. If it doesn't compress, the chunk is stored uncompressed."""
 
 _PLAIN, _ZSTANDARD = b"\x00", b"\x01"
 _TAG_BYTES = 16
@@ -35,7 +35,7 @@ _TAG_BYTES = 16
 
 @dataclass(frozen=True, slots=True)
 class ChunkPosition:
-    """The position of a chunk, to which its encryption is bound."""
+    """A chunk's position, authenticated as associated data."""
 
     data: str
     """`owner/name`."""
@@ -50,18 +50,18 @@ class ChunkRefused(ValueError):
 
 
 class ChunkBuffer:
-    """Memory for encrypting chunks one by one. Allocating it for each would take longer than encrypting."""
+    """Reusable buffers for encrypting chunks. Allocating per chunk would take longer than encrypting."""
 
     def __init__(self) -> None:
         self._body = memoryview(bytearray(len(_PLAIN) + CHUNK_BYTES))
-        """What is encrypted if the chunk is not compressed: a byte for the type, then the data."""
+        """The plaintext of an uncompressed chunk: a type byte, then the data."""
         self._body[: len(_PLAIN)] = _PLAIN
         self._sealed = memoryview(bytearray(SEALED_BYTES_MAX))
         self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
 
     @property
     def room(self) -> memoryview:
-        """Where the caller must put the data."""
+        """The buffer that the caller fills with data."""
         return self._body[len(_PLAIN) :]
 
     def seal(self, key: AESGCM, position: ChunkPosition, count: int) -> memoryview:
@@ -69,26 +69,26 @@ class ChunkBuffer:
         packed = _compressed(self._compressor, self.room[:count])
         body = self._body[: len(_PLAIN) + count] if packed is None else _ZSTANDARD + packed
         sealed = self._sealed[: len(body) + _TAG_BYTES]
-        key.encrypt_into(_nonce(position), body, _bound_to(position), sealed)
+        key.encrypt_into(_nonce(position), body, _associated_data(position), sealed)
         return sealed
 
 
 def seal_chunk(key: AESGCM, position: ChunkPosition, plain: bytes) -> bytes:
-    """Compress the data if that makes them smaller, and encrypt them."""
+    """Compress the data if that makes it smaller, then encrypt it."""
     packed = _compressed(zstandard.ZstdCompressor(level=COMPRESSION_LEVEL), plain)
     body = _PLAIN + plain if packed is None else _ZSTANDARD + packed
-    return key.encrypt(_nonce(position), body, _bound_to(position))
+    return key.encrypt(_nonce(position), body, _associated_data(position))
 
 
 def open_chunk(key: AESGCM, position: ChunkPosition, sealed: bytes, bytes_max: int = CHUNK_BYTES) -> bytes:
     """Decrypt a chunk. Raises `ChunkRefused`, also if it has more than `bytes_max` bytes."""
     if not _TAG_BYTES < len(sealed) <= bytes_max + _TAG_BYTES + 1:
-        raise ChunkRefused(f"it has {len(sealed)} bytes, which no chunk has")
+        raise ChunkRefused(f"invalid chunk size of {len(sealed)} bytes")
     try:
-        body = key.decrypt(_nonce(position), sealed, _bound_to(position))
+        body = key.decrypt(_nonce(position), sealed, _associated_data(position))
     except InvalidTag as error:
-        raise ChunkRefused("it was changed, or is the chunk of another place, version or key") from error
-    return _unpacked(body, bytes_max)
+        raise ChunkRefused("it was modified, or belongs to another position, version or key") from error
+    return _decompress(body, bytes_max)
 
 
 def sealed_bytes_max(index: int) -> int:
@@ -97,17 +97,17 @@ def sealed_bytes_max(index: int) -> int:
 
 
 def chunk_digest(sealed: bytes | memoryview) -> Digest:
-    """The BLAKE3 hash of an encrypted chunk, by which it is stored. It takes a quarter of the time of SHA-256."""
+    """The BLAKE3 hash that names an encrypted chunk. BLAKE3 is about four times as fast as SHA-256."""
     return Digest(blake3(sealed).digest())
 
 
 def is_chunk(digest: Digest, sealed: bytes | memoryview) -> bool:
-    """Whether the digest is that of the chunk: BLAKE3, or SHA-256 if the data set is from before protocol version 4."""
+    """Whether the chunk matches the digest: BLAKE3, or SHA-256 for data sets added before protocol version 4."""
     return chunk_digest(sealed) == digest or hashlib.sha256(sealed).digest() == digest
 
 
 def chunks_root(digests: list[Digest]) -> Digest:
-    """The version's fingerprint on the ledger: the RFC 6962 root over the digests of all chunks."""
+    """The version's fingerprint on the ledger: the RFC 6962 Merkle root of the chunk digests."""
     return Digest(merkle_root(digests))
 
 
@@ -117,7 +117,7 @@ def split_digests(raw: bytes) -> tuple[Digest, ...]:
 
 
 def _compressed(compressor: zstandard.ZstdCompressor, plain: bytes | memoryview) -> bytes | None:
-    """Compress data; None if they don't get smaller."""
+    """Compress the data, or return None if it doesn't shrink."""
     middle = max(0, (len(plain) - SAMPLE_BYTES) // 2)
     sample = plain[middle : middle + SAMPLE_BYTES]
     if len(plain) > len(sample) <= len(compressor.compress(sample)):
@@ -126,25 +126,25 @@ def _compressed(compressor: zstandard.ZstdCompressor, plain: bytes | memoryview)
     return packed if len(packed) < len(plain) else None
 
 
-def _unpacked(body: bytes, bytes_max: int) -> bytes:
+def _decompress(body: bytes, bytes_max: int) -> bytes:
     kind, rest = body[:1], body[1:]
     if kind == _PLAIN:
         return rest
     if kind != _ZSTANDARD:
-        raise ChunkRefused("it is packed in a way that this version does not know: upgrade lepton")
+        raise ChunkRefused("unknown compression format: upgrade lepton")
     try:
-        # Check the size that the data claim before allocating memory for it.
+        # Check the declared size before allocating memory.
         claimed = zstandard.frame_content_size(rest)
         if not 0 <= claimed <= bytes_max:
-            raise ChunkRefused(f"it unpacks to {claimed} bytes, {bytes_max} are allowed")
+            raise ChunkRefused(f"it decompresses to {claimed} bytes, but the limit is {bytes_max}")
         return zstandard.ZstdDecompressor().decompress(rest, max_output_size=bytes_max)
     except zstandard.ZstdError as error:
-        raise ChunkRefused("it does not unpack") from error
+        raise ChunkRefused("decompression failed") from error
 
 
 def _nonce(position: ChunkPosition) -> bytes:
     return position.index.to_bytes(12, "big")
 
 
-def _bound_to(position: ChunkPosition) -> bytes:
+def _associated_data(position: ChunkPosition) -> bytes:
     return b"lepton/vault-chunk\x00" + encode(position)

@@ -12,7 +12,7 @@ from node.base.errors import ExplainedError
 
 
 class VaultError(ExplainedError):
-    """The vault cannot do what was asked. The text says what to do."""
+    """A vault operation failed."""
 
 
 class SourceRefused(VaultError):
@@ -24,17 +24,17 @@ class NotKept(VaultError):
 
 
 class Busy(VaultError):
-    """Another command is writing to the vault. Try again when it has ended."""
+    """Another command is writing to the vault. Retry when it has finished."""
 
 
 class AlreadyKept(VaultError):
     """The vault has a version with exactly the same data."""
 
     def __init__(self, name: str, version: int) -> None:
-        super().__init__(f"these are the same data as version {version} of {name}: nothing was added")
+        super().__init__(f"this is the same data as version {version} of {name}: nothing was added")
         self.name = name
         self.version = version
 
 
 class VersionDamaged(VaultError):
-    """A part of a version is missing or changed, or cannot be decrypted. The text names it."""
+    """Part of a version is missing, modified or cannot be decrypted."""

@@ -1,4 +1,4 @@
-"""Finds the images in a folder, and refuses damaged ones before the data set is published."""
+"""Finds the images in a folder, and rejects damaged ones before the data set is published."""
 
 import os
 import warnings
@@ -12,24 +12,23 @@ FILES_MAX = 1_000_000
 SHOWN_MAX = 5
 """How many damaged images an error names."""
 _PIXELS_MAX = 64 << 20
-"""Larger images, such as microscope slides, are not decoded, because they could fill the memory. Only their header is
-checked."""
+"""Larger images, such as microscope slides, could exhaust memory, so only their header is checked."""
 _DICOM = 128, b"DICM"
-"""Offset and value of the mark by which DICOM files (medical images) are recognised."""
+"""Offset and value of the DICOM magic bytes."""
 
 
 def find_images(folder: Path) -> list[tuple[str, int]]:
     """All images as (path relative to the folder, size), sorted. Raises `SourceRefused`, `OSError`."""
-    found = []
+    images = []
     for path in _files(folder):
         if path.suffix.lower() not in IMAGE_SUFFIXES:
-            raise SourceRefused(f"{path} is no image: a folder that is added holds images and nothing else")
-        found.append((path.relative_to(folder).as_posix(), path.stat().st_size))
-        if len(found) > FILES_MAX:
+            raise SourceRefused(f"{path} is not an image: a folder can only be added if it contains nothing but images")
+        images.append((path.relative_to(folder).as_posix(), path.stat().st_size))
+        if len(images) > FILES_MAX:
             raise SourceRefused(f"{folder} holds more than {FILES_MAX} images: pack them into NPZ or Parquet files")
-    if not found:
-        raise SourceRefused(f"{folder} holds no image")
-    return sorted(found)
+    if not images:
+        raise SourceRefused(f"{folder} contains no images")
+    return sorted(images)
 
 
 def require_whole(folder: Path, names: Sequence[str]) -> None:
@@ -47,7 +46,7 @@ def _files(folder: Path) -> Iterator[Path]:
     for place, folders, names in os.walk(folder, onerror=_refuse):
         folders.sort()
         if linked := [name for name in folders if (Path(place) / name).is_symlink()]:
-            raise SourceRefused(f"{Path(place) / linked[0]} is a link, and links to folders are not followed: copy it")
+            raise SourceRefused(f"{Path(place) / linked[0]} is a symlink to a folder: replace it with a copy")
         yield from (Path(place) / name for name in sorted(names))
 
 
@@ -66,7 +65,7 @@ def _fault(path: Path) -> str | None:
     if path.suffix.lower() == ".dcm":
         with path.open("rb") as file:
             file.seek(_DICOM[0])
-            return None if file.read(len(_DICOM[1])) == _DICOM[1] else "no DICOM image"
+            return None if file.read(len(_DICOM[1])) == _DICOM[1] else "not a DICOM image"
     try:
         with warnings.catch_warnings(action="ignore"), Image.open(path) as image:
             if image.width * image.height <= _PIXELS_MAX:
@@ -74,7 +73,7 @@ def _fault(path: Path) -> str | None:
                 image.draft(None, (1, 1))
                 image.load()
     except UnidentifiedImageError:
-        return "no image"
+        return "not an image"
     except Image.DecompressionBombError:
         return None
     except (OSError, SyntaxError, ValueError, EOFError) as error:

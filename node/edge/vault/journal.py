@@ -1,7 +1,7 @@
-"""Lists the chunks that a command is about to store or delete, so that a later one can clean up if it is interrupted.
+"""A write-ahead journal of the chunks that a command stores or deletes, for cleanup after an interruption.
 
-This is needed for places outside the vault's folder. Others may use them too, so a search there cannot tell which
-chunks are left over.
+Only needed for storage outside the vault's folder. Such storage may be shared, so listing it cannot identify orphaned
+chunks.
 """
 
 import json
@@ -22,7 +22,7 @@ _DIGEST = re.compile(r"[0-9a-f]{64}\Z")
 
 @dataclass(frozen=True, slots=True)
 class Strays:
-    """The result of deleting chunks that an interrupted command left in one place."""
+    """The result of deleting orphaned chunks from one storage location."""
 
     place: str
     deleted: int
@@ -32,10 +32,10 @@ class Strays:
 
 
 class ChunkJournal:
-    """A file with the chunks of one command."""
+    """The journal file of one command."""
 
     def __init__(self, folder: Path, place: str) -> None:
-        """Creates the list as a new file. Raises `OSError`."""
+        """Create a new journal file. Raises `OSError`."""
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.path = folder / secrets.token_hex(8)
         self._file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND, 0o600)

@@ -1,4 +1,4 @@
-"""Decrypts a version of a data set, and writes its files out."""
+"""Decrypts a version of a data set and extracts its files."""
 
 import json
 import os
@@ -40,19 +40,19 @@ class VersionReader:
         version = self.version
         what = f"chunk {index} of version {version.number} of {version.name}"
         if index >= len(version.digests):
-            raise VersionDamaged(f"{what} is looked for, and there is none: its owner made the chunks of other sizes")
+            raise VersionDamaged(f"{what} does not exist: its owner used inconsistent chunk sizes")
         bytes_max = MANIFEST_BYTES_MAX if index == 0 else CHUNK_BYTES
         try:
             sealed = self.chunks.get(version.digests[index], sealed_bytes_max(index))
         except FileNotFoundError as error:
-            raise VersionDamaged(f"{what} is missing in {version.place}") from error
+            raise VersionDamaged(f"{what} is missing from {version.place}") from error
         if not is_chunk(version.digests[index], sealed):
-            raise VersionDamaged(f"{what} was changed in {version.place}")
+            raise VersionDamaged(f"{what} was modified in {version.place}")
         position = ChunkPosition(self.data, version.id, index, last=index == len(version.digests) - 1 and index > 0)
         try:
             return open_chunk(self.key, position, sealed, bytes_max)
         except ChunkRefused as error:
-            raise VersionDamaged(f"{what} does not open: {error}") from error
+            raise VersionDamaged(f"{what} cannot be read: {error}") from error
 
     def pieces(self) -> Iterator[bytes]:
         """Yield the decrypted data, chunk by chunk."""
@@ -61,17 +61,17 @@ class VersionReader:
     def files(self) -> tuple[SourceFile, ...]:
         """The version's files. Checks the manifest, which another member may have made. Raises `VersionDamaged`."""
         try:
-            found = tuple(SourceFile(str(path), int(size)) for path, size in json.loads(self.chunk(0)))
+            files = tuple(SourceFile(str(path), int(size)) for path, size in json.loads(self.chunk(0)))
         except (ValueError, TypeError, OverflowError, RecursionError) as error:
             raise VersionDamaged(
-                f"the manifest of {self.version.name} is of an unknown form: upgrade lepton"
+                f"the manifest of {self.version.name} has an unknown format: upgrade lepton"
             ) from error
-        sizes, described = [file.size_bytes for file in found], self.version.plain_bytes
+        sizes, described = [file.size_bytes for file in files], self.version.plain_bytes
         if min(sizes, default=0) < 0 or sum(sizes) != described:
             raise VersionDamaged(
-                f"the manifest of {self.version.name} names {sum(sizes)} bytes, its description {described}"
+                f"the manifest of {self.version.name} lists {sum(sizes)} bytes, but its description says {described}"
             )
-        return found
+        return files
 
     def extract(self, folder: Path, progress: Progress) -> list[Path]:
         """Write the decrypted files to `folder`, and return their paths. Raises `VersionDamaged`, `OSError`."""
@@ -83,7 +83,7 @@ class VersionReader:
         for entry in files:
             path = _inside(folder, entry.path)
             if os.path.lexists(path):
-                raise FileExistsError(f"{path} exists already and is not overwritten: choose another folder")
+                raise FileExistsError(f"{path} already exists: choose another folder")
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             with draft_of(path) as file:
                 for piece in pieces.take(entry.size_bytes):
@@ -106,7 +106,7 @@ class _Pieces:
             if not self._rest:
                 piece = next(self._pieces, None)
                 if piece is None:
-                    raise VersionDamaged("the data end before the files that the manifest names")
+                    raise VersionDamaged("the data is shorter than the files listed in the manifest")
                 self._rest = memoryview(piece)
             part, self._rest = self._rest[:count], self._rest[count:]
             count -= len(part)
@@ -114,10 +114,9 @@ class _Pieces:
 
 
 def _check_names(version: Version, files: Sequence[SourceFile]) -> None:
-    """Raise `VersionDamaged` unless each file has a name that fits the kind of data.
+    """Raise `VersionDamaged` unless every file name is valid for the kind of data.
 
-    Another member chose the names. It must not be able to write a file such as `.bash_profile`, which a program would
-    run.
+    Another member chose the names, and must not be able to plant a file such as `.bash_profile`.
     """
     is_folder = version.kind == IMAGES
     for file in files:
@@ -125,13 +124,13 @@ def _check_names(version: Version, files: Sequence[SourceFile]) -> None:
         has_suffix = suffix in IMAGE_SUFFIXES if is_folder else KINDS.get(suffix) == version.kind
         if not has_suffix or any(part.startswith(".") for part in parts) or (len(parts) > 1 and not is_folder):
             raise VersionDamaged(
-                f"{version.data} has a file named {file.path!r}, which is hidden or no name for {version.kind} data, "
-                "and nothing was written: ask its owner to rename the file and add it again"
+                f"{version.data} has a file named {file.path!r}, which is hidden or not valid for {version.kind} data, "
+                "so nothing was written: ask its owner to rename the file and add it again"
             )
 
 
 def _inside(folder: Path, relative: str) -> Path:
-    """The path in the folder. Raises `VersionDamaged` if it leads out of the folder, or is not a valid file name."""
+    """Join `relative` to `folder`. Raises `VersionDamaged` if it escapes the folder or is not a valid file name."""
     path = folder / relative
     if Path(relative).is_absolute() or ".." in Path(relative).parts:
         raise VersionDamaged(f"a file of the data set would be written outside of {folder}")
@@ -140,5 +139,5 @@ def _inside(folder: Path, relative: str) -> Path:
     except UnicodeEncodeError:
         is_name = False
     if not is_name:
-        raise VersionDamaged(f"a file of the data set has a name that no file can have: {relative!r}")
+        raise VersionDamaged(f"a file of the data set has an invalid name: {relative!r}")
     return path

@@ -1,7 +1,7 @@
 """Stores encrypted chunks in a local folder, or at any URL that fsspec supports, such as `s3://bucket/prefix`.
 
-A chunk's name is its digest. So writing it twice is harmless, and changes are noticed when it is read. The storage only
-sees encrypted chunks, their number and their sizes.
+Chunks are content-addressed, so writes are idempotent and tampering is detected on read. The storage sees only
+ciphertext and the number and sizes of chunks.
 """
 
 import os
@@ -21,18 +21,19 @@ from node.edge.vault.chunks import is_chunk
 from node.edge.vault.errors import VaultError
 
 SYNCING_MAX = 8
-"""How many files are synced at the same time. A disk syncs many together as fast as one."""
+"""Number of concurrent fsyncs. A disk syncs several files about as fast as one."""
 
 
 S3 = frozenset({"s3", "s3a"})
 S3_CONFIG = {"connect_timeout": 10, "read_timeout": 30, "retries": {"total_max_attempts": 1}}
-"""No retries by botocore, because s3fs itself tries five times within two seconds, also after the errors in
-`_may_pass`."""
-_PASSING_STATUSES = frozenset({500, 502, 503, 504})
+"""Disables botocore's retries, because s3fs already tries five times within two seconds, including after the errors in
+`_is_transient`.
+"""
+_TRANSIENT_STATUSES = frozenset({500, 502, 503, 504})
 
 
 class ChunkPlace:
-    """A place for chunks: a folder or URL. Methods raise `OSError`."""
+    """A storage location for chunks: a folder or URL. Methods raise `OSError`."""
 
     def __init__(self, url: str) -> None:
         """Raises `VaultError` for an unsupported URL. The folder is created at the first write."""
@@ -42,30 +43,30 @@ class ChunkPlace:
         except ImportError as error:
             raise VaultError(f"{url} needs more packages: pip install 'lepton[s3]' ({error})") from error
         except ValueError as error:
-            raise VaultError(f"{url} cannot be used as a place for data: {error}") from error
+            raise VaultError(f"{url} is not a valid storage location: {error}") from error
         self._root = str(root).rstrip("/")
         self._is_local = "file" in _protocols(self._fs)
         # An absolute path, because the daemon, which reads the chunks later, runs in another folder.
         self.url = str(root) if self._is_local else url
         """The URL, or the absolute path of a local folder."""
         if is_s3:
-            _retry_at_s3()
+            _enable_s3_retries()
 
     def put(self, digest: Digest, sealed: bytes | memoryview) -> None:
         """Store a chunk atomically. On a local disk, it may be lost in a power failure until `settle` is called."""
         path = self._path(digest)
         if not self._is_local:
-            with self._in_words():
+            with self._as_os_error():
                 self._fs.pipe_file(path, bytes(sealed))
             return
         _replace(path, sealed)
 
     def put_if_true(self, digest: Digest, sealed: bytes | memoryview) -> bool:
-        """Store a chunk from another member if it has this digest. Returns whether it has."""
-        is_true = is_chunk(digest, sealed)
-        if is_true:
+        """Store a chunk from another member if it matches the digest. Returns whether it matched."""
+        is_valid = is_chunk(digest, sealed)
+        if is_valid:
             self.put(digest, sealed)
-        return is_true
+        return is_valid
 
     def settle(self, digests: Iterable[Digest]) -> None:
         """Sync these chunks to the disk."""
@@ -80,30 +81,30 @@ class ChunkPlace:
 
     def get(self, digest: Digest, bytes_max: int) -> bytes:
         """Read a chunk, at most `bytes_max` + 1 bytes. Raises `FileNotFoundError`."""
-        with self._in_words():
+        with self._as_os_error():
             content: bytes = self._fs.cat_file(self._path(digest), start=0, end=bytes_max + 1)
         return content
 
     def size(self, digests: Iterable[Digest]) -> int:
         """The total size of these chunks. Raises `FileNotFoundError`."""
-        with self._in_words():
+        with self._as_os_error():
             return sum(int(self._fs.size(self._path(digest))) for digest in digests)
 
     def missing(self, digests: Sequence[Digest], bytes_max: int) -> list[int]:
         """Read all these chunks, and return the indices of those that are missing or damaged."""
-        found = []
+        indices = []
         for index, digest in enumerate(digests):
             try:
-                is_true = is_chunk(digest, self.get(digest, bytes_max))
+                is_valid = is_chunk(digest, self.get(digest, bytes_max))
             except FileNotFoundError:
-                is_true = False
-            if not is_true:
-                found.append(index)
-        return found
+                is_valid = False
+            if not is_valid:
+                indices.append(index)
+        return indices
 
     def delete(self, digest: Digest) -> None:
         """Delete a chunk if it exists."""
-        with suppress(FileNotFoundError), self._in_words():
+        with suppress(FileNotFoundError), self._as_os_error():
             self._fs.rm_file(self._path(digest))
 
     def sweep(self, digest: Digest) -> None:
@@ -122,7 +123,7 @@ class ChunkPlace:
                 self._fs.rm_file(path)
 
     @contextmanager
-    def _in_words(self) -> Iterator[None]:
+    def _as_os_error(self) -> Iterator[None]:
         """Convert any error of the file system to `OSError`."""
         try:
             yield
@@ -131,26 +132,26 @@ class ChunkPlace:
         except OSError as error:
             raise OSError(f"{self.url}: {error}") from error
         except Exception as error:
-            # Each file system of fsspec raises errors of its own library, without a common base class.
-            raise OSError(f"{self.url} does not answer as it should: {error}") from error
+            # Each fsspec backend raises its own library's errors, which have no common base class.
+            raise OSError(f"{self.url} returned an unexpected error: {error}") from error
 
     def _path(self, digest: Digest) -> str:
         name = digest.hex()
         return f"{self._root}/{name[:2]}/{name}"
 
 
-def _retry_at_s3() -> None:
+def _enable_s3_retries() -> None:
     # Imported here, because s3fs is an optional dependency.
     from s3fs.core import set_custom_error_handler  # type: ignore[import-untyped]
 
-    set_custom_error_handler(_may_pass)
+    set_custom_error_handler(_is_transient)
 
 
-def _may_pass(error: Exception) -> bool:
-    """Whether to repeat the request: S3 returns these errors when it is busy or the client was slow."""
-    answer = getattr(error, "response", {})
-    status = answer.get("ResponseMetadata", {}).get("HTTPStatusCode")
-    return status in _PASSING_STATUSES or answer.get("Error", {}).get("Code") == "RequestTimeout"
+def _is_transient(error: Exception) -> bool:
+    """Whether to retry: S3 returns these errors when it is busy or the client was slow."""
+    response = getattr(error, "response", {})
+    status = response.get("ResponseMetadata", {}).get("HTTPStatusCode")
+    return status in _TRANSIENT_STATUSES or response.get("Error", {}).get("Code") == "RequestTimeout"
 
 
 def _replace(path: str, content: bytes | memoryview) -> None:

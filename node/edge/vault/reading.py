@@ -1,4 +1,4 @@
-"""A seekable reader for encrypted files. So formats like Parquet, which begin at the end, need no decrypted copy."""
+"""A seekable reader for encrypted files, so that formats such as Parquet can be read without a decrypted copy."""
 
 import io
 from collections import OrderedDict
@@ -6,30 +6,27 @@ from collections.abc import Callable
 from typing import Any
 
 KEPT_CHUNKS = 8
-"""How many decrypted chunks stay in memory."""
+"""Size of the LRU cache of decrypted chunks."""
 
 
 class ChunkReader(io.RawIOBase):
     """Reads a file that is divided into chunks of equal size; only the last may be smaller."""
 
     def __init__(self, chunk: Callable[[int], bytes], chunk_bytes: int, size_bytes: int) -> None:
-        """`chunk` returns the decrypted chunk with an index, from 0. Its errors are passed on."""
+        """`chunk(index)` returns a decrypted chunk, counting from 0. Its errors propagate."""
         self._chunk = chunk
         self._chunk_bytes = chunk_bytes
         self._size = size_bytes
         self._at = 0
-        self._kept: OrderedDict[int, bytes] = OrderedDict()
+        self._cache: OrderedDict[int, bytes] = OrderedDict()
 
     def readable(self) -> bool:
-        """Always."""
         return True
 
     def seekable(self) -> bool:
-        """Always."""
         return True
 
     def tell(self) -> int:
-        """The current position."""
         return self._at
 
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
@@ -44,15 +41,15 @@ class ChunkReader(io.RawIOBase):
         if self._at >= self._size or not view:
             return 0
         index, inside = divmod(self._at, self._chunk_bytes)
-        part = self._kept_chunk(index)[inside : inside + len(view)]
+        part = self._cached_chunk(index)[inside : inside + len(view)]
         view[: len(part)] = part
         self._at += len(part)
         return len(part)
 
-    def _kept_chunk(self, index: int) -> bytes:
-        if index not in self._kept:
-            self._kept[index] = self._chunk(index)
-            while len(self._kept) > KEPT_CHUNKS:
-                self._kept.popitem(last=False)
-        self._kept.move_to_end(index)
-        return self._kept[index]
+    def _cached_chunk(self, index: int) -> bytes:
+        if index not in self._cache:
+            self._cache[index] = self._chunk(index)
+            while len(self._cache) > KEPT_CHUNKS:
+                self._cache.popitem(last=False)
+        self._cache.move_to_end(index)
+        return self._cache[index]

@@ -1,7 +1,7 @@
-"""The vault's records: for each version of a data set a readable file that describes it, and the digests of its chunks.
+"""The vault's metadata: a JSON record and a list of chunk digests for each version of a data set.
 
-Records contain no secrets: the version's key in them is encrypted with the organisation's data key. The digests are
-checked against the version's fingerprint whenever they are read.
+Records contain no secrets: the version's key is encrypted with the organisation's data key. The digests are verified
+against the version's Merkle root on every read.
 """
 
 import base64
@@ -22,7 +22,7 @@ RECORD_BYTES_MAX = 4 << 20
 CHUNKS_MAX = 1 << 24
 
 WriteFile = Callable[[Path, bytes], None]
-"""Called with a path and the content: replaces the file atomically, readable by its owner alone. Raises `OSError`."""
+"""Atomically replaces a file with the given content, readable only by its owner. Raises `OSError`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class Received:
     fetch: Digest
     basis: Digest
     operation: str
-    """What the data may be used for; empty if for anything."""
+    """The permitted use of the data; empty if unrestricted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class Version:
     place: str
     """The folder or URL with the chunks."""
     fingerprint: bytes
-    """A hash with a secret key of this member, by which it recognises that the same data are added again."""
+    """A keyed hash of the plaintext, used to detect that the same data is added twice."""
     added_ms: int
     transaction: bytes | None
     """The transaction that put the version on the ledger; None until there is one."""
@@ -122,10 +122,10 @@ class Records:
         """A version; by default the newest. Raises `NotKept`, `VersionDamaged`."""
         numbers = self._numbers(name)
         if not numbers:
-            raise NotKept(f"the vault keeps no data set {name!r}; lepton data list shows what there is")
+            raise NotKept(f"the vault has no data set {name!r}; to see its data sets, run: lepton data list")
         wanted = numbers[-1] if number is None else number
         if wanted not in numbers:
-            raise NotKept(f"the vault keeps versions {', '.join(map(str, numbers))} of {name}, not {wanted}")
+            raise NotKept(f"the vault has no version {wanted} of {name} (available: {', '.join(map(str, numbers))})")
         return self._read(name, wanted)
 
     def find(self, name: str, root: Digest) -> Version | None:
@@ -182,20 +182,20 @@ class Records:
             ) from error
         if chunks_root(list(version.digests)) != version.root:
             raise VersionDamaged(
-                f"the list of chunks of version {number} of {name} is not the one that its root covers: "
+                f"the chunk list of version {number} of {name} does not match its Merkle root: "
                 f"restore {base}.chunks from a backup"
             )
         return replace(version, place=self.home) if self._was_home(version.place) else version
 
     def _was_home(self, place: str) -> bool:
-        """Whether the chunks were in the vault's folder before the whole member's folder was moved."""
+        """Whether `place` was the vault's own chunk folder before the member's folder was moved."""
         return Path(place).parts[-2:] == Path(self.home).parts[-2:] and not Path(place).exists()
 
 
 def to_bytes(version: Version) -> bytes:
-    """Write a version's record, without the digests of its chunks."""
+    """Serialize a version's record, without its chunk digests."""
     content = asdict(replace(version, digests=()))
-    content = {key: _to_json(value) for key, value in content.items() if key not in _BY_PLACE}
+    content = {key: _to_json(value) for key, value in content.items() if key not in _IMPLIED_FIELDS}
     return (json.dumps(content, indent=2, ensure_ascii=False) + "\n").encode()
 
 
@@ -206,11 +206,11 @@ def from_bytes(owner: OrgId, name: str, number: int, record: bytes, digests: byt
     try:
         return _from_json(owner, name, number, read_object(record), digests)
     except (KeyError, TypeError, binascii.Error) as error:
-        raise ValueError(f"it lacks a field, or has one of another kind: {error}") from error
+        raise ValueError(f"a field is missing or has the wrong type: {error}") from error
 
 
-_BY_PLACE = ("digests", "owner", "name", "number")
-"""Fields that are not in the record, because the file's name or another file tells them."""
+_IMPLIED_FIELDS = ("digests", "owner", "name", "number")
+"""Fields left out of the record because they follow from its path or are stored in another file."""
 
 
 def _to_json(value: Any) -> Any:
@@ -228,7 +228,7 @@ def _from_json(owner: OrgId, name: str, number: int, content: dict[str, Any], di
         return base64.b64decode(of[field], validate=True)
 
     if len(digests) % 32:
-        raise ValueError("its list of chunks ends in the middle of one")
+        raise ValueError("its chunk list is truncated")
     received = content.get("received")
     return Version(
         owner=owner,

@@ -1,7 +1,7 @@
-"""The vault: stores data sets in versions, which are encrypted in chunks.
+"""The vault: versioned data sets, encrypted in chunks.
 
-Only a few chunks are in memory at a time, whatever the size of a data set. If adding a version is interrupted, there is
-no version, and the next command that adds data deletes its chunks.
+Only a few chunks are in memory at a time, whatever the size of a data set. An interrupted add creates no version, and
+the next add deletes its chunks.
 """
 
 import io
@@ -35,7 +35,7 @@ CHUNKS = "chunks"
 RECEIVED = "received"
 JOURNALS = "adding"
 DOWNLOAD = "download"
-"""Received data may only be written out if they were granted for this operation."""
+"""Received data may only be extracted if it was granted for this operation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,13 +84,15 @@ class Vault:
 
     def all_received(self) -> list[Version]:
         """All versions that were fetched from others. Raises `VersionDamaged`."""
-        found = self._received_of_all()
-        return [version for records in found for name in records.names() for version in records.versions(name)]
+        by_owner = self._received_of_all()
+        return [version for records in by_owner for name in records.names() for version in records.versions(name)]
 
     def look(self) -> tuple[list[Version], list[Damage]]:
         """All versions, own ones first, and those whose record is damaged."""
-        found = [records.look(name) for records in (self.records, *self._received_of_all()) for name in records.names()]
-        return [v for versions, _ in found for v in versions], [d for _, damages in found for d in damages]
+        results = [
+            records.look(name) for records in (self.records, *self._received_of_all()) for name in records.names()
+        ]
+        return [v for versions, _ in results for v in versions], [d for _, damages in results for d in damages]
 
     def delete_received(self, digests: Iterable[Digest]) -> None:
         """Delete the chunks of a fetch that was stopped. Raises `OSError`, `VersionDamaged`."""
@@ -105,7 +107,7 @@ class Vault:
         if not slash or owner == self._org:
             return self.records, name
         if not is_org_id(owner):
-            raise NotKept(f"{data!r} is no data set's name: it is NAME for your own, OWNER/NAME for one you received")
+            raise NotKept(f"{data!r} is not a data set name: use NAME for your own, OWNER/NAME for a received one")
         return self.received(OrgId(owner)), name
 
     def sealed_to_self(self, key: bytes, data: str, id_: bytes) -> bytes:
@@ -118,7 +120,7 @@ class Vault:
             return open_sealed_with_any(self._data_keys, version.sealed_key, _key_context(version.data, version.id))
         except SealError as error:
             raise VersionDamaged(
-                f"the key of version {version.number} of {version.name} opens with none of this member's data keys: "
+                f"the key of version {version.number} of {version.name} cannot be decrypted with this member's data keys: "
                 "restore the version's record, or the keys, from a backup"
             ) from error
 
@@ -132,7 +134,7 @@ class Vault:
         try:
             lock = take_lock(self._folder / "lock")
         except BlockingIOError as error:
-            raise Busy("another command writes to this vault now: wait until it has ended") from error
+            raise Busy("another command is writing to this vault: wait for it to finish") from error
         try:
             yield
         finally:
@@ -167,13 +169,13 @@ class Vault:
         key, id_ = secrets.token_bytes(KEY_BYTES), secrets.token_bytes(16)
         # Not needed for the vault's own folder, where left-over chunks can be found by searching.
         journal = None if chunks.url == self.default_place else ChunkJournal(self._folder / JOURNALS, chunks.url)
-        writing = VersionWriter(AESGCM(key), self._secret(), f"{self._org}/{name}", id_, chunks, journal)
+        writer = VersionWriter(AESGCM(key), self._secret(), f"{self._org}/{name}", id_, chunks, journal)
         try:
-            fingerprint = writing.write(source, progress)
+            fingerprint = writer.write(source, progress)
             for known in self.records.look(name)[0]:
                 if known.fingerprint == fingerprint:
                     raise AlreadyKept(name, known.number)
-            writing.finish(source.files)
+            writer.finish(source.files)
             version = Version(
                 owner=self._org,
                 name=name,
@@ -184,10 +186,10 @@ class Vault:
                 purpose=purpose,
                 columns=source.columns,
                 plain_bytes=source.plain_bytes,
-                sealed_bytes=writing.sealed_bytes,
-                root=chunks_root(writing.digests),
-                digests=tuple(writing.digests),
-                sealed_key=self.sealed_to_self(key, writing.data, id_),
+                sealed_bytes=writer.sealed_bytes,
+                root=chunks_root(writer.digests),
+                digests=tuple(writer.digests),
+                sealed_key=self.sealed_to_self(key, writer.data, id_),
                 place=chunks.url,
                 fingerprint=fingerprint,
                 added_ms=now_ms,
@@ -197,10 +199,10 @@ class Vault:
         except BaseException:
             if journal is None:
                 # If the record was written before the interruption, the version is complete.
-                if self.records.find(name, chunks_root(writing.digests)) is None:
-                    writing.undo()
+                if self.records.find(name, chunks_root(writer.digests)) is None:
+                    writer.undo()
             else:
-                # Ignore errors here: if the place has failed, the original error says more.
+                # Ignore cleanup errors: if the storage has failed, the original error is more useful.
                 with suppress(VaultError, OSError):
                     self._sweep_listed()
             raise
@@ -212,9 +214,9 @@ class Vault:
         return version
 
     def sweep(self) -> list[Strays]:
-        """Delete chunks that interrupted commands left in places outside the vault. Returns the result for each place.
+        """Delete orphaned chunks from storage outside the vault's folder. Returns one result per location.
 
-        Raises `Busy` while another command adds data, `OSError`.
+        Raises `OSError`, and `Busy` while another command is adding data.
         """
         if not self._journals():
             return []
@@ -250,7 +252,7 @@ class Vault:
         opened = self._reader(version)
         files = opened.files()
         if len(files) != 1:
-            raise VaultError(f"{version.name} is {len(files)} files: only a data set of one file can be read in place")
+            raise VaultError(f"{version.name} has {len(files)} files: only a single-file data set can be read in place")
         # All chunks have the size of the first one. It may differ from `CHUNK_BYTES` if an older program made them.
         first = opened.chunk(1) if len(version.digests) > 1 else b""
         reader = ChunkReader(lambda index: opened.chunk(index + 1), max(1, len(first)), files[0].size_bytes)
@@ -259,12 +261,12 @@ class Vault:
     def extract(self, version: Version, folder: Path, progress: Progress = lambda count: None) -> list[Path]:
         """Write the version's decrypted files to `folder`, and return their paths. Raises `VersionDamaged`, `OSError`.
 
-        Raises `VaultError` if the data were granted for another operation than download.
+        Raises `VaultError` if the data was granted for an operation other than download.
         """
         if version.received is not None and version.received.operation not in ("", DOWNLOAD):
             raise VaultError(
                 f"{version.data} was fetched for the operation {version.received.operation}: "
-                f"request it with --operation {DOWNLOAD} and fetch it with --basis REQUEST to write it out"
+                f"request it with --operation {DOWNLOAD} and fetch it with --basis REQUEST to export it"
             )
         return self._reader(version).extract(folder, progress)
 
@@ -315,7 +317,7 @@ class Vault:
         return sorted(folder.iterdir()) if folder.is_dir() else []
 
     def _sweep_listed(self) -> list[Strays]:
-        """Delete listed chunks that belong to no version. If a place does not respond, the next call tries again."""
+        """Delete journaled chunks that belong to no version. Unreachable storage is retried on the next call."""
         journals = self._journals()
         wanted = self._referenced() if journals else set()
         return [sweep(journal, wanted) for journal in journals]
@@ -326,7 +328,7 @@ class Vault:
         return [self.received(OrgId(owner)) for owner in owners]
 
     def _referenced(self) -> set[Digest]:
-        """The chunks of all versions in all places. Not by place, because the same folder can have several names."""
+        """The chunks of all versions. Not grouped by location, because one folder can have several names."""
         own = [version for name in self.records.names() for version in self.records.versions(name)]
         return {digest for version in (*own, *self.all_received()) for digest in version.digests}
 

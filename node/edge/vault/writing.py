@@ -19,12 +19,12 @@ from node.edge.vault.places import ChunkPlace
 from node.edge.vault.sources import Source, SourceFile
 
 WORKERS = 4
-"""The number of threads. Encrypting and writing release the interpreter lock, so they run in parallel."""
-UNDER_WAY_MAX = 2 * WORKERS
+"""Number of threads. Encryption and writes release the GIL, so they run in parallel."""
+IN_FLIGHT_MAX = 2 * WORKERS
 """How many chunks are in memory at a time."""
 
 Progress = Callable[[int], None]
-"""Called repeatedly with the number of further bytes that are done."""
+"""Called repeatedly with the number of bytes processed since the last call."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,15 +53,15 @@ class VersionWriter:
         self._id = id_
         self._chunks = chunks
         self._journal = journal
-        self._free = [ChunkBuffer() for _ in range(UNDER_WAY_MAX)]
-        self._under_way: deque[tuple[ChunkBuffer, Future[_Stored]]] = deque()
+        self._free = [ChunkBuffer() for _ in range(IN_FLIGHT_MAX)]
+        self._in_flight: deque[tuple[ChunkBuffer, Future[_Stored]]] = deque()
 
     def write(self, source: Source, progress: Progress) -> bytes:
-        """Encrypt and store all data. Returns their keyed hash."""
+        """Encrypt and store all the data. Returns its keyed hash."""
         with ThreadPoolExecutor(WORKERS, thread_name_prefix="vault") as pool:
             try:
                 left = source.plain_bytes
-                for index, count in enumerate(source.read_into(self._next_room), start=1):
+                for index, count in enumerate(source.read_into(self._next_buffer), start=1):
                     left -= count
                     self._submit(pool, index, left == 0, count)
                     progress(count)
@@ -76,7 +76,7 @@ class VersionWriter:
         content = json.dumps([[file.path, file.size_bytes] for file in files], ensure_ascii=False).encode()
         if len(content) > MANIFEST_BYTES_MAX:
             raise VaultError(
-                f"the list of files has {len(content)} bytes, {MANIFEST_BYTES_MAX} at most: pack the files"
+                f"the manifest has {len(content)} bytes (limit {MANIFEST_BYTES_MAX}): use fewer, larger files"
             )
         sealed = seal_chunk(self._key, self._position(0, False), content)
         self.digests.insert(0, self._store(sealed))
@@ -85,29 +85,29 @@ class VersionWriter:
 
     def undo(self) -> None:
         """Delete the stored chunks, as far as possible."""
-        for _, future in self._under_way:
+        for _, future in self._in_flight:
             if future.cancel() or future.exception() is not None:
                 continue
             self.digests.append(future.result().digest)
-        # Ignore errors here: if the place has failed, the original error says more.
+        # Ignore cleanup errors: if the storage has failed, the original error is more useful.
         with suppress(OSError):
             for digest in self.digests:
                 self._chunks.delete(digest)
 
-    def _next_room(self) -> memoryview:
-        """Memory for the next chunk's data. Waits while all of it is in use."""
+    def _next_buffer(self) -> memoryview:
+        """Return a buffer for the next chunk, waiting if all are in use."""
         if not self._free:
             self._collect()
         return self._free[-1].room
 
     def _submit(self, pool: ThreadPoolExecutor, index: int, last: bool, count: int) -> None:
-        """Encrypt and store, on a thread, the `count` bytes that were read into the last `_next_room`."""
+        """Encrypt and store, on a thread, the `count` bytes that were read into the last `_next_buffer`."""
         buffer = self._free.pop()
-        self._under_way.append((buffer, pool.submit(self._keep, buffer, index, last, count)))
+        self._in_flight.append((buffer, pool.submit(self._keep, buffer, index, last, count)))
 
     def _wait(self) -> None:
         """Wait until all chunks are stored."""
-        while self._under_way:
+        while self._in_flight:
             self._collect()
 
     def _fingerprint(self, kind: str) -> bytes:
@@ -131,7 +131,7 @@ class VersionWriter:
         return ChunkPosition(self.data, self._id, index, last)
 
     def _collect(self) -> None:
-        buffer, future = self._under_way.popleft()
+        buffer, future = self._in_flight.popleft()
         stored = future.result()
         self._free.append(buffer)
         self.digests.append(stored.digest)
@@ -140,5 +140,5 @@ class VersionWriter:
 
 
 def _sha256(content: bytes = b"") -> "hashlib._Hash":
-    # With this wrapper `hmac` releases the interpreter lock. With the function itself or its name it does not.
+    # `hmac` releases the GIL with this wrapper, but not with `hashlib.sha256` itself or its name.
     return hashlib.sha256(content)

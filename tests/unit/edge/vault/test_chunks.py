@@ -14,7 +14,7 @@ from node.edge.vault.chunks import (
     ChunkBuffer,
     ChunkPosition,
     ChunkRefused,
-    _bound_to,
+    _associated_data,
     _nonce,
     open_chunk,
     seal_chunk,
@@ -54,7 +54,7 @@ def test_a_buffer_seals_one_after_the_other_and_keeps_nothing_of_the_one_before(
         ChunkPosition("ada/rows", bytes(16), 3, True),
     ],
 )
-def test_a_chunk_is_bound_to_its_place(other: ChunkPosition) -> None:
+def test_a_chunk_is_associated_data_its_place(other: ChunkPosition) -> None:
     with pytest.raises(ChunkRefused, match="another place"):
         open_chunk(KEY, other, seal_chunk(KEY, PLACE, b"rows"))
 
@@ -76,7 +76,7 @@ def test_bytes_of_chance_are_refused(sealed: bytes) -> None:
     ],
 )
 def test_what_the_owner_of_the_key_could_send_is_bounded_too(body: bytes, words: str) -> None:
-    sealed = KEY.encrypt(_nonce(PLACE), body, _bound_to(PLACE))
+    sealed = KEY.encrypt(_nonce(PLACE), body, _associated_data(PLACE))
     with pytest.raises(ChunkRefused, match=words):
         open_chunk(KEY, PLACE, sealed)
 
