@@ -1,4 +1,4 @@
-"""The calls with which an operator controls a running daemon, over a Unix socket in the member's folder."""
+"""The operator API, which controls a running daemon over a Unix socket in the member's folder."""
 
 from node.operator.client import OperatorClient
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError

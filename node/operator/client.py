@@ -21,7 +21,7 @@ APPROVE_TIMEOUT_S = 300.0
 PRESENT_TIMEOUT_S = 150.0
 FETCH_TIMEOUT_S = 90.0
 RESTORE_TIMEOUT_S = 3_600.0
-"""A large model over a slow link; who asks hears at once if nobody has it."""
+"""Allows for a large model over a slow link. The call fails at once if no member has the model."""
 
 
 class OperatorClient:
@@ -51,38 +51,38 @@ class OperatorClient:
 
     async def status(self) -> dict[str, Any]:
         """The member's status, as `lepton status --json` prints it."""
-        reply = await self._ask(self._stub.Status(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
-        found: dict[str, Any] = json.loads(reply.text)
-        return found
+        reply = await self._call(self._stub.Status(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
+        status: dict[str, Any] = json.loads(reply.text)
+        return status
 
     async def jobs(self, job: bytes = b"") -> list[dict[str, Any]]:
         """The newest `LISTED_MAX` training jobs, newest first, or only the job with this id."""
-        reply = await self._ask(self._stub.Jobs(operator_pb2.JobQuery(job=job), timeout=CALL_TIMEOUT_S))
-        found: list[dict[str, Any]] = json.loads(reply.text)
-        return found
+        reply = await self._call(self._stub.Jobs(operator_pb2.JobQuery(job=job), timeout=CALL_TIMEOUT_S))
+        jobs: list[dict[str, Any]] = json.loads(reply.text)
+        return jobs
 
     async def models(self, job: bytes) -> list[dict[str, Any]]:
-        """The models of a job's newest training rounds, the oldest first, with figures and participants."""
-        reply = await self._ask(self._stub.Models(operator_pb2.JobQuery(job=job), timeout=CALL_TIMEOUT_S))
-        found: list[dict[str, Any]] = json.loads(reply.text)
-        return found
+        """The models of a job's latest training rounds, oldest first, with metrics and participants."""
+        reply = await self._call(self._stub.Models(operator_pb2.JobQuery(job=job), timeout=CALL_TIMEOUT_S))
+        models: list[dict[str, Any]] = json.loads(reply.text)
+        return models
 
     async def restore_model(self, job: bytes, training_round: int) -> str:
         """Fetch a training round's model from the other participants if it is not here. Returns its path."""
         call = operator_pb2.ModelCall(job=job, training_round=training_round)
-        path: str = json.loads((await self._ask(self._stub.RestoreModel(call, timeout=RESTORE_TIMEOUT_S))).text)
+        path: str = json.loads((await self._call(self._stub.RestoreModel(call, timeout=RESTORE_TIMEOUT_S))).text)
         return path
 
     async def remove_model(self, job: bytes, training_round: int) -> str:
         """Delete a training round's model from this member's folder. Returns where it was."""
         call = operator_pb2.ModelCall(job=job, training_round=training_round)
-        path: str = json.loads((await self._ask(self._stub.RemoveModel(call, timeout=CALL_TIMEOUT_S))).text)
+        path: str = json.loads((await self._call(self._stub.RemoveModel(call, timeout=CALL_TIMEOUT_S))).text)
         return path
 
     async def read(self, topic: str, **arguments: Any) -> Any:
         """Read a topic from the ledger. `node.app.readings` lists the topics with their arguments and results."""
         query = operator_pb2.Query(topic=topic, arguments=json.dumps(arguments))
-        reply = await self._ask(self._stub.Read(query, timeout=CALL_TIMEOUT_S))
+        reply = await self._call(self._stub.Read(query, timeout=CALL_TIMEOUT_S))
         return json.loads(reply.text)
 
     async def submit(self, contract: str, method: str, payload: bytes, *, wait_s: float | None = 60.0) -> Outcome:
@@ -93,7 +93,7 @@ class OperatorClient:
         call = operator_pb2.Call(
             contract=contract, method=method, payload=payload, wait=wait_s is not None, timeout_seconds=wait_s or 0.0
         )
-        return _from_wire(await self._ask(self._stub.Submit(call, timeout=(wait_s or 0) + CALL_TIMEOUT_S)))
+        return _from_wire(await self._call(self._stub.Submit(call, timeout=(wait_s or 0) + CALL_TIMEOUT_S)))
 
     async def submit_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Outcome]:
         """Sign and send up to 256 transactions (contract, method, payload), without waiting for a block."""
@@ -103,7 +103,7 @@ class OperatorClient:
                 for contract, method, payload in calls
             ]
         )
-        reply = await self._ask(self._stub.SubmitMany(request, timeout=CALL_TIMEOUT_S))
+        reply = await self._call(self._stub.SubmitMany(request, timeout=CALL_TIMEOUT_S))
         return [_from_wire(outcome) for outcome in reply.outcomes]
 
     async def approve(
@@ -120,40 +120,40 @@ class OperatorClient:
         `basis` is the id of the request or authorisation that permits using another member's data set. `accept_range`
         names columns whose values are correct although they are outside the range that the job expects.
         """
-        asked = operator_pb2.Approval(job=job, data=data, data_set=data_set, basis=basis, accept_range=accept_range)
-        call = self._stub.Approve(asked, timeout=APPROVE_TIMEOUT_S)
-        return _from_wire(await self._ask(call))
+        approval = operator_pb2.Approval(job=job, data=data, data_set=data_set, basis=basis, accept_range=accept_range)
+        call = self._stub.Approve(approval, timeout=APPROVE_TIMEOUT_S)
+        return _from_wire(await self._call(call))
 
     async def recover(self) -> dict[str, Any]:
         """Let a member that lost its vote log vote again. Read `lepton recover --help` first."""
-        reply = await self._ask(self._stub.Recover(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
-        found: dict[str, Any] = json.loads(reply.text)
-        return found
+        reply = await self._call(self._stub.Recover(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
+        result: dict[str, Any] = json.loads(reply.text)
+        return result
 
     async def halt(self, height: int | None = None, *, off: bool = False) -> dict[str, Any]:
         """Halt the member at a height, or end the halt. With neither argument, only return the state."""
-        reply = await self._ask(self._stub.Halt(operator_pb2.HaltCall(height=height, off=off), timeout=CALL_TIMEOUT_S))
-        found: dict[str, Any] = json.loads(reply.text)
-        return found
+        reply = await self._call(self._stub.Halt(operator_pb2.HaltCall(height=height, off=off), timeout=CALL_TIMEOUT_S))
+        state: dict[str, Any] = json.loads(reply.text)
+        return state
 
     async def card(self) -> bytes:
         """This organisation's newest card on the ledger, in canonical bytes; empty if it was never admitted."""
-        reply = await self._ask(self._stub.Card(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
-        found: bytes = reply.card
-        return found
+        reply = await self._call(self._stub.Card(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
+        card: bytes = reply.card
+        return card
 
     async def take_keys(self, passphrase: str) -> list[str]:
         """Have the daemon open new key files in the member's folder. Returns their names."""
-        reply = await self._ask(
+        reply = await self._call(
             self._stub.TakeKeys(operator_pb2.Passphrase(text=passphrase), timeout=PRESENT_TIMEOUT_S)
         )
-        found: list[str] = json.loads(reply.text)
-        return found
+        names: list[str] = json.loads(reply.text)
+        return names
 
     async def present(self, card: bytes, endorsement: bytes = b"") -> Outcome:
         """Publish a newer card. For this organisation's own card, returns when its node key is in force."""
         call = operator_pb2.CardPresented(card=card, endorsement=endorsement)
-        return _from_wire(await self._ask(self._stub.Present(call, timeout=PRESENT_TIMEOUT_S)))
+        return _from_wire(await self._call(self._stub.Present(call, timeout=PRESENT_TIMEOUT_S)))
 
     async def fetch_data(self, data: str, basis: bytes = b"", version: int = 0) -> dict[str, Any]:
         """Start or continue to fetch a version of another member's data set. Returns the state of the fetch.
@@ -161,24 +161,24 @@ class OperatorClient:
         `basis` is the id of the request or authorisation that permits it; version 0 is the newest.
         """
         call = operator_pb2.FetchCall(data=data, basis=basis, version=version)
-        reply = await self._ask(self._stub.FetchData(call, timeout=FETCH_TIMEOUT_S))
-        found: dict[str, Any] = json.loads(reply.text)
-        return found
+        reply = await self._call(self._stub.FetchData(call, timeout=FETCH_TIMEOUT_S))
+        state: dict[str, Any] = json.loads(reply.text)
+        return state
 
     async def arrivals(self) -> list[dict[str, Any]]:
-        """Other members' data sets that were fetched, are being fetched, or were stopped."""
-        reply = await self._ask(self._stub.Arrivals(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
-        found: list[dict[str, Any]] = json.loads(reply.text)
-        return found
+        """Completed, running and stopped downloads of other members' data sets."""
+        reply = await self._call(self._stub.Arrivals(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
+        downloads: list[dict[str, Any]] = json.loads(reply.text)
+        return downloads
 
     async def restore_data(self, name: str, version: int = 0) -> AsyncIterator[dict[str, Any]]:
-        """Restore a version of an own data set from other members' copies. Yields the progress until it is complete."""
+        """Restore one of this member's data sets from other members' replicas, yielding progress until done."""
         stream = self._stub.RestoreData(operator_pb2.RestoreCall(name=name, version=version))
         try:
             async for reply in stream:
                 yield json.loads(reply.text)
         except grpc.aio.AioRpcError as error:
-            raise self._explain(error) from error
+            raise self._to_operator_error(error) from error
         finally:
             stream.cancel()
 
@@ -189,28 +189,28 @@ class OperatorClient:
             async for block in stream:
                 yield BlockOutcome(block.height, tuple(block.accepted), block.refused)
         except grpc.aio.AioRpcError as error:
-            raise self._explain(error) from error
+            raise self._to_operator_error(error) from error
         finally:
             stream.cancel()
 
-    async def _ask(self, call: Awaitable[T]) -> T:
+    async def _call(self, call: Awaitable[T]) -> T:
         try:
             return await call
         except grpc.aio.AioRpcError as error:
-            raise self._explain(error) from error
+            raise self._to_operator_error(error) from error
 
-    def _explain(self, error: grpc.aio.AioRpcError) -> OperatorError:
+    def _to_operator_error(self, error: grpc.aio.AioRpcError) -> OperatorError:
         code = error.code()
         if code is grpc.StatusCode.UNAVAILABLE:
             socket = socket_path(self._folder)
             if socket.exists() and not os.access(socket, os.W_OK):
                 return DaemonUnreachable(whose(self._folder))
             return DaemonUnreachable(
-                f"the daemon of {self._folder} does not answer: wait a moment if it was just started, else start it "
+                f"the daemon of {self._folder} is not responding: wait a moment if it was just started, or start it "
                 f"with: lepton --dir {self._folder} run"
             )
         if code is grpc.StatusCode.DEADLINE_EXCEEDED:
-            return DaemonUnreachable(f"the daemon of {self._folder} did not answer in time; see its log")
+            return DaemonUnreachable(f"the daemon of {self._folder} did not respond in time; see its log")
         return DaemonRefused(error.details() or code.name)
 
 

@@ -1,7 +1,7 @@
 """Errors of calls to the daemon.
 
 OperatorError
-├── DaemonUnreachable   the daemon does not run, or does not answer
+├── DaemonUnreachable   the daemon is not running or not responding
 └── DaemonRefused       the daemon refused the call
 """
 
@@ -13,7 +13,7 @@ class OperatorError(ExplainedError):
 
 
 class DaemonUnreachable(OperatorError):
-    """The daemon does not run, or does not answer."""
+    """The daemon is not running or not responding."""
 
 
 class DaemonRefused(OperatorError):

@@ -1,4 +1,4 @@
-"""The operator's client for what runs in the daemon's own process: it reads without the socket."""
+"""An operator client for code in the daemon's own process, which reads without going through the socket."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,7 +12,7 @@ from node.operator.types import OperatorRefusal
 
 
 class InsideClient(OperatorClient):
-    """Use it on the daemon's event loop. What it doesn't read goes over the socket."""
+    """Calls the backend directly for reads, and uses the socket otherwise. Use it on the daemon's event loop."""
 
     def __init__(self, folder: Path, backend: OperatorBackend) -> None:
         super().__init__(folder)
@@ -40,7 +40,7 @@ class InsideClient(OperatorClient):
 
 @contextmanager
 def _refusals() -> Iterator[None]:
-    """Raise what the client raises."""
+    """Convert the backend's refusals to `DaemonRefused`, as the socket client does."""
     try:
         yield
     except OperatorRefusal as refusal:

@@ -16,7 +16,7 @@ from node.operator.types import BlockOutcome, OperatorRefusal, Outcome
 
 SHUTDOWN_GRACE_S = 0.5
 CALLS_MAX = 256
-"""The most transactions in one `SubmitMany`."""
+"""Maximum number of transactions in one `SubmitMany`."""
 
 
 class OperatorBackend(Protocol):
@@ -79,7 +79,7 @@ class OperatorBackend(Protocol):
         ...
 
     async def present(self, card: bytes, endorsement: bytes) -> Outcome:
-        """Publish a newer card; wait until the node key on an own card is in force."""
+        """Publish a newer card. For this member's own card, wait until its node key is in force."""
         ...
 
     async def fetch_data(self, data: str, basis: bytes, version: int) -> dict[str, Any]:
@@ -87,11 +87,11 @@ class OperatorBackend(Protocol):
         ...
 
     async def arrivals(self) -> list[dict[str, Any]]:
-        """Other members' data sets that were fetched, are being fetched, or were stopped."""
+        """Completed, running and stopped downloads of other members' data sets."""
         ...
 
     def restore_data(self, name: str, version: int) -> AsyncGenerator[dict[str, Any], None]:
-        """Restore a version of an own data set from copies. Yields the progress."""
+        """Restore one of this member's data sets from replicas, yielding progress."""
         ...
 
     def follow(self) -> AsyncIterator[BlockOutcome]:
@@ -199,9 +199,9 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
     async def RestoreData(  # noqa: D102
         self, request: operator_pb2.RestoreCall, context: Any
     ) -> AsyncIterator[operator_pb2.Json]:
-        async with _refusals(context), aclosing(self._backend.restore_data(request.name, request.version)) as told:
-            async for found in told:
-                yield _json(found)
+        async with _refusals(context), aclosing(self._backend.restore_data(request.name, request.version)) as updates:
+            async for progress in updates:
+                yield _json(progress)
 
     async def Receipts(  # noqa: D102
         self, request: operator_pb2.Empty, context: Any
@@ -219,8 +219,8 @@ async def _refusals(context: Any) -> AsyncIterator[None]:
         await context.abort(grpc.StatusCode.FAILED_PRECONDITION, str(refusal))
 
 
-def _json(found: Any) -> operator_pb2.Json:
-    return operator_pb2.Json(text=json.dumps(found))
+def _json(value: Any) -> operator_pb2.Json:
+    return operator_pb2.Json(text=json.dumps(value))
 
 
 def _arguments(text: str) -> dict[str, Any]:

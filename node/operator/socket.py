@@ -8,8 +8,8 @@ from pathlib import Path
 
 SOCKET_PATH_MAX = 100
 """The address of a Unix socket has at most 108 bytes, on macOS 104, of which gRPC needs some."""
-_MISREAD_SIGNS = frozenset(",#?%")
-"""gRPC reads a path as part of a URL, and one with a comma as several paths, even if it is quoted."""
+_UNSAFE_CHARACTERS = frozenset(",#?%")
+"""gRPC parses the path as part of a URL, and splits it at commas even if they are escaped."""
 
 
 def whose(folder: Path) -> str:
@@ -18,7 +18,7 @@ def whose(folder: Path) -> str:
     try:
         name = pwd.getpwuid(owner).pw_name
     except KeyError:
-        # The form in which sudo accepts a number.
+        # sudo's syntax for a numeric user id.
         name = f"'#{owner}'"
     return f"{folder} belongs to another user: run this command with sudo -u {name}"
 
@@ -29,11 +29,13 @@ def socket_path(folder: Path) -> Path:
     Raises `PermissionError` if the temporary folder belongs to somebody else.
     """
     inside = folder.resolve() / "operator.sock"
-    if len(os.fsencode(inside)) <= SOCKET_PATH_MAX and not _MISREAD_SIGNS & set(str(inside)):
+    if len(os.fsencode(inside)) <= SOCKET_PATH_MAX and not _UNSAFE_CHARACTERS & set(str(inside)):
         return inside
     private = Path(tempfile.gettempdir()) / f"lepton-{os.getuid()}"
     private.mkdir(mode=0o700, exist_ok=True)
     status = private.lstat()
     if status.st_uid != os.getuid() or status.st_mode & 0o077:
-        raise PermissionError(f"{private} must be yours and closed to others: remove it, or run chmod 700 {private}")
+        raise PermissionError(
+            f"{private} must be owned by you and inaccessible to others: remove it, or run chmod 700 {private}"
+        )
     return private / f"{hashlib.sha256(os.fsencode(inside)).hexdigest()[:16]}.sock"

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 LISTED_MAX = 200
-"""The most entries in a list from the ledger, newest first. A single member can create thousands."""
+"""Maximum number of entries in a ledger listing, newest first. A single member can create thousands."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,7 +19,7 @@ class Outcome:
     code: str
     reason: str
     notes: tuple[str, ...] = ()
-    """Remarks for this member's operator about its own data; they are not on the ledger."""
+    """Notes for this member's operator about its own data; they are not on the ledger."""
 
     @property
     def id(self) -> str:

@@ -27,7 +27,7 @@ def configure_logs(*, json: bool, level: str = "info") -> None:
 
 
 class _Lines:
-    """Writes lines to standard error. Ignores errors, because a full disk under the log must not stop the daemon."""
+    """Writes lines to standard error, ignoring errors so that a full log disk does not stop the daemon."""
 
     def __init__(self, *_: object) -> None:
         pass

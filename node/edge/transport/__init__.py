@@ -1,7 +1,7 @@
-"""Connects members over gRPC with mutual TLS. Implements the port `Transport`; begin with `transport`.
+"""Implements the `Transport` port over gRPC with mutual TLS. The entry point is `transport.GrpcTransport`.
 
-Each pair of members has a control connection for messages and a bulk connection for large answers. This package does
-not know what the messages mean. All limits on peers and strangers are in `limits`.
+Each pair of members has a control connection for messages and a bulk connection for large responses. Payloads are
+opaque to this package. The limits on peers and unauthenticated clients are in `limits`.
 """
 
 from node.edge.transport.allowance import beyond_share

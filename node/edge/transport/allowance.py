@@ -1,4 +1,4 @@
-"""Limits for strangers: how often each network and all together may ask, and how many connections each may have."""
+"""Rate and connection limits for unauthenticated clients, per source network and overall."""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -12,14 +12,14 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Rate:
-    """`at_once` requests at once, and then one every `every_s` seconds."""
+    """A burst of `at_once` requests, then one every `every_s` seconds."""
 
     at_once: int
     every_s: float
 
 
 class Allowance:
-    """Allows a request if neither its network nor all networks together are above their rate."""
+    """Rate-limits requests per source network and overall."""
 
     def __init__(self, each: Rate, all_: Rate, clock: Callable[[], float], *, networks_max: int) -> None:
         """`clock` is a monotonic clock in seconds. Remembers the last `networks_max` networks."""
@@ -30,7 +30,7 @@ class Allowance:
         self._limiters: dict[str, RateLimiter] = {}
 
     def take(self, network: str) -> bool:
-        """Whether the network may make a request now. Refused requests do not count against the others."""
+        """Whether the network may make a request now. Requests over its own limit don't count towards the total."""
         limiter = self._limiters.pop(network, None) or self._limiter(self._each)
         if len(self._limiters) >= self._networks_max:
             del self._limiters[next(iter(self._limiters))]
@@ -42,10 +42,10 @@ class Allowance:
 
 
 def beyond_share(items: Sequence[T], network_of: Callable[[T], str], *, each_max: int, all_max: int) -> list[T]:
-    """Choose which items to close so that each network has at most `each_max`, and all together `all_max`.
+    """Choose the items to evict so that at most `each_max` remain per network, and `all_max` in total.
 
-    `items` are sorted from old to new. The network with the most items loses its oldest first. So a network with a
-    single item keeps it until `all_max` other networks have one, too.
+    `items` are ordered oldest first. The network with the most items loses its oldest first, so a network with a single
+    item keeps it until `all_max` other networks have one too.
     """
     newer: Counter[str] = Counter()
     ranked = []
@@ -55,4 +55,4 @@ def beyond_share(items: Sequence[T], network_of: Callable[[T], str], *, each_max
         newer[network] += 1
     # The sort is stable: among items of equal rank, newer ones come first.
     ranked.sort(key=lambda entry: entry[0])
-    return [item for place, (rank, item) in enumerate(ranked) if place >= all_max or rank >= each_max]
+    return [item for position, (rank, item) in enumerate(ranked) if position >= all_max or rank >= each_max]

@@ -1,8 +1,8 @@
-"""The bulk stream: numbered requests in both directions, which are answered in chunks.
+"""The bulk stream: numbered requests in both directions, with chunked responses.
 
-Each answer has flow control. The receiver grants credit for what it has processed, so at most `WINDOW_BYTES` wait per
-request, and a slow answer does not delay others. On a slow link a chunk is sent in parts. For each part but the last
-the receiver gets an empty chunk, as a sign of progress.
+Each response has credit-based flow control. The receiver grants credit for what it has consumed, so at most
+`WINDOW_BYTES` are buffered per request and a slow response does not block others. On a slow link a chunk is sent in
+parts; for each part but the last, the caller receives an empty chunk as a progress signal.
 """
 
 import asyncio
@@ -44,7 +44,7 @@ from node.edge.transport.wire import Piece, encode_frame, ending
 from node.edge.transport.words import legible
 
 SMALL_CHUNK_BYTES = 64 << 10
-"""If the last chunk is not larger, and still in the queue, it is copied to mark it as the last. This saves a frame."""
+"""A queued final chunk up to this size is copied to set its `last` flag, which saves a frame."""
 
 
 def chunk_cost(body: bytes | memoryview) -> int:
@@ -66,7 +66,7 @@ class _Fetch:
 
 @dataclass(slots=True)
 class _Answer:
-    """A request that we answer."""
+    """The flow-control state of a response that we are sending."""
 
     window: int = WINDOW_BYTES
     """How many bytes we may still send."""
@@ -91,7 +91,7 @@ class BulkSession(Session):
         self._chunks: deque[bytes] = deque()
         self._room = asyncio.Semaphore(CHUNKS_QUEUED_MAX)
         self._s_per_byte = 10 * QUICK_S_PER_BYTE
-        """The average time to send a byte of an answer. A new link counts as slow until it has proven to be fast."""
+        """Moving average of the time to send one byte. A new link is assumed slow until measured."""
         self._ended: LinkError | None = None
         clock = self._now_s = asyncio.get_running_loop().time
         self._request_rate = RateLimiter(REQUESTS_PER_S, REQUESTS_AT_ONCE, clock)
@@ -99,12 +99,12 @@ class BulkSession(Session):
         self._cheap_frames = RateLimiter(CHEAP_FRAMES_PER_S, CHEAP_FRAMES_AT_ONCE, clock)
 
     async def fetch(self, body: bytes) -> AsyncGenerator[bytes | memoryview, None]:
-        """Send a request, and yield the chunks of the answer. Raises `LinkError`."""
+        """Send a request and yield the chunks of the response. Raises `LinkError`."""
         if len(body) > REQUEST_BYTES_MAX:
-            raise ValueError(f"a request has {REQUEST_BYTES_MAX} bytes at most, not {len(body)}")
+            raise ValueError(f"request of {len(body)} bytes exceeds the limit of {REQUEST_BYTES_MAX}")
         async with self._slots:
             if self._ended is not None:
-                raise LinkError(f"{self.link.peer} went away: {self._ended}")
+                raise LinkError(f"{self.link.peer} disconnected: {self._ended}")
             self._last_asked += 1
             number = self._last_asked
             fetch = self._fetches[number] = _Fetch()
@@ -147,17 +147,17 @@ class BulkSession(Session):
             case "cancel":
                 self._receive_cancel(frame.cancel)
             case _:
-                raise PeerBroke("a frame on the bulk stream that belongs to another")
+                raise PeerBroke("unexpected frame type on the bulk stream")
 
-    # Requests that we sent
+    # Outgoing requests
 
     def _known_fetch(self, number: int) -> _Fetch | None:
-        """The request with this number; None if we cancelled it, since some frames may still be on their way."""
+        """Look up a request; None if we cancelled it, since frames may still be in flight."""
         if not 0 < number <= self._last_asked:
-            raise PeerBroke(f"an answer to request {number}, which was never made")
+            raise PeerBroke(f"response to request {number}, which was never made")
         fetch = self._fetches.get(number)
         if fetch is None and not self._cheap_frames.allows():
-            raise PeerBroke("frames without end of answers that are over")
+            raise PeerBroke("too many frames for finished responses")
         return fetch
 
     def _receive_chunk(self, chunk: Piece) -> None:
@@ -170,22 +170,22 @@ class BulkSession(Session):
             body = b"".join((*fetch.parts, body))
             fetch.parts.clear()
         if not (0 < len(body) <= CHUNK_BYTES_MAX or (chunk.last and not body)):
-            raise PeerBroke(f"a chunk of {len(body)} bytes, 1 to {CHUNK_BYTES_MAX} are allowed")
+            raise PeerBroke(f"chunk of {len(body)} bytes, expected 1 to {CHUNK_BYTES_MAX}")
         if fetch is None:
             return
         if body:
             fetch.window -= chunk_cost(body)
             if fetch.window < 0:
-                raise PeerBroke("chunks beyond the credit that it was given")
+                raise PeerBroke("chunks exceed the granted credit")
             fetch.arrived.put_nowait(body)
         if chunk.last:
             self._close_fetch(chunk.number, None)
 
     def _receive_part(self, fetch: _Fetch, part: Piece) -> None:
         if part.last or len(part.body) != PART_BYTES:
-            raise PeerBroke(f"a part of {len(part.body)} bytes, {PART_BYTES} are allowed")
+            raise PeerBroke(f"part of {len(part.body)} bytes, expected {PART_BYTES}")
         if (len(fetch.parts) + 1) * PART_BYTES >= min(CHUNK_BYTES_MAX, fetch.window):
-            raise PeerBroke("parts without end of a chunk")
+            raise PeerBroke("too many parts in one chunk")
         fetch.parts.append(part.body)
         fetch.arrived.put_nowait(b"")
 
@@ -195,7 +195,7 @@ class BulkSession(Session):
     def _refused(self, reason: str) -> LinkError:
         return PeerRefused(f"{self.link.peer} refused: {legible(reason[:REFUSAL_CHARACTERS_MAX])}")
 
-    # Requests that we answer
+    # Incoming requests
 
     def _receive_request(self, request: Request) -> None:
         number = request.number
@@ -204,13 +204,13 @@ class BulkSession(Session):
         # Protobuf copies the bytes at each access, so access the field once.
         body = request.body
         if len(body) > REQUEST_BYTES_MAX:
-            raise PeerBroke(f"a request of {len(body)} bytes, {REQUEST_BYTES_MAX} are allowed")
+            raise PeerBroke(f"request of {len(body)} bytes exceeds the limit of {REQUEST_BYTES_MAX}")
         if len(self._answers) >= FETCHES_PER_PEER_MAX:
             raise PeerBroke(f"more than {FETCHES_PER_PEER_MAX} requests at once")
         wait_s = self._request_rate.next_s()
         if wait_s > REQUESTS_AHEAD_MAX / REQUESTS_PER_S:
-            # Cancelled requests free their places at once, so `FETCHES_PER_PEER_MAX` alone does not stop a flood.
-            raise PeerBroke("requests without end, taken back before they are answered")
+            # Cancelled requests free their slots at once, so `FETCHES_PER_PEER_MAX` alone does not stop a flood.
+            raise PeerBroke("too many requests cancelled before their response")
         self._last_answered = number
         answer = self._answers[number] = _Answer()
         task = asyncio.get_running_loop().create_task(self._answer(number, answer, body, wait_s))
@@ -223,10 +223,10 @@ class BulkSession(Session):
             self._receive_idle()
             return
         if not self._cheap_frames.allows():
-            raise PeerBroke("credits without end")
+            raise PeerBroke("too many credit frames")
         answer.window += credit.bytes
         if answer.window > WINDOW_BYTES:
-            raise PeerBroke("credit for more than it was sent")
+            raise PeerBroke("credit exceeds the bytes sent")
         answer.granted.set()
 
     def _receive_cancel(self, cancel: Cancel) -> None:
@@ -237,7 +237,7 @@ class BulkSession(Session):
 
     def _receive_idle(self) -> None:
         if not self._idle_frames.allows():
-            raise PeerBroke("credits and cancels without end for answers that are over")
+            raise PeerBroke("too many credits and cancellations for finished responses")
 
     async def _answer(self, number: int, answer: _Answer, body: bytes, wait_s: float) -> None:
         await asyncio.sleep(wait_s)
@@ -247,21 +247,21 @@ class BulkSession(Session):
         try:
             async for chunk in chunks:
                 if len(chunk) > CHUNK_BYTES_MAX:
-                    raise ValueError(f"a chunk has {CHUNK_BYTES_MAX} bytes at most, not {len(chunk)}")
+                    raise ValueError(f"chunk of {len(chunk)} bytes exceeds the limit of {CHUNK_BYTES_MAX}")
                 if chunk:
                     await self._spend(answer, chunk_cost(chunk))
                     # Encode it now, because its memory may be reused for the next chunk.
-                    for piece in self._cut(number, chunk):
+                    for piece in self._split(number, chunk):
                         queued = encode_frame(piece)
                         await self._queue(queued)
             last = Piece(number, b"", last=True)
         except BulkRefused as refusal:
             last = _refusal(number, str(refusal))
         except TimeoutError:
-            last = _refusal(number, f"nothing was taken for {ANSWER_IDLE_S:g} s")
+            last = _refusal(number, f"the receiver granted no credit for {ANSWER_IDLE_S:g} s")
         except OSError as error:
             self._report.failed("a request could not be answered", error)
-            last = _refusal(number, "the answerer's own disk or network failed")
+            last = _refusal(number, "disk or network error on the serving member")
         finally:
             if isinstance(chunks, AsyncGenerator):
                 await chunks.aclose()
@@ -269,19 +269,19 @@ class BulkSession(Session):
             self._chunks[-1] = ending(queued)
         else:
             await self._queue(encode_frame(last))
-        # Free the place before the last frame is sent, because the peer may then send its next request at once.
+        # Free the slot before the last frame is sent, because the peer may then send its next request at once.
         self._answers.pop(number, None)
 
     def _answer_done(self, number: int, task: asyncio.Task[None]) -> None:
         del self._answer_tasks[number]
         error = None if task.cancelled() else task.exception()
         if error is not None:
-            self._report.failed("the answer to a request failed", error)
+            self._report.failed("the request handler failed", error)
             if self._answers.pop(number, None) is not None:
-                self._post(_refusal(number, "the answerer failed; its log says how"))
+                self._post(_refusal(number, "internal error on the serving member; see its log"))
 
-    def _cut(self, number: int, chunk: bytes | memoryview) -> Iterator[Piece]:
-        """Divide the chunk into parts if the link is slow."""
+    def _split(self, number: int, chunk: bytes | memoryview) -> Iterator[Piece]:
+        """Split the chunk into parts if the link is slow."""
         start = 0
         if self._s_per_byte > QUICK_S_PER_BYTE:
             whole = memoryview(chunk)
@@ -304,13 +304,13 @@ class BulkSession(Session):
     def _post(self, frame: Frame) -> None:
         """Queue a small frame, which is sent before all chunks."""
         if len(self._urgent) >= URGENT_QUEUED_MAX:
-            self.close(PeerTooSlow(f"{len(self._urgent)} requests wait for it"))
+            self.close(PeerTooSlow(f"{len(self._urgent)} requests are queued for the peer"))
             return
         self._urgent.append(frame)
         self._work.set()
 
     async def _queue(self, frame: bytes) -> None:
-        """Queue an encoded frame of an answer. Waits while the queue is full."""
+        """Queue an encoded response frame, waiting while the queue is full."""
         await self._room.acquire()
         self._chunks.append(frame)
         self._work.set()
@@ -336,7 +336,7 @@ class BulkSession(Session):
     def _release(self, reason: LinkError) -> list[asyncio.Task[None]]:
         self._ended = reason
         for fetch in self._fetches.values():
-            fetch.arrived.put_nowait(LinkError(f"{self.link.peer} went away: {reason}"))
+            fetch.arrived.put_nowait(LinkError(f"{self.link.peer} disconnected: {reason}"))
         self._fetches.clear()
         self._answers.clear()
         return list(self._answer_tasks.values())

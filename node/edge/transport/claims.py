@@ -1,4 +1,4 @@
-"""The metadata of a call, in which the caller says who it is."""
+"""Call metadata in which the caller states its identity."""
 
 from collections.abc import Iterable
 
@@ -16,12 +16,12 @@ Metadata = tuple[tuple[str, str], ...]
 
 def claim(identity: Identity, *, renews: bool = False) -> Metadata:
     """The metadata for our own calls."""
-    said: Metadata = (
+    metadata: Metadata = (
         (ORG_KEY, identity.org),
         (CHAIN_KEY, identity.chain.hex()),
         (VERSIONS_KEY, str(identity.versions)),
     )
-    return (*said, (RENEWS_KEY, "1")) if renews else said
+    return (*metadata, (RENEWS_KEY, "1")) if renews else metadata
 
 
 def claimed_values(metadata: Iterable[tuple[str, str | bytes]]) -> dict[str, str]:

@@ -34,7 +34,7 @@ class ControlSession(Session):
     def send(self, message: bytes) -> None:
         """Queue a message. If the queue is full, drop the message and close the link."""
         if len(self._queue) >= QUEUE_MESSAGES_MAX or self._queued_bytes + len(message) > QUEUE_BYTES_MAX:
-            self.close(PeerTooSlow(f"{len(self._queue)} messages ({self._queued_bytes} bytes) wait for it"))
+            self.close(PeerTooSlow(f"{len(self._queue)} messages ({self._queued_bytes} bytes) are queued for the peer"))
             return
         self._queue.append(message)
         self._queued_bytes += len(message)
@@ -42,18 +42,18 @@ class ControlSession(Session):
 
     def _receive(self, frame: Frame | Piece) -> None:
         if isinstance(frame, Piece) or frame.WhichOneof("kind") != "messages":
-            raise PeerBroke("a frame on the control stream that carries no messages")
+            raise PeerBroke("unexpected frame type on the control stream")
         messages, peer = frame.messages, self.link.peer
         count = len(messages.bodies)
         if not count:
-            raise PeerBroke("a frame of no messages")
+            raise PeerBroke("frame with no messages")
         # Check the count first: two million empty messages would fit into a frame.
         if count > MESSAGES_PER_FRAME_MAX:
-            raise PeerBroke(f"{count} messages in one frame, {MESSAGES_PER_FRAME_MAX} are allowed")
+            raise PeerBroke(f"{count} messages in one frame exceed the limit of {MESSAGES_PER_FRAME_MAX}")
         bodies = list(messages.bodies)
         size = sum(map(len, bodies))
         if size > CONTROL_MESSAGE_BYTES_MAX:
-            raise PeerBroke(f"messages of {size} bytes in one frame, {CONTROL_MESSAGE_BYTES_MAX} are allowed")
+            raise PeerBroke(f"messages of {size} bytes in one frame exceed the limit of {CONTROL_MESSAGE_BYTES_MAX}")
         self._clock.heard(messages.sent_ms, wall_ms=wall_ms(), mono_s=time.monotonic())
         for body in bodies:
             if self._closing.done():
@@ -70,7 +70,7 @@ class ControlSession(Session):
                 await self._stream.write(encode_frame(frame))
 
     def _take(self) -> list[bytes]:
-        """Take several messages for the next frame, because a frame costs far more than a small message."""
+        """Batch messages into the next frame, because a frame costs far more than a small message."""
         bodies = [self._queue.popleft()]
         size = len(bodies[0])
         while self._queue and len(bodies) < MESSAGES_PER_FRAME_MAX:

@@ -1,7 +1,7 @@
-"""The TLS configuration of clients and servers, from the certificates on the ledger.
+"""Client and server TLS configuration, built from the certificates on the ledger.
 
-A client trusts only the certificate of the peer that it calls. In the handshake, a server accepts the certificates of
-all members. It recognises the caller afterwards, by comparing the certificate's bytes (`server`).
+A client pins the certificate of the peer that it calls. A server accepts any member's certificate in the handshake, and
+`server` then identifies the caller by comparing certificate bytes.
 """
 
 import ssl
@@ -31,10 +31,10 @@ Options = list[tuple[str, int | str]]
 _COMMON_OPTIONS: Options = [
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
     ("grpc.max_send_message_length", FRAME_BYTES_MAX),
-    # Both ends send pings, to notice without other traffic that the peer's machine is gone.
+    # Both ends send pings, to detect a dead peer on an idle link.
     ("grpc.keepalive_time_ms", KEEPALIVE_INTERVAL_MS),
     ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
-    # While another kind of ping waits for its answer, gRPC sends none for keepalive. By default it waits a minute.
+    # gRPC sends no keepalive ping while another ping is outstanding, and by default waits a minute for that one.
     ("grpc.http2.ping_timeout_ms", KEEPALIVE_TIMEOUT_MS),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
@@ -44,7 +44,7 @@ CLIENT_OPTIONS: Options = [
     *_COMMON_OPTIONS,
     # Otherwise channels to the same address share a connection, and votes would wait for bulk data.
     ("grpc.use_local_subchannel_pool", 1),
-    # Ignore a proxy that the environment names.
+    # Ignore proxy environment variables.
     ("grpc.enable_http_proxy", 0),
     ("grpc.enable_retries", 0),
 ]
@@ -57,7 +57,7 @@ SERVER_OPTIONS: Options = [
     ("grpc.server_handshake_timeout_ms", HANDSHAKE_TIMEOUT_MS),
     ("grpc.max_connection_idle_ms", CONNECTION_IDLE_MS),
     ("grpc.max_metadata_size", 8 << 10),
-    # Half the interval of the peers' pings. gRPC would take more frequent pings than this for an attack.
+    # Half the peers' ping interval. gRPC treats more frequent pings as abuse.
     ("grpc.http2.min_ping_interval_without_data_ms", KEEPALIVE_INTERVAL_MS // 2),
     ("grpc.http2.max_ping_strikes", 0),
 ]
@@ -91,7 +91,7 @@ class OwnKeys:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """What this member tells its peers about itself."""
+    """The identity that this member presents to its peers."""
 
     org: OrgId
     chain: Digest
@@ -133,15 +133,15 @@ def channel_credentials(own: TlsKey, peer_certificate: bytes) -> Any:
 
 
 def channel_options(peer_certificate: bytes) -> Options:
-    """Options for a channel that ask the peer to use this certificate (DER). It has several while it renews its key.
+    """Channel options that select this certificate (DER) by SNI, since a peer has several during key rotation.
 
-    Raises `ValueError` if this is not a member's certificate.
+    Raises `ValueError` if it is not a member's certificate.
     """
     return [*CLIENT_OPTIONS, ("grpc.ssl_target_name_override", certificate_name(peer_certificate))]
 
 
 class ServerTrust:
-    """Tells a running server which client certificates to accept, without a restart."""
+    """Updates the client certificates that a running server accepts, without a restart."""
 
     def __init__(self, identity: Identity, on_handshake: Callable[[], None]) -> None:
         """`on_handshake` is called before each TLS handshake, on a thread of gRPC."""
@@ -163,7 +163,7 @@ class ServerTrust:
         # gRPC uses the key whose name the caller asks for, else the first.
         own = [(key.key_pem, to_pem(key.certificate)) for key in self._identity.keys.all]
         roots = b"".join(to_pem(certificate) for certificate in certificates)
-        # Without any root, gRPC would accept the machine's root certificates. Our own certificate is harmless.
+        # With no roots, gRPC would fall back to the system trust store. Trusting our own certificate is harmless.
         return grpc.ssl_server_certificate_configuration(
             own, root_certificates=roots or to_pem(self._identity.keys.all[0].certificate)
         )

@@ -32,7 +32,7 @@ S = TypeVar("S", bound=Session)
 
 
 class Dialler(Generic[S]):
-    """Keeps a link to one peer for one purpose. Waits longer after each failure, with random differences."""
+    """Maintains a link to one peer for one purpose, retrying with exponential backoff and jitter."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class Dialler(Generic[S]):
             self._proven = False
             own = self._own_key(failed)
             for address in self._members.addresses(self._lane.peer):
-                if failed >= FAILED_DIALS_MAX and not await self._answers(address):
+                if failed >= FAILED_DIALS_MAX and not await self._is_reachable(address):
                     continue
                 for certificate in self._members.certificates(self._lane.peer):
                     if self._lane.current is None:
@@ -103,9 +103,9 @@ class Dialler(Generic[S]):
             while True:
                 if self._newer() is None or len(dials) >= RENEWING_MAX:
                     tried = 0
-                    await self._checks()
+                    await self._wait_for_change()
                     continue
-                # A random delay, so that not all members call a member at once when it has renewed its key.
+                # Jitter, so that the members don't all reconnect at once when one renews its key.
                 wait_s = min(RENEW_FIRST_S * 2**tried, RENEW_MAX_S)
                 await asyncio.sleep(wait_s * random.uniform(0.5, 1.0))
                 newer, addresses = self._newer(), self._members.addresses(self._lane.peer)
@@ -114,11 +114,11 @@ class Dialler(Generic[S]):
                     dials.add(dial)
                     dial.add_done_callback(ended)
                     tried = min(tried + 1, RENEWALS_COUNTED_MAX)
-                    await self._checks()
+                    await self._wait_for_change()
         finally:
             await settle(list(dials))
 
-    async def _checks(self) -> None:
+    async def _wait_for_change(self) -> None:
         """Wait until certificates may have changed, a link is in use, or an attempt has ended."""
         self._checked.clear()
         await self._checked.wait()
@@ -136,26 +136,26 @@ class Dialler(Generic[S]):
             return None
         return own, theirs[0]
 
-    async def _answers(self, address: str) -> bool:
-        """Whether somebody accepts TCP connections at the address.
+    async def _is_reachable(self, address: str) -> bool:
+        """Whether the address accepts TCP connections.
 
-        Each failed gRPC channel leaks about 0.3 kB in gRPC; this check leaks nothing. It looks like a failed handshake
-        to the peer, so it is only made after several failures.
+        Each failed gRPC channel leaks about 0.3 kB in gRPC, and this probe leaks nothing. The peer sees it as a failed
+        handshake, so it is only used after several failures.
         """
         reason = await knock(address, HELLO_TIMEOUT_S)
         if reason is not None:
-            failure = LinkError(f"nothing answers at {address}: {reason}")
+            failure = LinkError(f"cannot connect to {address}: {reason}")
             self._report.ended(self._lane.peer, self._lane.purpose, failure)
         return reason is None
 
     def _own_key(self, failed: int) -> TlsKey:
-        """Our keys in turn, because a peer whose ledger is behind may only know an earlier one."""
+        """Cycle through our keys, because a peer whose ledger is behind may only know an earlier one."""
         keys = self._identity.keys.for_dialling(self._members.certificates(self._identity.org))
         return keys[failed % len(keys)]
 
     async def _dial(self, address: str, own: TlsKey, certificate: bytes, *, renews: bool) -> None:
         credentials, options = channel_credentials(own, certificate), channel_options(certificate)
-        # With the scheme, because gRPC would take a host named unix or ipv4 for another scheme, such as a local socket.
+        # Without the scheme, gRPC would parse a host named unix or ipv4 as a scheme, such as a local socket.
         async with grpc.aio.secure_channel(f"dns:///{address}", credentials, options=options) as channel:
             self.calls += 1
             call = channel.stream_stream(f"/{SERVICE}/{self._lane.purpose.value}")(
@@ -178,7 +178,7 @@ class Dialler(Generic[S]):
                 await stream.write(hello_frame(self._identity))
                 hello = await stream.read()
         except TimeoutError as error:
-            raise LinkError(f"no connection and hello within {HELLO_TIMEOUT_S:g} s") from error
+            raise LinkError(f"connection timed out: no hello within {HELLO_TIMEOUT_S:g} s") from error
         greeting = check_hello(self._identity, self._lane.peer, hello)
         link = Link(
             peer=self._lane.peer,

@@ -23,4 +23,4 @@ class PeerCut(LinkError):
 
 
 class PeerTooSlow(LinkError):
-    """Too much data waits for the peer. The link is closed, and opened again."""
+    """Too much data is queued for the peer. The link is closed and reopened."""

@@ -27,8 +27,7 @@ class LinkHealth:
     heard_s: float | None
     """How long ago the last frame came; None if none came."""
     clock_ahead_ms: int | None
-    """The minimum by which the peer's clock is ahead of ours. It is ahead by up to the link's delay more. None if
-    unknown."""
+    """A lower bound on how far the peer's clock is ahead of ours, within the link's latency; None if unknown."""
     failure: str | None
     """Why the last attempt to connect failed, or the last link ended."""
     refused: Mapping[str, int]

@@ -1,7 +1,6 @@
-"""The join port, where organisations that are not members learn of the network and hand in their cards.
+"""The join port, where non-members fetch the network's genesis file and submit their cards.
 
-The server does not ask for a client certificate. The caller only trusts the certificate that it knows from the member's
-card or from an invite.
+The server requires no client certificate. The caller pins the certificate from the member's card or an invite.
 """
 
 import hashlib
@@ -25,12 +24,12 @@ CARD_BYTES_MAX = 20 << 10
 INTRODUCTION_BYTES_MAX = 16 << 20
 CALL_TIMEOUT_S = 20.0
 CONNECTION_AGE_MS = 10_000
-"""The longest time for one connection. It is enough to send a card on a slow line, and ends calls that send none."""
+"""Maximum connection lifetime: enough to send a card over a slow link, and ends calls that never send one."""
 NETWORKS_MAX = 4_096
 EACH = Rate(at_once=16, every_s=7_200.0)
-"""How many cards one network may send. A member stores only a few dozen, which must not all come from one stranger."""
+"""Card rate per source network. A member stores only a few dozen cards, which one client must not fill."""
 ALL = Rate(at_once=60, every_s=1.0)
-"""How many cards all networks together may send."""
+"""Card rate over all source networks."""
 
 _OPTIONS = [
     ("grpc.so_reuseport", 0),
@@ -53,12 +52,13 @@ class JoinRefused(Exception):
 Introduce = Callable[[bytes], tuple[bytes, Sequence[bytes]]]
 """For a chain's id, returns the genesis file and the founders' newest cards. Raises `JoinRefused`, `OSError`."""
 Receive = Callable[[bytes, str], str]
-"""Handles a card: gets its bytes and the sender's network, and returns a sentence for the sender. Raises `JoinRefused`,
-`OSError`."""
+"""Handles a card, given its bytes and the source network, and returns a message for the sender. Raises `JoinRefused`,
+`OSError`.
+"""
 
 
 class JoinServer(join_pb2_grpc.JoinServicer):
-    """Listens for cards, which go to `receive`, and for questions about the network, which `introduce` answers."""
+    """Serves the join port, passing cards to `receive` and network queries to `introduce`."""
 
     def __init__(
         self,
@@ -126,36 +126,33 @@ class JoinServer(join_pb2_grpc.JoinServicer):
 
 @asynccontextmanager
 async def _answering(context: Any, allowance: Allowance) -> AsyncIterator[str]:
-    """Yields the caller's network. Refuses what is too much for one, and tells the caller why."""
+    """Apply the rate limit, yield the caller's source network, and convert errors to gRPC statuses."""
     network = parse_address(context.peer()).network
     if not allowance.take(network):
         await context.abort(
             grpc.StatusCode.RESOURCE_EXHAUSTED,
-            "too many cards or questions came from your network, or from all: try again in a minute, then in two "
-            "hours, or hand the card over by another way",
+            "too many join requests, from your address or overall: try again in a minute, then in two "
+            "hours, or send your card to a member another way",
         )
     try:
         yield network
     except JoinRefused as refusal:
         await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(refusal))
     except OSError:
-        await context.abort(grpc.StatusCode.UNAVAILABLE, "the member's disk refused: ask its operator")
+        await context.abort(grpc.StatusCode.UNAVAILABLE, "disk error on the member: contact its operator")
 
 
 def certificate_at(address: str, sha256: bytes) -> bytes:
-    """The certificate (DER) that a member shows at host:port, if it is the one with this hash. Blocking.
-
-    Raises `LinkError`.
-    """
+    """Fetch the certificate (DER) served at host:port and check it against `sha256`. Blocks. Raises `LinkError`."""
     host, _, port = address.rpartition(":")
     try:
         pem = ssl.get_server_certificate((host.strip("[]"), int(port)), timeout=CALL_TIMEOUT_S)
     except OSError as error:
-        raise LinkError(f"{address} does not answer: {error}") from error
-    found = ssl.PEM_cert_to_DER_cert(pem)
-    if hashlib.sha256(found).digest() != sha256:
-        raise LinkError(f"{address} shows another certificate than the invite names: ask for a new invite")
-    return found
+        raise LinkError(f"cannot connect to {address}: {error}") from error
+    certificate = ssl.PEM_cert_to_DER_cert(pem)
+    if hashlib.sha256(certificate).digest() != sha256:
+        raise LinkError(f"{address} presented a certificate that does not match the invite: ask for a new invite")
+    return certificate
 
 
 async def introduction(address: str, certificate: bytes, chain: bytes) -> tuple[bytes, tuple[bytes, ...]]:
@@ -167,7 +164,7 @@ async def introduction(address: str, certificate: bytes, chain: bytes) -> tuple[
         try:
             reply = await stub.Introduce(join_pb2.NetworkAsked(chain=chain), timeout=CALL_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
-            raise LinkError(f"{address} tells nothing of the network: {legible(error.details() or '')}") from error
+            raise LinkError(f"cannot get the network from {address}: {legible(error.details() or '')}") from error
     return reply.genesis, tuple(reply.cards)
 
 
@@ -179,5 +176,5 @@ async def show_card(address: str, certificate: bytes, card: bytes) -> str:
         try:
             reply = await stub.Show(join_pb2.CardShown(card=card), timeout=CALL_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
-            raise LinkError(f"{address} did not take the card: {legible(error.details() or '')}") from error
+            raise LinkError(f"{address} did not accept the card: {legible(error.details() or '')}") from error
     return legible(reply.answer)

@@ -15,14 +15,14 @@ S = TypeVar("S", bound=Session)
 
 
 class Lane(Generic[S]):
-    """The session in use with one peer for one purpose (a lane has one session at a time).
+    """Holds the single active session with one peer for one purpose.
 
-    Both sides follow the same rules, so that they choose the same session:
+    Both sides apply the same rules, so they keep the same session:
 
-    - After a restart of the peer, the new session replaces the old one.
-    - If the same side opened both sessions, the newer one stays.
-    - If each side opened one, that of the organisation whose name comes first stays.
-    - A session with renewed certificates takes over, and the old one ends when its data has arrived.
+    - After the peer restarts, the new session replaces the old one.
+    - If the same side opened both sessions, the newer one wins.
+    - If each side opened one, the one opened by the organisation whose name sorts first wins.
+    - A session with renewed certificates takes over, and the old one closes once it has drained.
     """
 
     def __init__(
@@ -75,12 +75,12 @@ class Lane(Generic[S]):
     async def use(self, link: Link, stream: FrameStream) -> LinkError:
         """Run a session on the stream until it ends. Returns why it ended, or why it was not used."""
         if link.certificate not in self._members.certificates(self.peer):
-            return LinkError("its certificate changed while the link was made")
+            return LinkError("its certificate changed while connecting")
         if self.cut_for_s > 0:
             return PeerCut(f"cut off for {self.cut_for_s:.0f} s more")
         session = self._make(link, stream)
         if not self._attach(session):
-            return LinkError("there is a link to this peer already")
+            return LinkError("already connected to this peer")
         try:
             return await session.run()
         finally:
@@ -96,7 +96,7 @@ class Lane(Generic[S]):
         """End sessions that began with a certificate of the peer that is no longer accepted."""
         for session in (self.current, self._retired):
             if session is not None and session.link.certificate not in accepted:
-                session.close(LinkError(f"the certificate of {self.peer} counts no more"))
+                session.close(LinkError(f"the certificate of {self.peer} is no longer valid"))
 
     def _attach(self, session: S) -> bool:
         old = self.current
@@ -108,7 +108,7 @@ class Lane(Generic[S]):
                 self.current = session
                 return True
             self._detach(old)
-            old.close(LinkError("another link to the same peer took its place"))
+            old.close(LinkError("replaced by another link to the same peer"))
         self.current = session
         self._up.set()
         self._free.clear()
@@ -117,7 +117,7 @@ class Lane(Generic[S]):
 
     def _retire(self, old: S) -> None:
         if self._retired is not None:
-            self._retired.close(LinkError("another link to the same peer took its place"))
+            self._retired.close(LinkError("replaced by another link to the same peer"))
         self._retired = old
         old.retire()
 

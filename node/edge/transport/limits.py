@@ -11,7 +11,7 @@ CONTROL_MESSAGE_BYTES_MAX = 2 << 20
 """The maximum size of a message, and of all messages in one frame. Enough for a block of 1 MiB with its certificate."""
 MESSAGES_PER_FRAME_MAX = 256
 CHUNK_BYTES_MAX = (2 << 20) + 64
-"""Two mebibytes, and what sealing them for a relay adds."""
+"""2 MiB plus the overhead of encrypting a chunk for a relay."""
 REQUEST_BYTES_MAX = 64 << 10
 REFUSAL_CHARACTERS_MAX = 500
 HELLO_BYTES_MAX = 1 << 10
@@ -22,77 +22,79 @@ call without saying why."""
 
 QUEUE_MESSAGES_MAX = 4_096
 QUEUE_BYTES_MAX = 16 << 20
-"""The maximum of control messages that wait for one peer. If there are more, the peer is too slow, and the link is
-closed and opened again."""
+"""Limits on the control messages queued for one peer. Beyond them the peer counts as too slow, and the link is closed
+and reopened.
+"""
 
 FETCHES_PER_PEER_MAX = 8
-"""How many requests to one peer may be open at a time, and how many from it. Others wait at their sender."""
+"""Concurrent requests per peer, in each direction. Further requests wait at the sender."""
 PART_BYTES = 64 << 10
 """On a slow link, chunks are sent in parts of this size, so that the receiver sees progress."""
 QUICK_S_PER_BYTE = 0.1 / (1 << 20)
-"""A link that needs less time per byte gets whole chunks, because each frame has a cost."""
+"""A link faster than this gets whole chunks, which saves per-frame overhead."""
 CHUNK_OVERHEAD_BYTES = 1 << 10
 """Counted for each chunk in addition to its size, so that many tiny chunks are limited, too."""
 WINDOW_BYTES = 2 * (CHUNK_BYTES_MAX + CHUNK_OVERHEAD_BYTES)
-"""How much of an answer may be sent before the receiver has processed it."""
+"""The flow-control window: how much of a response may be sent before the receiver consumes it."""
 CREDIT_BYTES = WINDOW_BYTES // 2
 """The receiver grants credit for what it has processed in steps of this size."""
 CHUNKS_QUEUED_MAX = 2
-"""How many chunks of all answers together may wait to be written to the stream."""
+"""Chunks queued for writing, over all responses."""
 URGENT_QUEUED_MAX = 256
 """How many requests, credits and cancellations may wait to be written. If there are more, the peer is too slow."""
 
 REQUESTS_PER_S = 200.0
 REQUESTS_AT_ONCE = 400
-"""The rate at which one peer's requests are answered. Others wait, and keep one of its `FETCHES_PER_PEER_MAX`
-places."""
+"""Rate and burst for serving one peer's requests. Excess requests wait, each holding one of the peer's
+`FETCHES_PER_PEER_MAX` slots.
+"""
 REQUESTS_AHEAD_MAX = 2_000
-"""How many requests a peer may send beyond that rate before the link is closed. It may cancel some that take too
-long."""
+"""How far a peer may exceed that rate before the link is closed. Allows for cancelling slow requests."""
 IDLE_FRAMES_PER_S = 100.0
 IDLE_FRAMES_AT_ONCE = 2_000
-"""The rate of credits and cancellations for answers that have ended. A few are normal, since they cross the last
-chunk."""
+"""Rate and burst of credits and cancellations for finished responses. A few are normal, since they race with the last
+chunk.
+"""
 CHEAP_FRAMES_PER_S = 2_000.0
 CHEAP_FRAMES_AT_ONCE = 20_000
-"""The rate of frames that cost the sender almost nothing: credits, and the remaining chunks of cancelled answers, which
-may be tiny."""
+"""Rate and burst of frames that cost the sender almost nothing: credits, and the possibly tiny remaining chunks of
+cancelled responses.
+"""
 
 CONNECTIONS_MAX = 1_024
-"""The maximum number of connections to one port, above which gRPC closes new ones at once. Enough for all members, and
-for strangers until they are counted."""
+"""Connections per port, above which gRPC closes new ones at once. Enough for all members, plus unauthenticated clients
+until the next count.
+"""
 STRANGERS_MAX = 256
-"""How many connections to one port may be without a member's session."""
+"""Unauthenticated connections per port."""
 STRANGERS_PER_NETWORK_MAX = 64
-"""How many of these may come from one network. Many members may start at the same time behind one address."""
+"""Unauthenticated connections per source network. Many members may start at once behind one NAT address."""
 COUNT_STRANGERS_EVERY_S = 0.05
-"""They are counted this long after a new connection. Counting many takes a few milliseconds."""
+"""Delay between a new connection and the count. Counting many connections takes a few milliseconds."""
 HANDSHAKE_TIMEOUT_MS = 5_000
 """A connection that has not finished its TLS handshake by then is closed."""
 CONNECTION_IDLE_MS = 5_000
 """A connection without a call for this time is closed, too."""
 REFUSALS_LOGGED_PER_S = 1.0
 REFUSALS_LOGGED_AT_ONCE = 20
-"""How many refusals of each kind are logged. Others are only counted, so that strangers cannot fill the disk with
-logs."""
+"""Rate and burst of logged refusals per kind. The rest are only counted, so that clients cannot fill the disk."""
 
 HELLO_TIMEOUT_S = 5.0
 BULK_WAIT_S = 5.0
 """How long a fetch waits for the bulk connection of a peer whose control link is up."""
 ANSWER_IDLE_S = 600.0
-"""An answer ends if the receiver grants no credit for this time. On a slow link it does so every 2 MiB."""
+"""A response is aborted if the receiver grants no credit for this long. Credit is granted every 2 MiB."""
 HANDSHAKE_GRACE_S = 10.0
 """If a connection makes no call for this time, its handshake is counted as failed."""
 
 DIAL_HIGHER_WAIT_S = 0.2
-"""The organisation whose name comes later waits this long before it connects, so that rarely both connect at once."""
+"""The organisation whose name sorts later waits this long before dialling, to make simultaneous dials rare."""
 BACKOFF_FIRST_S = 0.05
 BACKOFF_MAX_S = 2.0
 FAILED_DIALS_MAX = 5
-"""After this many failures in a row, first check that somebody accepts TCP connections, because failed gRPC channels
-leak memory."""
+"""After this many consecutive failures, probe with plain TCP first, because failed gRPC channels leak memory."""
 LINK_PROVEN_S = 2.0
-"""After a link that lasted this long, the next attempts begin with a short wait again."""
+"""A link that lasts this long resets the backoff."""
 
 RENEW_FIRST_S = 0.5
 RENEW_MAX_S = 60.0
@@ -103,8 +105,9 @@ RENEWING_MAX = 4
 """How many links with newer certificates may be open to one peer: one in use, and others that are ending."""
 RETIRED_LOOK_S = 2.0
 RETIRED_LOOKS_MAX = 30
-"""A replaced link is checked at this interval, at most this often. It ends when a check, but not the first, finds no
-more data on their way."""
+"""Interval and maximum number of checks on a replaced link. It closes at the first check, from the second on, that
+finds no data in flight.
+"""
 
 CERTIFICATES_CACHED_MAX = 1_024
 

@@ -10,19 +10,18 @@ _RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
 _LOW = 10_000
 """Lower ports are often used by well-known services."""
 _OUTGOING = 32_768
-"""Linux uses ports from this one on for outgoing connections, by default."""
+"""The default start of Linux's ephemeral port range."""
 _PORTS_MIN = 1_000
-"""If there are fewer ports to choose from, let the system choose, since two members would soon get the same."""
+"""With fewer candidates than this, let the OS choose, since two members would soon collide."""
 _TRIES = 100
 _given: deque[int] = deque(maxlen=_PORTS_MIN // 2)
-"""The ports that were found last. A local network asks for all its ports before it uses the first."""
+"""Recently returned ports. A local network allocates all its ports before binding any."""
 
 
 def free_port() -> int:
-    """Find a port of the loopback interface that nobody uses now. Another process may take it before the caller does.
+    """Find an unused loopback port. Another process may take it before the caller binds it.
 
-    Avoids the ports that the system uses for outgoing connections, if possible. Otherwise one of those could take a
-    daemon's port while the daemon is restarted.
+    Avoids the ephemeral range if possible, where an outgoing connection could take a daemon's port during a restart.
     """
     ports = _first_outgoing() - _LOW
     for _ in range(_TRIES if ports >= _PORTS_MIN else 0):

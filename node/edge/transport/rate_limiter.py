@@ -1,4 +1,4 @@
-"""Limits how often something may happen."""
+"""A token-bucket rate limiter."""
 
 from collections.abc import Callable
 
@@ -6,7 +6,7 @@ _ROUNDING_S = 1e-6
 
 
 class RateLimiter:
-    """A rate limiter: allows `at_once` events at once, and `per_s` per second in the long run."""
+    """Allows bursts of `at_once` events and a sustained rate of `per_s` events per second."""
 
     def __init__(self, per_s: float, at_once: int, clock: Callable[[], float]) -> None:
         """`clock` returns seconds."""

@@ -1,10 +1,10 @@
-"""Measures each peer's links for `lepton status`: clock difference, traffic, failures."""
+"""Per-peer link statistics for `lepton status`: clock offset, traffic and failures."""
 
 from collections import Counter, deque
 from dataclasses import dataclass, field
 
 CLOCK_WINDOW_S = 60.0
-"""The clock difference is taken from the fastest frame in this period and the one before."""
+"""The clock offset is estimated from the fastest frame in the current and previous window."""
 
 
 class PeerClock:
@@ -20,7 +20,7 @@ class PeerClock:
         """(beginning of the period, greatest s - r in it)"""
 
     def heard(self, sent_ms: int, *, wall_ms: int, mono_s: float) -> None:
-        """Take a received frame into account. `sent_ms` is 0 if the peer did not state it."""
+        """Record a received frame. `sent_ms` is 0 if the peer did not set it."""
         if not sent_ms:
             return
         ahead_ms = sent_ms - wall_ms
@@ -31,7 +31,7 @@ class PeerClock:
 
     @property
     def ahead_ms(self) -> int | None:
-        """The minimum by which the peer's clock is ahead of ours; None before the first frame."""
+        """A lower bound on how far the peer's clock is ahead of ours; None before the first frame."""
         return max((ahead for _, ahead in self._best), default=None)
 
 

@@ -29,8 +29,9 @@ class RefusalKind(enum.Enum):
     """Why a connection was refused or closed."""
 
     HANDSHAKE = "handshake"
-    """There was a connection without a call: no certificate, a stranger's, or no TLS at all. gRPC prints the reason,
-    and only reports that a handshake began."""
+    """A connection made no call: it had no certificate, an unknown one, or no TLS at all. gRPC prints the reason
+    itself, and only reports to us that a handshake began.
+    """
     NO_CLAIM = "no-claim"
     """The caller does not say who it is."""
     NOT_A_MEMBER = "not-a-member"
@@ -89,7 +90,7 @@ class RefusalReport:
         """Count and log a refusal."""
         self.refused[refusal.kind] += 1
         if refusal.holder is not None:
-            # Only count by proven organisations, since strangers can claim any number of names.
+            # Count only by authenticated organisation, since a caller can claim any number of names.
             self.of(refusal.holder).refused[refusal.kind.value] += 1
         self._log_refusal(refusal)
         if self._on_refused is not None:
@@ -130,7 +131,7 @@ class RefusalReport:
             self.of(peer).failure = str(reason)
 
     def failed(self, what: str, error: BaseException) -> None:
-        """Log a bug of this program with its traceback."""
+        """Log an internal error with its traceback."""
         self._log.error(what, exc_info=error)
 
     def flow(self, peer: OrgId, purpose: Purpose) -> Flow:
@@ -157,5 +158,5 @@ class RefusalReport:
 
 
 def wall_ms() -> int:
-    """The time by this machine's clock, which frames contain."""
+    """Wall-clock time in milliseconds, as sent in frames."""
     return time.time_ns() // 1_000_000

@@ -88,7 +88,7 @@ class LinkServer:
         try:
             self.bound_port = server.add_secure_port(listen, self._trust.credentials(self._certificates()))
         except RuntimeError as error:
-            raise OSError(f"cannot listen at {listen}: choose another address, or end what listens there") from error
+            raise OSError(f"cannot listen at {listen}: choose another address, or stop the process using it") from error
         self._strangers.start(self.bound_port)
         await server.start()
         self._server = server
@@ -128,7 +128,7 @@ class LinkServer:
         self._idle.clear()
         try:
             self._handshakes.call_came()
-            caller = self._judge(context, purpose)
+            caller = self._authenticate(context, purpose)
             if isinstance(caller, Refusal):
                 self._report.refuse(caller)
                 await context.abort(_STATUS[caller.kind], caller.reason)
@@ -161,27 +161,27 @@ class LinkServer:
         # Look the lane up only now, because the member may have been removed during the handshake.
         lane = self._find_lane(caller.org, purpose)
         if lane is None:
-            return LinkError("there is no lane for this member: dial again")
+            return LinkError("not ready for a link with this member: reconnect")
         # Only now mark the connection as a member's. A lane has few sessions, so no member can have many such
         # connections.
         with session_on(context.peer()):
             return await lane.use(link, stream)
 
-    def _judge(self, context: Any, purpose: Purpose) -> Caller | Refusal:
+    def _authenticate(self, context: Any, purpose: Purpose) -> Caller | Refusal:
         values = claimed_values(context.invocation_metadata())
         claimed = claimed_org(values)
-        shown = self._shown_certificate(context)
-        holder = next((org for org in self._members.orgs() if shown in self._members.certificates(org)), None)
+        presented = self._client_certificate(context)
+        holder = next((org for org in self._members.orgs() if presented in self._members.certificates(org)), None)
 
         def refusal(kind: RefusalKind, reason: str) -> Refusal:
             return Refusal(kind, claimed, holder, reason)
 
         if claimed is None:
-            return refusal(RefusalKind.NO_CLAIM, "the call does not say which organisation makes it")
+            return refusal(RefusalKind.NO_CLAIM, "the call does not identify its organisation")
         accepted = self._members.certificates(claimed)
         if not accepted or claimed == self._identity.org:
-            return refusal(RefusalKind.NOT_A_MEMBER, f"{claimed} may not connect here")
-        if shown is None or shown not in accepted:
+            return refusal(RefusalKind.NOT_A_MEMBER, f"{claimed} is not allowed to connect")
+        if presented is None or presented not in accepted:
             return refusal(RefusalKind.WRONG_CERTIFICATE, f"this is not the certificate of {claimed} on the ledger")
         if values.get(CHAIN_KEY) != self._identity.chain.hex():
             return refusal(RefusalKind.WRONG_CHAIN, "the call is for another chain")
@@ -190,21 +190,21 @@ class LinkServer:
             return refusal(RefusalKind.WRONG_VERSION, no_common_version(self._identity.versions, versions))
         lane = self._find_lane(claimed, purpose)
         if lane is not None and lane.cut_for_s > 0:
-            return refusal(RefusalKind.CUT_OFF, f"{claimed} is cut off here for {lane.cut_for_s:.0f} s more")
-        return Caller(claimed, shown)
+            return refusal(RefusalKind.CUT_OFF, f"{claimed} is cut off for {lane.cut_for_s:.0f} s more")
+        return Caller(claimed, presented)
 
-    def _shown_certificate(self, context: Any) -> bytes | None:
+    def _client_certificate(self, context: Any) -> bytes | None:
         """The client's certificate (DER); None if there is none, or more than one."""
-        shown = context.auth_context().get("x509_pem_cert", ())
-        return to_der(shown[0]) if len(shown) == 1 else None
+        presented = context.auth_context().get("x509_pem_cert", ())
+        return to_der(presented[0]) if len(presented) == 1 else None
 
 
 class HandshakeWatch:
-    """Counts connections that never made a call, such as those with a stranger's certificate.
+    """Counts connections that never make a call, such as those with an unknown certificate.
 
-    gRPC refuses such certificates itself, and only reports that a handshake began. So each call cancels the oldest
-    handshake that waits, and a handshake that is not cancelled in time is counted and logged. A member that makes many
-    calls on one connection can cancel the handshakes of others, so the count may be too low if members misbehave.
+    gRPC rejects such certificates itself, and only reports that a handshake began. So each call cancels the oldest
+    pending handshake, and one that is not cancelled in time is counted and logged. A member that makes many calls on
+    one connection can cancel others' handshakes, so the count may be too low if members misbehave.
     """
 
     def __init__(self, report: RefusalReport, grace_s: float) -> None:
@@ -240,5 +240,5 @@ class HandshakeWatch:
 
     def _never_called(self) -> None:
         self._waiting.popleft()
-        reason = "a connection was refused in the TLS handshake by gRPC's core, or came for nothing"
+        reason = "a connection failed the TLS handshake or made no call"
         self._report.refuse(Refusal(RefusalKind.HANDSHAKE, None, None, reason))

@@ -30,7 +30,7 @@ class Link:
     version: int
     """The version of the protocol that both sides use."""
     software: str
-    """The version of the peer's program, as the peer reports it."""
+    """The peer's self-reported software version."""
     own_certificate: bytes | None = None
     """Our certificate (DER) on this stream; None if the peer opened it."""
     renews: bool = False
@@ -52,9 +52,9 @@ class Session(ABC):
             self._closing.set_result(reason)
 
     def retire(self, looks: int = RETIRED_LOOKS_MAX) -> None:
-        """End the session when its remaining data had time to arrive, because a newer one has taken over."""
+        """Close the session once it has drained, because a newer one has taken over."""
         if looks == 0 or (self._retiring is not None and not self._busy()):
-            self.close(LinkError("a link with a newer certificate took its place"))
+            self.close(LinkError("replaced by a link with a newer certificate"))
             return
         self._retiring = asyncio.get_running_loop().call_later(RETIRED_LOOK_S, self.retire, looks - 1)
 
@@ -75,7 +75,7 @@ class Session(ABC):
         return reason
 
     def _reason(self, tasks: list[asyncio.Task[Never]]) -> LinkError:
-        """Why the session ended. Raises any error that is a bug of this program."""
+        """Return why the session ended. Re-raises anything other than a `LinkError`, which indicates a bug."""
         if self._closing.done():
             return self._closing.result()
         errors = [error for task in tasks if task.done() and (error := task.exception()) is not None]
@@ -99,7 +99,7 @@ class Session(ABC):
 
     @abstractmethod
     def _busy(self) -> bool:
-        """Whether any data still have to be sent or received."""
+        """Whether any data remains to be sent or received."""
 
     @abstractmethod
     def _release(self, reason: LinkError) -> list[asyncio.Task[None]]:
@@ -107,7 +107,7 @@ class Session(ABC):
 
 
 async def settle(tasks: Sequence[asyncio.Task[Any]]) -> None:
-    """Cancel the tasks and wait for them, even if the caller is cancelled meanwhile, which is raised at the end."""
+    """Cancel the tasks and wait for them. If the caller is cancelled meanwhile, that is re-raised afterwards."""
     for task in tasks:
         task.cancel()
     is_interrupted = False
@@ -123,18 +123,18 @@ async def settle(tasks: Sequence[asyncio.Task[Any]]) -> None:
 
 
 def without_trace(error: LinkError) -> LinkError:
-    """The error without its traceback and its causes, so that it can be kept.
+    """Strip an error's traceback and causes, so that it can be stored.
 
-    Tracebacks refer to the call. Until the garbage collector ran, gRPC would keep the closed channel, and dial on.
+    A traceback references the call, so gRPC would keep the closed channel redialling until garbage collection.
     """
     error.__cause__ = error.__context__ = None
     return error.with_traceback(None)
 
 
 def error_of(task: asyncio.Task[Any]) -> BaseException | None:
-    """What a finished task raised; None if it returned or was cancelled.
+    """Return a finished task's exception, or None if it returned or was cancelled.
 
-    Ask every task, also a cancelled one: until then it keeps its traceback, and with that its call and channel.
+    Call this for cancelled tasks too: until then, a task keeps its traceback, and with it its call and channel.
     """
     try:
         return task.exception()

@@ -1,8 +1,8 @@
-"""Limits the connections of strangers to a gRPC port, so that they cannot use up all of them.
+"""Limits unauthenticated ("stranger") connections to a gRPC port, so that they cannot exhaust its connection limit.
 
-gRPC only limits the total number of connections, and does not report connections without a call to Python. But each one
-is a socket of this process. So this module counts the sockets by the other end's network, and closes those beyond its
-share: the network with the most connections loses its oldest first.
+gRPC only limits the total, and does not expose connections without a call to Python. Each is still a socket of this
+process, so this module counts sockets by source network and closes the excess: the network with the most connections
+loses its oldest first.
 """
 
 import asyncio
@@ -46,15 +46,16 @@ class RemoteAddress(NamedTuple):
 
 
 def parse_address(peer: str) -> RemoteAddress:
-    """Read the name that gRPC gives to the other end, such as `ipv4:192.0.2.7:4711` or `ipv6:%5B::1%5D:4711`."""
+    """Parse a gRPC peer name, such as `ipv4:192.0.2.7:4711` or `ipv6:%5B::1%5D:4711`."""
     kind, _, rest = peer.partition(":")
     host, _, port = unquote(rest).rpartition(":")
     return _normalised(host.strip("[]"), int(port)) if port.isdecimal() else RemoteAddress(kind, 0)
 
 
 _sessions: Counter[RemoteAddress] = Counter()
-"""The number of members' sessions on each connection. Global, like the sockets: two listeners may use the same port at
-different addresses, and must not take each other's members for strangers."""
+"""Member sessions per connection. Process-wide, like the sockets: two listeners may use the same port on different
+addresses, and must not mistake each other's members for strangers.
+"""
 
 
 @contextmanager
@@ -89,7 +90,7 @@ class StrangerLimit:
         self._loop = None
 
     def connected(self) -> None:
-        """Tell that there is a new connection. gRPC calls this on its own thread."""
+        """Record a new connection. gRPC calls this on its own thread."""
         loop = self._loop
         if loop is not None and not loop.is_closed():
             loop.call_soon_threadsafe(self._connected)
@@ -135,8 +136,8 @@ def _connections(port: int) -> Iterator[tuple[socket.socket, RemoteAddress]]:
 def _copy(descriptor: int) -> socket.socket:
     """Duplicate a socket's descriptor. Raises `OSError` if it is not a socket."""
     if not stat.S_ISSOCK(os.fstat(descriptor).st_mode):
-        # Closing a duplicate of a file's descriptor would release this process's locks on that file. SQLite's readers
-        # would then cut off what the daemon has in memory of its ledger.
+        # Closing a duplicate of a file descriptor would release this process's POSIX locks on the file. Other SQLite
+        # readers could then truncate the ledger's shared memory while the daemon has it mapped.
         raise OSError(errno.ENOTSOCK, os.strerror(errno.ENOTSOCK))
     copy = os.dup(descriptor)
     try:

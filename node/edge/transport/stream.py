@@ -25,10 +25,8 @@ NO_COMMON_VERSION = grpc.StatusCode.UNIMPLEMENTED
 
 
 class FrameStream:
-    """Reads and writes frames, and counts their bytes.
-
-    One read and one write may run at the same time. Cancelling either ends the whole call, as grpc.aio works like that.
-    So only cancel them to end the session.
+    """One read and one write may run concurrently. In grpc.aio, cancelling either ends the whole call, so only cancel
+    them to end the session.
     """
 
     def __init__(self, call: Any, peer: OrgId, purpose: Purpose, report: RefusalReport) -> None:
@@ -96,18 +94,18 @@ class Greeting:
     version: int
     """The version of the protocol that both sides use on this stream."""
     software: str
-    """The version of the peer's program, as the peer reports it."""
+    """The peer's self-reported software version."""
 
 
 def check_hello(identity: Identity, peer: OrgId, frame: Frame | Piece) -> Greeting:
     """Check the peer's first frame. Raises `PeerBroke`, `NoCommonVersion`."""
     if isinstance(frame, Piece) or frame.WhichOneof("kind") != "hello" or frame.ByteSize() > HELLO_BYTES_MAX:
-        raise PeerBroke("its first frame is no hello")
+        raise PeerBroke("its first frame is not a hello")
     hello = frame.hello
     if hello.chain != identity.chain:
         raise PeerBroke("its hello names another chain")
     if hello.org != peer:
-        raise PeerBroke("its hello names another organisation than its call")
+        raise PeerBroke("its hello and its call name different organisations")
     if len(hello.instance) != INSTANCE_BYTES:
         raise PeerBroke(f"its hello names an instance of {len(hello.instance)} bytes, not {INSTANCE_BYTES}")
     versions = Versions(hello.version_lowest, hello.version_highest)
@@ -119,8 +117,8 @@ def check_hello(identity: Identity, peer: OrgId, frame: Frame | Piece) -> Greeti
 
 def no_common_version(own: Versions, peers: Versions | None) -> str:
     """The text of a refusal, with both ranges of versions."""
-    theirs = "none that can be read" if peers is None else str(peers)
-    return f"no version of the protocol in common: this member speaks {own}, the other {theirs}; upgrade the older one"
+    theirs = "an unreadable range" if peers is None else str(peers)
+    return f"no common protocol version: this member supports {own}, the other {theirs}; upgrade the older one"
 
 
 def _link_error(error: Exception) -> LinkError:

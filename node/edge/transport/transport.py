@@ -86,7 +86,7 @@ class GrpcTransport:
     async def close(self) -> None:
         """End all links and stop listening. Waits for all tasks."""
         for org in list(self._peers):
-            self._drop(org, LinkError("this member is closing"))
+            self._drop(org, LinkError("this member is shutting down"))
         await self._server.close()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
@@ -144,7 +144,7 @@ class GrpcTransport:
     def send(self, peer: OrgId, message: bytes) -> None:
         """Queue a control message. Drops it if there is no link. Raises `ValueError` if it is too long."""
         if len(message) > CONTROL_MESSAGE_BYTES_MAX:
-            raise ValueError(f"a message has {CONTROL_MESSAGE_BYTES_MAX} bytes at most, not {len(message)}")
+            raise ValueError(f"message of {len(message)} bytes exceeds the limit of {CONTROL_MESSAGE_BYTES_MAX}")
         known = self._peers.get(peer)
         if known is not None and known.control.current is not None:
             known.control.current.send(message)
@@ -157,7 +157,7 @@ class GrpcTransport:
                 lane.cut(seconds, PeerCut(f"cut off for {seconds:g} s: {reason}"))
 
     async def fetch(self, peer: OrgId, request: bytes) -> AsyncIterator[bytes | memoryview]:
-        """Send a request on the bulk connection, and yield the chunks of the answer. Raises `LinkError`."""
+        """Send a request on the bulk connection and yield the chunks of the response. Raises `LinkError`."""
         session = await self._bulk_session(peer)
         async with contextlib.aclosing(session.fetch(request)) as chunks:
             async for chunk in chunks:
@@ -173,7 +173,7 @@ class GrpcTransport:
         self._server.recheck()
         wanted = [org for org in self._members.orgs() if org != self._identity.org and self._members.certificates(org)]
         for org in set(self._peers) - set(wanted):
-            self._drop(org, LinkError(f"{org} may not connect any more"))
+            self._drop(org, LinkError(f"{org} is no longer allowed to connect"))
         for org in wanted:
             if org not in self._peers:
                 self._peers[org] = self._begin(org)
@@ -184,7 +184,7 @@ class GrpcTransport:
     async def _bulk_session(self, org: OrgId) -> BulkSession:
         peer = self._peers.get(org)
         if peer is None:
-            raise LinkError(f"{org} is no member that may connect")
+            raise LinkError(f"{org} is not a member that may connect")
         if peer.bulk.current is None and peer.control.current is None:
             raise LinkError(f"{org} is not connected")
         with contextlib.suppress(TimeoutError):
@@ -207,7 +207,7 @@ class GrpcTransport:
         loop = asyncio.get_running_loop()
         diallers = (
             Dialler(self._identity, members, control, report, control.wait_free),
-            # Only open the bulk link when the control link is up, so that only one tries to reach an absent peer.
+            # Dial the bulk link only once the control link is up, so that only one dialler retries an offline peer.
             Dialler(self._identity, members, bulk, report, control.wait_up),
         )
         tasks = tuple(loop.create_task(dialler.run()) for dialler in diallers)

@@ -1,7 +1,4 @@
-"""Finds the version of the protocol that two members use.
-
-Each side states the range that it supports. Both use the highest common version.
-"""
+"""Protocol version negotiation: each side states its supported range, and both use the highest common version."""
 
 from dataclasses import dataclass
 
@@ -29,8 +26,8 @@ def parse_versions(text: str) -> Versions | None:
     parts = text.split("-")
     if len(parts) != 2 or not all(_is_number(part) for part in parts):
         return None
-    found = Versions(int(parts[0]), int(parts[1]))
-    return found if 0 < found.lowest <= found.highest else None
+    versions = Versions(int(parts[0]), int(parts[1]))
+    return versions if 0 < versions.lowest <= versions.highest else None
 
 
 def _is_number(text: str) -> bool:

@@ -1,8 +1,8 @@
-"""Encodes and decodes frames, with a faster implementation for chunks than protobuf's.
+"""Encodes and decodes frames, with a fast path for chunks.
 
-Most data are in chunks. Protobuf copies their content three times to write it and twice to read it. This module copies
-it once to write it, and not at all to read it. The bytes are the same as protobuf's (a test compares them). Frames that
-are not in exactly this form are left to protobuf.
+Chunks carry most of the traffic. Protobuf copies a payload three times to write it and twice to read it; the fast path
+copies it once to write and never to read. It produces the same bytes as protobuf (a test compares them), and leaves any
+other frame to protobuf.
 """
 
 from dataclasses import dataclass
@@ -24,13 +24,13 @@ _MORE = bytes((9 << 3 | 0, 1))
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """A chunk of an answer, or a part of one."""
+    """A chunk of a response, or part of one."""
 
     number: int
     body: bytes | memoryview
     """In a received frame, this is a view of the frame's bytes."""
     last: bool = False
-    """Whether this is the end of the answer."""
+    """Whether this ends the response."""
     more: bool = False
     """Whether more parts of the same chunk follow."""
 
@@ -47,7 +47,7 @@ def encode_frame(frame: Frame | Piece) -> bytes:
 
 
 def ending(chunk: bytes) -> bytes:
-    """Mark an encoded chunk as the last one of its answer."""
+    """Mark an encoded chunk as the last of its response."""
     return chunk + _LAST
 
 
@@ -59,7 +59,7 @@ def decode_frame(raw: bytes) -> Frame | Piece:
     try:
         frame = Frame.FromString(raw)
     except DecodeError as error:
-        raise PeerBroke("bytes that are no frame") from error
+        raise PeerBroke("malformed frame") from error
     if frame.WhichOneof("kind") == "chunk":
         return Piece(frame.chunk.number, frame.chunk.body, frame.last, frame.more)
     return frame

@@ -1,4 +1,4 @@
-"""Makes texts from peers safe for logs and terminals."""
+"""Sanitizes text from peers for logs and terminals."""
 
 
 def legible(text: str) -> str:
