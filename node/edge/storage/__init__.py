@@ -1,7 +1,7 @@
-"""Everything that a member keeps on disk, except data sets and models.
+"""A member's on-disk state, except data sets and models.
 
-`sqlite` is the ledger's database, `votelog` records what this member signed, `identity` and `keys` are its keys and
-card.
+`sqlite` is the ledger database, `votelog` is the write-ahead log of signed votes, and `identity` and `keys` manage the
+member's keys and card.
 """
 
 from node.edge.storage.backup import FrameKind, backup_block, read_backup, write_backup

@@ -1,8 +1,8 @@
-"""Writes and reads exported chains: one file with all blocks, or with a snapshot of the state and its trust path.
+"""Reads and writes chain exports: one file with every block, or with a state snapshot and its trust path.
 
-The file has a tag, the chain's id, and frames: kind, length, CRC-32, content. A frame contains a block with its
-certificate, a snapshot's head, a snapshot's chunk, or the number of frames before it, which marks the end. This module
-only checks that the file is complete and belongs to this chain. `node.ledger` verifies the contents.
+The file holds a tag, the chain id and a sequence of frames (kind, length, CRC-32, content). A frame contains a block
+with its certificate, a snapshot head, a snapshot chunk, or the frame count, which marks the end. This module only
+checks that the file is complete and belongs to this chain; `node.ledger` verifies the contents.
 """
 
 import enum
@@ -43,13 +43,13 @@ class FrameKind(enum.IntEnum):
 def write_backup(
     path: Path, reader: SqliteReader, chain: Digest, progress: Callable[[int, int], None] = lambda done, of: None
 ) -> Height:
-    """Write the chain that the frozen reader sees, and return its height. Raises `FileExistsError`, `OSError`.
+    """Export the chain that the frozen reader sees, and return its height. Raises `FileExistsError`, `OSError`.
 
-    Writes all blocks if none is missing. Writes the newest state instead if the oldest blocks were pruned, or if the
-    members changed the version of CEL, since then no installation could execute all blocks again.
+    Writes every block if all are available. Writes a snapshot of the latest state instead if old blocks were pruned, or
+    if the CEL version has changed, since no single installation could then replay every block.
     """
     if path.exists():
-        raise FileExistsError(f"{path} is there already: choose another name")
+        raise FileExistsError(f"{path} already exists: choose another name")
     count = 0
     with draft_of(path, mode=PUBLIC_MODE) as file:
         file.write(_TAG + chain)
@@ -69,11 +69,11 @@ def read_backup(path: Path, chain: Digest) -> Iterator[tuple[FrameKind, bytes]]:
     try:
         file = path.open("rb")
     except OSError as error:
-        raise FileMissing(f"cannot read {path} ({error.strerror}): check that it exists and may be read") from error
+        raise FileMissing(f"cannot read {path} ({error.strerror}): check that it exists and is readable") from error
     with file:
         head = file.read(len(_TAG) + 32)
         if not head.startswith(_TAG) or len(head) < len(_TAG) + 32:
-            raise FileDamaged(f"{path} is no exported chain")
+            raise FileDamaged(f"{path} is not a chain export")
         if head[len(_TAG) :] != chain:
             raise NotGenuine(f"{path} holds the chain of another genesis file")
         count = 0
@@ -81,14 +81,14 @@ def read_backup(path: Path, chain: Digest) -> Iterator[tuple[FrameKind, bytes]]:
             kind, content = _read_frame(path, count, file.read(_FRAME.size), file.read)
             if kind is FrameKind.END:
                 if content != count.to_bytes(8, "big") or file.read(1):
-                    raise FileDamaged(f"{path} is damaged at its end: {count} pieces are there, others were written")
+                    raise FileDamaged(f"{path} is damaged at its end: the end marker does not match its {count} frames")
                 return
             yield kind, content
             count += 1
 
 
 def _read_frame(path: Path, count: int, start: bytes, read: Callable[[int], bytes]) -> tuple[FrameKind, bytes]:
-    where = f"{path} is damaged or cut short after {count} pieces (a chain from its genesis: after height {count})"
+    where = f"{path} is damaged or truncated after {count} frames (in a full export, after height {count})"
     if len(start) < _FRAME.size:
         raise FileDamaged(where)
     kind, length, checksum = _FRAME.unpack(start)
@@ -102,8 +102,8 @@ def _contents(
     draft: Path, reader: SqliteReader, progress: Callable[[int, int], None]
 ) -> Iterator[tuple[FrameKind, bytes]]:
     height = reader.height()
-    if reader.base() > 1 or _has_other_cel(reader, height):
-        yield from _based(draft, reader, height)
+    if reader.base() > 1 or _has_changed_cel_version(reader, height):
+        yield from _snapshot_frames(draft, reader, height)
         return
     for at in range(1, height + 1):
         certified = reader.block(Height(at))
@@ -112,19 +112,19 @@ def _contents(
         progress(at, height)
 
 
-def _has_other_cel(reader: SqliteReader, height: Height) -> bool:
+def _has_changed_cel_version(reader: SqliteReader, height: Height) -> bool:
     """Whether more than one version of CEL has evaluated contracts up to this height."""
     first = system.parameters(reader).cel_version
     adopted = membership.cel_coming(view(reader, membership.NAME), Height(0))
     return any(version != first for since, version in adopted if since <= height)
 
 
-def _based(draft: Path, reader: SqliteReader, height: Height) -> Iterator[tuple[FrameKind, bytes]]:
+def _snapshot_frames(draft: Path, reader: SqliteReader, height: Height) -> Iterator[tuple[FrameKind, bytes]]:
     certified, receipts = reader.block(height), reader.receipts(height)
-    assert certified is not None, "a chain has the block of its own height"
-    assert receipts is not None, "and its receipts"
+    assert certified is not None, "the latest block is stored"
+    assert receipts is not None, "the latest block's receipts are stored"
     scratch = draft.with_name(draft.name + ".sorted")
-    # The head lists all parts, and comes first. Divide the state twice, so that it need not fit in memory.
+    # The head comes first and lists every part. Split the state twice, so that it need not fit in memory.
     parts = tuple(part for part, _ in state_chunks(scratch, reader))
     path = build_path(system.set_history(reader), reader.certified_header, height)
     yield FrameKind.HEAD, encode(SnapshotHead(path, certified, receipts, parts))

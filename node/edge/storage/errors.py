@@ -6,7 +6,7 @@ FileError
 ├── FileDamaged         incomplete, changed, or of another type
 ├── WrongPassphrase     the file is intact, but the passphrase is wrong
 ├── NoPassphrase        no passphrase was given, or an empty one
-└── NotGenuine          a card or genesis file with a wrong signature or a changed readable part
+└── NotGenuine          a card or genesis file with a wrong signature or a modified readable part
 
 StoreError (an OSError)
 ├── StoreMissing        the database or the vote log is missing
@@ -25,14 +25,14 @@ from node.base.errors import ExplainedError
 
 _FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 """Errors for a full disk, a quota, and the limit on the size of this process's files."""
-_NOT_OURS = frozenset({sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_ERROR})
+_INVALID_DATABASE = frozenset({sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_ERROR})
 """SQLite's codes for files that are not databases, are damaged, or lack our tables."""
-_FREE_SPACE = "free space on its disk, then start the member again; what was agreed and signed is kept"
-_CHECK_DISK = "check the disk's space and health, then start the member again; what was agreed and signed is kept"
+_FREE_SPACE = "free space on its disk, then restart the member; committed blocks and signed votes are safe"
+_CHECK_DISK = "check the disk's space and health, then restart the member; committed blocks and signed votes are safe"
 
 
 class FileError(ExplainedError):
-    """A file of this member or from somebody else cannot be used."""
+    """A file of this member, or one received from another, cannot be used."""
 
 
 class FileMissing(FileError):
@@ -80,16 +80,16 @@ class StoreMissing(StoreError):
 
 
 def cannot_write(path: Path, error: OSError) -> StoreError:
-    """The error for a failed write: the reason, and what to do."""
+    """Build the error for a failed write, with its cause and fix."""
     advice = _FREE_SPACE if error.errno in _FULL else _CHECK_DISK
     return StoreError(f"cannot write {path} ({error.strerror}): {advice}")
 
 
 def database_trouble(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> StoreError:
-    """Translate an error of SQLite: a full disk, another disk failure, or a file that is not a valid database."""
+    """Translate an SQLite error: a full disk, another disk failure, or an invalid database."""
     code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF
-    if code in _NOT_OURS:
+    if code in _INVALID_DATABASE:
         advice = "stop the member and run `lepton chain repair`, or restore it from a backup"
-        return StoreForeign(f"{path} is no database of Lepton's, or damaged ({error}): {advice}")
+        return StoreForeign(f"{path} is damaged or not a Lepton database ({error}): {advice}")
     advice = _FREE_SPACE if code == sqlite3.SQLITE_FULL else _CHECK_DISK
     return StoreError(f"cannot write {path} ({error}): {advice}")

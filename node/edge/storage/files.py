@@ -18,9 +18,10 @@ FOLDER_MODE = 0o700
 
 
 class Files:
-    """The operations by which the vote log and snapshots change the disk. Tests replace this class to record them.
+    """The file operations used by the vote log and snapshots. Tests substitute a recording implementation.
 
-    Every method raises `OSError`. Contents survive a power loss once the file is synced; names, once the folder is.
+    Every method raises `OSError`. A file's contents survive a power loss once it is synced; its name, once the folder
+    is.
     """
 
     def create(self, path: Path, mode: int) -> int:
@@ -38,11 +39,10 @@ class Files:
             done += os.pwrite(descriptor, content[done:], at + done)
 
     def truncate(self, descriptor: int, size: int) -> None:
-        """Cut the file to this size."""
         os.ftruncate(descriptor, size)
 
     def sync(self, descriptor: int) -> None:
-        """Write the file's contents to the disk."""
+        """Flush the file's contents to disk."""
         sync_file(descriptor)
 
     def rename(self, path: Path, target: Path) -> None:
@@ -58,7 +58,7 @@ class Files:
         shutil.rmtree(folder, ignore_errors=True)
 
     def sync_folder(self, folder: Path) -> None:
-        """Write the folder's list of names to the disk."""
+        """Flush the folder's entries to disk."""
         descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
         try:
             sync_file(descriptor)
@@ -76,7 +76,7 @@ def make_private_folder(folder: Path) -> None:
 
 
 def write_atomically(path: Path, content: bytes, *, mode: int) -> None:
-    """Replace the file by `content`, and sync it. Raises `OSError`; then the old file is unchanged."""
+    """Atomically replace and sync the file. Raises `OSError`, leaving the old file unchanged."""
     os.close(replace_atomically(path, content, mode=mode))
 
 
@@ -88,7 +88,7 @@ def replace_atomically(
     prepare: Callable[[Path, int], None] | None = None,
     files: Files = OS_FILES,
 ) -> int:
-    """Like `write_atomically`, but return the open descriptor. `prepare` is called before the file gets its name."""
+    """Like `write_atomically`, but returns the open descriptor. `prepare` is called before the rename."""
     draft = path.with_name(f".{path.name}.{secrets.token_hex(6)}")
     descriptor = files.create(draft, mode)
     try:
@@ -119,14 +119,14 @@ def write_once(path: Path, content: bytes, *, mode: int) -> None:
 
 
 def remove_drafts(folder: Path) -> None:
-    """Delete temporary files of killed processes in `folder` and below. Nobody may be writing there."""
+    """Recursively delete temporary files left by killed processes. There must be no concurrent writers."""
     for path in folder.rglob(".*"):
         if _DRAFT.fullmatch(path.name) and path.is_file():
             path.unlink(missing_ok=True)
 
 
 def sync_folder(folder: Path) -> None:
-    """Write the folder's list of names to the disk."""
+    """Flush the folder's entries to disk."""
     OS_FILES.sync_folder(folder)
 
 
@@ -136,7 +136,7 @@ def read_bounded(path: Path, bytes_max: int) -> bytes:
         with path.open("rb") as file:
             content = file.read(bytes_max + 1)
     except OSError as error:
-        raise FileMissing(f"cannot read {path} ({error.strerror}): check that it exists and may be read") from error
+        raise FileMissing(f"cannot read {path} ({error.strerror}): check that it exists and is readable") from error
     if len(content) > bytes_max:
-        raise FileDamaged(f"{path} is larger than {bytes_max} bytes: it is not a file of this kind")
+        raise FileDamaged(f"{path} is larger than {bytes_max} bytes: check that it is the right file")
     return content

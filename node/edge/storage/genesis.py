@@ -1,7 +1,7 @@
-"""Reads, signs and writes the genesis file, which goes from founder to founder until all have signed it.
+"""Reads, signs and writes the genesis file, which is passed between the founders until all have signed it.
 
-It is JSON with a readable part and the exact bytes that are signed; reading it checks that both say the same. Here a
-genesis is valid if every founder signed it. `node.ledger.genesis` checks whether a chain can begin with it.
+The file is JSON with a human-readable part and the exact signed bytes; reading checks that the two match. This module
+only checks the founders' signatures. `node.ledger.genesis` checks that a chain can start from it.
 """
 
 import base64
@@ -86,7 +86,7 @@ def sign_genesis(path: Path, org: OrgId, organisation: Signer) -> GenesisDraft:
     draft = read_genesis_draft(path)
     keys = {card.body.org: card.body.organisation_key for card in draft.body.cards}
     if keys.get(org) != organisation.public_key:
-        raise NotGenuine(f"{path} does not name {org} with this organisation key: send your card to who drafted it")
+        raise NotGenuine(f"{path} does not list {org} with this organisation key: send your card to its author")
     signature = Signature(organisation.sign(genesis_signing_bytes(draft.body)))
     signed = GenesisDraft(draft.body, {**draft.signatures, org: signature})
     write_genesis_draft(path, signed.body, signed.signatures)
@@ -112,20 +112,20 @@ def read_genesis(path: Path) -> Genesis:
 
 def _checked_signatures(path: Path, body: GenesisBody, given: object) -> dict[OrgId, Signature]:
     if not isinstance(given, dict):
-        raise FileDamaged(f"{path} has no 'signatures': it is another kind of file")
+        raise FileDamaged(f"{path} has no 'signatures' field: it is not a genesis file")
     keys = {card.body.org: card.body.organisation_key for card in body.cards}
     message = genesis_signing_bytes(body)
     signatures: dict[OrgId, Signature] = {}
     for org, text in given.items():
         key = keys.get(org)
         if key is None or not isinstance(text, str):
-            raise NotGenuine(f"{path} is signed by {org!r}, which is no founder: ask for the file again")
+            raise NotGenuine(f"{path} is signed by {org!r}, which is not a founder: ask for the file again")
         try:
             signature = base64.b64decode(text, validate=True)
         except (binascii.Error, ValueError) as error:
-            raise FileDamaged(f"{path} is damaged in the signature of {org}: let it sign again") from error
+            raise FileDamaged(f"the signature of {org} in {path} is damaged: ask {org} to sign again") from error
         if not verify(key, message, signature):
-            raise NotGenuine(f"the signature of {org} in {path} does not hold: let it sign again")
+            raise NotGenuine(f"the signature of {org} in {path} is invalid: ask {org} to sign again")
         signatures[org] = Signature(signature)
     return signatures
 

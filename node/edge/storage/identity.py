@@ -1,7 +1,7 @@
-"""Creates an organisation's four keys, its TLS certificate and its signed card; reads and writes card files.
+"""Creates an organisation's four keys, TLS certificate and signed card, and reads and writes card files.
 
-A card file is JSON with a readable part and the exact bytes that are signed. Reading it checks that both say the same,
-so that nobody approves something else than what is used.
+A card file is JSON with a human-readable part and the exact signed bytes. Reading checks that the two match, so that
+what an operator approves is what takes effect.
 """
 
 import base64
@@ -36,13 +36,13 @@ from node.ledger.cards import ADDRESSES_MAX
 T = TypeVar("T")
 
 EVERY_INTERFACE = ("0.0.0.0", "[::]", "::", "*")
-"""Hosts that mean all of a machine's addresses. They are for listening; nobody can connect to them."""
+"""Wildcard hosts, which can be listened on but not connected to."""
 HOST_CHARACTERS_MAX = 253
 CERTIFICATE_BYTES_MAX = 4 << 10
 
 _CARD_FORMAT = "lepton card 1"
 _CARD_FILE_BYTES_MAX = 64 << 10
-_OTHER_FORM = (
+_CERTIFICATE_ERRORS = (
     TypeError,
     UnsupportedAlgorithm,
     x509.DuplicateExtension,
@@ -58,24 +58,25 @@ _PORT = re.compile(r"[0-9]{1,5}")
 _TLS_ID = re.compile(r"[0-9a-f]{32}")
 _TLS_NAME = re.compile(r"k[0-9a-f]{32}\." + re.escape(TLS_DOMAIN))
 _NOT_BEFORE = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
-"""Long ago, so that a peer whose clock is behind accepts a new key. The ledger decides when certificates expire."""
+"""Far in the past, so that a peer with a slow clock accepts a new key. The ledger decides when certificates expire."""
 _NOT_AFTER = datetime.datetime(9999, 12, 31, 23, 59, 59, tzinfo=datetime.UTC)
-"""Never (RFC 5280 4.1.2.5), because gRPC refuses expired certificates unconditionally. The ledger decides that."""
+"""No expiry (RFC 5280 4.1.2.5), because gRPC always rejects expired certificates. The ledger enforces expiry."""
 
 
 def create_keys(directory: Path, org: OrgId, addresses: tuple[str, ...], passphrase: str, tls_until_ms: int) -> Card:
-    """Create the four keys, write them encrypted to `directory`/keys, and return the card with their public halves.
+    """Create the four keys, write them encrypted to `directory`/keys, and return the card with the public keys.
 
-    Raises `FileExistsError` if there is a key already, `ValueError` for an invalid name or address, `OSError`.
+    Raises `FileExistsError` if a key already exists, `ValueError` for an invalid name or address, and `OSError`.
     """
     if not is_org_id(org):
         raise ValueError(
-            f"{org!r} is no organisation's name: 1 to 63 of a-z, 0-9, '-' and '_', first a letter or digit"
+            f"{org!r} is not a valid organisation name: use 1 to 63 of a-z, 0-9, '-' and '_', "
+            "starting with a letter or digit"
         )
     check_own_addresses(addresses)
     for name in KeyName:
         if key_path(directory, name).exists():
-            raise FileExistsError(f"{key_path(directory, name)} exists already: choose another folder")
+            raise FileExistsError(f"{key_path(directory, name)} already exists: choose another folder")
     make_private_folder(directory)
     keys = {name: create_key(directory, name, org, passphrase, generation=1) for name in KeyName}
     body = CardBody(
@@ -141,10 +142,10 @@ def is_address(address: str) -> bool:
 def check_addresses(addresses: tuple[str, ...]) -> None:
     """Raise `ValueError` unless there are at most `ADDRESSES_MAX` addresses, each `host:port`."""
     if len(addresses) > ADDRESSES_MAX:
-        raise ValueError(f"{len(addresses)} addresses: a card holds {ADDRESSES_MAX} at most")
+        raise ValueError(f"a card holds at most {ADDRESSES_MAX} addresses, not {len(addresses)}")
     for address in addresses:
         if not is_address(address):
-            raise ValueError(f"{address!r} is no address: write host:port, for example hospital.example:7400")
+            raise ValueError(f"{address!r} is not a valid address: use host:port, for example hospital.example:7400")
 
 
 def check_own_addresses(addresses: tuple[str, ...]) -> None:
@@ -152,8 +153,8 @@ def check_own_addresses(addresses: tuple[str, ...]) -> None:
     for address in addresses:
         if address.rpartition(":")[0] in EVERY_INTERFACE:
             raise ValueError(
-                f"{address} is where this machine listens, and no address that others can dial: "
-                "name one that leads here, as in --address hospital.example:7400"
+                f"{address} is a wildcard address that other members cannot connect to: "
+                "use this machine's reachable address, such as --address hospital.example:7400"
             )
     check_addresses(addresses)
 
@@ -173,37 +174,37 @@ def check_card(card: Card) -> None:
 def check_certificate(der: bytes, org: OrgId) -> None:
     """Raise `ValueError` unless `make_tls_secret` could have made this certificate for the organisation.
 
-    Every byte is checked. gRPC gets the certificates of all members in one list: it ignores those after the first that
-    it cannot parse, and looks them up by their subjects. So one odd certificate could lock out other members.
+    Every byte is checked. gRPC takes all members' certificates as one list, ignores everything after the first that it
+    cannot parse, and looks them up by subject. One malformed certificate could therefore lock out other members.
     """
     if len(der) > CERTIFICATE_BYTES_MAX:
         raise ValueError(f"its certificate is larger than {CERTIFICATE_BYTES_MAX} bytes")
     try:
         certificate = x509.load_der_x509_certificate(der)
         key = certificate.public_key()
-    except _OTHER_FORM as error:
-        raise ValueError(f"its certificate is of another form: {error}") from error
+    except _CERTIFICATE_ERRORS as error:
+        raise ValueError(f"its certificate is malformed: {error}") from error
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise ValueError("its certificate has another key than P-256, which is all that gRPC accepts from everybody")
+        raise ValueError("its certificate does not use a P-256 key, the only type that every gRPC peer accepts")
     try:
         certificate.verify_directly_issued_by(certificate)
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except InvalidSignature as error:
-        raise ValueError("its certificate is not signed by itself") from error
-    except _OTHER_FORM as error:
-        raise ValueError(f"its certificate is of another form: {error}") from error
-    found = names.get_values_for_type(x509.DNSName)
-    if len(found) != 1 or not _TLS_NAME.fullmatch(found[0]):
-        raise ValueError(f"its certificate is not for one name below {TLS_DOMAIN}")
+        raise ValueError("its certificate is not self-signed") from error
+    except _CERTIFICATE_ERRORS as error:
+        raise ValueError(f"its certificate is malformed: {error}") from error
+    dns_names = names.get_values_for_type(x509.DNSName)
+    if len(dns_names) != 1 or not _TLS_NAME.fullmatch(dns_names[0]):
+        raise ValueError(f"its certificate must have exactly one DNS name under {TLS_DOMAIN}")
     ids = [str(attribute.value) for attribute in certificate.subject.get_attributes_for_oid(NameOID.USER_ID)]
     if len(ids) != 1 or not _TLS_ID.fullmatch(ids[0]):
-        raise ValueError("its certificate has a subject of another form")
-    draft = _draft_certificate(org, ids[0], found[0], key, certificate.serial_number)
+        raise ValueError("its certificate has an invalid subject")
+    draft = _draft_certificate(org, ids[0], dns_names[0], key, certificate.serial_number)
     # The signed part does not depend on the signing key, so use any key to make it.
-    made = draft.sign(ec.generate_private_key(_CURVE), _HASH).tbs_certificate_bytes
+    expected = draft.sign(ec.generate_private_key(_CURVE), _HASH).tbs_certificate_bytes
     # The signature is a bit string without unused bits.
-    if certificate.tbs_certificate_bytes != made or not der.endswith(b"\x00" + certificate.signature):
-        raise ValueError(f"its certificate is not of the form of those that are made for {org}")
+    if certificate.tbs_certificate_bytes != expected or not der.endswith(b"\x00" + certificate.signature):
+        raise ValueError(f"its certificate does not match the format that Lepton issues for {org}")
 
 
 def make_tls_secret(org: OrgId) -> TlsSecret:
@@ -274,7 +275,7 @@ def readable_card(card: Card) -> dict[str, Any]:
 
 
 def _iso(time_ms: int) -> str:
-    """A block time as text in UTC; the number itself if it is beyond the calendar."""
+    """Format a block time as ISO 8601 in UTC, or as the raw number if it is out of range."""
     try:
         return datetime.datetime.fromtimestamp(time_ms / 1000, datetime.UTC).isoformat(timespec="milliseconds")
     except (OverflowError, ValueError):
@@ -292,15 +293,15 @@ def from_json(path: Path, bytes_max: int) -> dict[str, Any]:
     try:
         return read_object(raw)
     except ValueError as error:
-        raise FileDamaged(f"{path} is not JSON that says each thing once: ask for the file again") from error
+        raise FileDamaged(f"{path} is not a valid JSON object with unique keys: ask for the file again") from error
 
 
 def decode_part(path: Path, content: dict[str, Any], name: str, kind: type[T]) -> T:
     """Remove the base64 field `name` from `content` and decode it. Raises `FileDamaged`."""
     text = content.pop(name, None)
     if not isinstance(text, str):
-        raise FileDamaged(f"{path} has no {name!r}: it is another kind of file")
+        raise FileDamaged(f"{path} has no {name!r} field: check that it is the right file")
     try:
         return decode(kind, base64.b64decode(text, validate=True))
     except (binascii.Error, DecodeError, ValueError) as error:
-        raise FileDamaged(f"{path} is damaged in {name!r}: ask for the file again") from error
+        raise FileDamaged(f"the {name!r} field of {path} is damaged: ask for the file again") from error

@@ -1,8 +1,8 @@
-"""Holds the private keys that a running member needs, in all generations that are still in use.
+"""Holds the private keys that a running member needs, in every generation still in use.
 
-The ledger says which public key is valid at each height, and this module returns its private key. So keys can be
-renewed while the daemon runs: it opens the new key before the ledger names it, and keeps old ones to decrypt what was
-encrypted for them. Implements the port `Keyring`.
+The ledger determines which public key is valid at each height, and this module returns the matching private key. Keys
+can therefore be rotated while the daemon runs: it loads the new key before the ledger activates it, and keeps old ones
+for decryption. Implements the `Keyring` port.
 """
 
 from collections.abc import Iterable
@@ -19,7 +19,7 @@ from node.edge.storage.errors import FileDamaged, FileMissing
 from node.edge.storage.keys import KEYS_FOLDER, KeyName, TlsSecret, generations, key_path, read_key
 
 GENERATIONS_MAX = 3
-"""How many node and TLS keys are loaded, from the newest on: the next, the current and the previous one."""
+"""Number of node and TLS key generations loaded: the next, the current and the previous one."""
 DATA_GENERATIONS_MAX = 256
 """How many data keys are loaded. Old ones are still needed to decrypt what was encrypted for them."""
 _LOADED = {KeyName.NODE: GENERATIONS_MAX, KeyName.TLS: GENERATIONS_MAX, KeyName.DATA: DATA_GENERATIONS_MAX}
@@ -27,7 +27,7 @@ _LOADED = {KeyName.NODE: GENERATIONS_MAX, KeyName.TLS: GENERATIONS_MAX, KeyName.
 
 @dataclass(frozen=True, slots=True)
 class HeldKey:
-    """A private key with its public half."""
+    """A key pair."""
 
     name: KeyName
     generation: int
@@ -38,7 +38,7 @@ class HeldKey:
 
 
 def held_key(name: KeyName, generation: int, secret: bytes) -> HeldKey:
-    """Compute the public half of a private key. Raises `ValueError`, `DecodeError` if it is invalid."""
+    """Derive the key pair from a private key. Raises `ValueError` or `DecodeError` if it is invalid."""
     match name:
         case KeyName.ORGANISATION | KeyName.NODE:
             public = Ed25519Signer(secret).public_key
@@ -56,7 +56,7 @@ def open_key(directory: Path, name: KeyName, passphrase: str, generation: int = 
         return held_key(name, generation, secret)
     except (DecodeError, ValueError) as error:
         path = key_path(directory, name, generation)
-        raise FileDamaged(f"{path} has an unknown form: restore it from a backup") from error
+        raise FileDamaged(f"{path} has an unknown format: restore it from a backup") from error
 
 
 class MemberKeys:
@@ -110,9 +110,7 @@ def load_member_keys(directory: Path, passphrase: str, known: Iterable[HeldKey] 
     for name, count in _LOADED.items():
         numbers = generations(directory, name)
         if not numbers:
-            raise FileMissing(
-                f"there is no {key_path(directory, name)}: restore the folder {KEYS_FOLDER} from a backup"
-            )
+            raise FileMissing(f"{key_path(directory, name)} is missing: restore the folder {KEYS_FOLDER} from a backup")
         wanted.extend((name, number) for number in numbers[-count:] if (name, number) not in have)
     return [open_key(directory, name, passphrase, number) for name, number in wanted]
 
@@ -121,7 +119,7 @@ def load_data_keys(directory: Path, passphrase: str) -> list[HeldKey]:
     """Open all data keys, newest first, for commands that read the vault. Raises the same errors as `read_key`."""
     numbers = generations(directory, KeyName.DATA)
     if not numbers:
-        raise FileMissing(f"there is no {key_path(directory, KeyName.DATA)}: restore {KEYS_FOLDER}/ from a backup")
+        raise FileMissing(f"{key_path(directory, KeyName.DATA)} is missing: restore {KEYS_FOLDER}/ from a backup")
     return [open_key(directory, KeyName.DATA, passphrase, number) for number in reversed(numbers)]
 
 

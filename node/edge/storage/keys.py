@@ -1,11 +1,11 @@
 """Reads and writes an organisation's encrypted key files, and reads the passphrase.
 
-A renewed key gets a new file with the next generation's number: `node.key`, `node.2.key`, `node.3.key`. The old file is
-kept, so that an interrupted renewal loses nothing. The ledger says which key is valid. Files are only written again
-when the passphrase changes.
+A rotated key gets a new file with the next generation number: `node.key`, `node.2.key`, `node.3.key`. Old files are
+kept, so an interrupted rotation loses nothing; the ledger determines which key is valid. Files are rewritten only when
+the passphrase changes.
 
-A key file has a header, the encrypted key, and a SHA-256 over both. The checksum protects nothing: it tells a damaged
-file from a wrong passphrase, which AES-GCM alone cannot.
+A key file holds a header, the key encrypted with AES-GCM under an Argon2id-derived key, and a SHA-256 checksum of both.
+The checksum adds no security: it distinguishes a damaged file from a wrong passphrase, which AES-GCM cannot.
 """
 
 import enum
@@ -75,12 +75,12 @@ def key_path(directory: Path, name: KeyName, generation: int = 1) -> Path:
 def generations(directory: Path, name: KeyName) -> list[int]:
     """The generations of a key that exist as files, in ascending order."""
     file = Path(name.value)
-    found = [1] if key_path(directory, name).exists() else []
+    numbers = [1] if key_path(directory, name).exists() else []
     for path in (directory / KEYS_FOLDER).glob(f"{file.stem}.*{file.suffix}"):
         number = path.name.removeprefix(f"{file.stem}.").removesuffix(file.suffix)
         if number.isascii() and number.isdigit() and path == key_path(directory, name, int(number)):
-            found.append(int(number))
-    return sorted(found)
+            numbers.append(int(number))
+    return sorted(numbers)
 
 
 def write_key(directory: Path, name: KeyName, secret: bytes, passphrase: str, generation: int = 1) -> None:
@@ -109,8 +109,8 @@ def change_passphrase(directory: Path, old: str, new: str) -> int:
             except WrongPassphrase as error:
                 if not _opens(directory, name, new, generation):
                     raise WrongPassphrase(
-                        f"{key_path(directory, name, generation)} opens with neither passphrase, and nothing was "
-                        "changed: give the old one, and the same new one as before if a change was interrupted"
+                        f"{key_path(directory, name, generation)} cannot be decrypted with either passphrase, "
+                        "so nothing was changed: check the old one, and reuse the same new one after an interruption"
                     ) from error
     for name, generation, secret in opened:
         write_atomically(key_path(directory, name, generation), _sealed(name, secret, new), mode=PRIVATE_MODE)
@@ -147,7 +147,9 @@ def read_key(directory: Path, name: KeyName, passphrase: str, generation: int = 
     path = key_path(directory, name, generation)
     content = read_bounded(path, _FILE_BYTES_MAX)
     if path.stat().st_mode & 0o077:
-        raise FileExposed(f"other users may open {path}: run chmod 600 on it, and renew the key if they may have")
+        raise FileExposed(
+            f"other users can access {path}: run chmod 600 on it, and renew the key if it may have leaked"
+        )
     sealed, checksum = content[:-_CHECKSUM_BYTES], content[-_CHECKSUM_BYTES:]
     if len(sealed) < _HEADER.size or hashlib.sha256(sealed).digest() != checksum:
         raise FileDamaged(f"{path} is damaged: restore it from a backup")
@@ -158,8 +160,8 @@ def read_key(directory: Path, name: KeyName, passphrase: str, generation: int = 
         return AESGCM(key).decrypt(nonce, sealed[_HEADER.size :], header)
     except InvalidTag as error:
         raise WrongPassphrase(
-            f"the passphrase does not open {path}: give the one that it was made with "
-            "(if you are sure of it, the file was changed on purpose: restore it from a backup)"
+            f"wrong passphrase for {path}: use the one that it was created with "
+            "(if the passphrase is correct, the file was tampered with: restore it from a backup)"
         ) from error
 
 
@@ -172,26 +174,23 @@ def read_passphrase(file: Path | None, prompt: Callable[[], str] | None) -> str:
     source = file or _credential()
     if source is not None:
         if is_exposed(source):
-            # If root owns the file, this user can read it through its group, which must keep that right.
+            # If root owns the file, this user reads it through the group, which must keep read access.
             mode = "600" if source.stat().st_uid == os.geteuid() else "o="
             raise FileExposed(
-                f"other users of this machine may read the passphrase in {source}: run chmod {mode} {source}, and "
-                "choose another passphrase if they may have read it: lepton keys passphrase"
+                f"other users of this machine can read the passphrase in {source}: run chmod {mode} {source}, and "
+                "if it may have leaked, change it with: lepton keys passphrase"
             )
         return _checked(_decoded(read_bounded(source, _PASSPHRASE_BYTES_MAX), source), str(source))
     if prompt is None:
-        raise NoPassphrase(
-            "no passphrase: name a file that holds it, or hand it over as the systemd credential " + CREDENTIAL
-        )
+        raise NoPassphrase("no passphrase: specify a passphrase file, or provide the systemd credential " + CREDENTIAL)
     return _checked(prompt(), "the prompt")
 
 
 def is_exposed(file: Path) -> bool:
-    """Whether other users of the machine can read a passphrase file, and its owner can change that.
+    """Whether other users can read a passphrase file whose mode its owner could fix.
 
-    This excludes systemd's credentials, and secrets that Kubernetes and Docker mount read-only, since nobody can change
-    their modes. If the file belongs to another user, such as root, its group may read it, because this user may need
-    that.
+    Excludes systemd credentials and the read-only secrets that Kubernetes and Docker mount, whose modes cannot be
+    changed. If another user such as root owns the file, group access is allowed, because this user may depend on it.
     """
     try:
         status = file.stat()
@@ -199,8 +198,8 @@ def is_exposed(file: Path) -> bool:
         return False
     if not stat.S_ISREG(status.st_mode) or os.statvfs(file).f_flag & os.ST_RDONLY:
         return False
-    handed_over = os.environ.get("CREDENTIALS_DIRECTORY")
-    if handed_over and file.absolute().is_relative_to(handed_over):
+    credentials = os.environ.get("CREDENTIALS_DIRECTORY")
+    if credentials and file.absolute().is_relative_to(credentials):
         return False
     return bool(status.st_mode & (0o077 if status.st_uid == os.geteuid() else 0o007))
 
@@ -233,11 +232,11 @@ def _check_header(path: Path, header: bytes, name: KeyName) -> None:
     if version != _VERSION:
         raise FileDamaged(f"{path} has version {version} and this lepton reads version {_VERSION}: upgrade lepton")
     if number != _NUMBERS[name]:
-        raise FileDamaged(f"{path} holds another key than its name says: restore it from a backup")
-    # The header is not authenticated yet. Limit the memory and time that it can ask for.
+        raise FileDamaged(f"{path} holds a different key than its name indicates: restore it from a backup")
+    # The header is not authenticated yet, so bound the memory and time that it can demand.
     within = 8 * lanes <= memory_kib <= _MEMORY_KIB_MAX and 1 <= passes <= _PASSES_MAX and 1 <= lanes <= _LANES_MAX
     if not within:
-        raise FileDamaged(f"{path} asks for absurd work to be opened: restore it from a backup")
+        raise FileDamaged(f"{path} has out-of-range key derivation parameters: restore it from a backup")
 
 
 def _derive(header: bytes, passphrase: str) -> tuple[bytes, bytes]:

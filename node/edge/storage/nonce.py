@@ -1,7 +1,7 @@
-"""Remembers the last nonce that this member signed with.
+"""Persists the last transaction nonce that this member signed.
 
-The ledger does not tell, because transactions may still wait at other members. The file is written for each transaction
-without a sync: nothing is lost if the process is killed, and only the last seconds if the power fails.
+It cannot be derived from the ledger, because transactions may still be in other members' mempools. The file is written
+per transaction without a sync: killing the process loses nothing, and a power failure only the last seconds.
 """
 
 import os

@@ -1,6 +1,6 @@
-"""Reads the ledger's database: the state, the chain, and the stored bytes for verifying them.
+"""Reads the ledger database: the state, the chain, and the raw bytes for verifying them.
 
-Reads are synchronous: one takes microseconds, but calling another thread for it would take hundreds of them.
+Reads are synchronous: one takes microseconds, while a hop to another thread would take hundreds.
 """
 
 import os
@@ -24,7 +24,7 @@ WAIT_S = 5.0
 """How long to wait for a locked database."""
 
 # With damaged files, SQLite's own error messages may contain text that is not UTF-8.
-_TROUBLE = (sqlite3.Error, UnicodeDecodeError)
+_SQLITE_ERRORS = (sqlite3.Error, UnicodeDecodeError)
 
 T = TypeVar("T")
 
@@ -45,26 +45,28 @@ class SqliteReader:
         if not path.is_file():
             raise StoreMissing(f"there is no database at {path}: start the member once, or check the folder")
         with ExitStack() as opened:
-            found = self._open(path, frozen, opened)
-            if found.get("schema") != SCHEMA:
+            meta = self._open(path, frozen, opened)
+            if meta.get("schema") != SCHEMA:
                 raise StoreForeign(
-                    f"{path} has the layout {found.get('schema')}, this version reads {SCHEMA}: run the version that "
-                    "wrote it, or put the database aside with `lepton chain repair`, and the peers give the chain "
-                    "anew; where all of them change the version at once, nobody has it then: first `lepton chain "
-                    "export` with the old version, and afterwards `lepton chain import` with this one"
+                    f"{path} has schema version {meta.get('schema')}, but this release reads {SCHEMA}: "
+                    "run the release that wrote it, or run `lepton chain repair` to fetch the chain again from "
+                    "peers; if all members upgrade at once, first run `lepton chain export` with the old "
+                    "release, then `lepton chain import` with this one"
                 )
-            self._chain_id = self._blob(found.get("chain"))
-            # Only an error closes the connection.
+            self._chain_id = self._blob(meta.get("chain"))
+            # Success: keep the connection open.
             opened.pop_all()
 
     def _open(self, path: Path, frozen: bool, opened: ExitStack) -> dict[str, Any]:
-        """Connect, and return what the database says of itself. Raises `StoreError`."""
+        """Connect and return the `meta` table. Raises `StoreError`."""
         try:
-            # SQLite needs an index file beside a database that others may write. On a read-only disk it cannot create
-            # one, but nobody writes there either, so tell SQLite that the database does not change.
-            alone = frozen and not os.access(path.parent, os.W_OK) and not path.with_name(f"{path.name}-wal").exists()
+            # In WAL mode SQLite needs a shared-memory file next to the database. It cannot create one on a read-only
+            # disk, but nothing writes there either, so open the database as immutable.
+            immutable = (
+                frozen and not os.access(path.parent, os.W_OK) and not path.with_name(f"{path.name}-wal").exists()
+            )
             self._own = self._connection = sqlite3.connect(
-                f"{path.absolute().as_uri()}?mode=ro{'&immutable=1' if alone else ''}",
+                f"{path.absolute().as_uri()}?mode=ro{'&immutable=1' if immutable else ''}",
                 uri=True,
                 timeout=WAIT_S,
                 check_same_thread=not frozen,
@@ -74,7 +76,7 @@ class SqliteReader:
             if frozen:
                 self._connection.execute("BEGIN")
             return dict(self._connection.execute("SELECT key, value FROM meta"))
-        except _TROUBLE as error:
+        except _SQLITE_ERRORS as error:
             raise database_trouble(path, error) from error
 
     def close(self) -> None:
@@ -87,7 +89,7 @@ class SqliteReader:
 
     @property
     def crown(self) -> Crown:
-        """The upper levels of the state's tree. Computed at the first call; the store updates them afterwards."""
+        """The cached upper levels of the state's Merkle tree. Computed on first use, then updated by the store."""
         if self._crown is None:
             try:
                 self._crown = crown_over(self._pages_from)
@@ -118,11 +120,11 @@ class SqliteReader:
         return base
 
     def replaced(self, crown: Crown) -> None:
-        """The state was replaced; `crown` belongs to the new one."""
+        """Install the top-level cache of a state that replaced the old one."""
         self._crown = crown
 
     def scan(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Keys with this prefix and their values, in ascending order, all from one moment."""
+        """Keys with this prefix and their values, in ascending order, from a consistent snapshot."""
         after = _after(prefix)
         if after is None:
             return self._pairs("SELECT key, value FROM state WHERE key >= ? ORDER BY key", (prefix,))
@@ -134,12 +136,12 @@ class SqliteReader:
         return Height(int(height or 0))
 
     def base(self) -> Height:
-        """The lowest height of the blocks that are stored completely."""
+        """The lowest height whose full block is stored."""
         if self._base is not None:
             return self._base
         rows = self._rows("SELECT value FROM meta WHERE key = 'base'", ())
         if len(rows) != 1 or not isinstance(rows[0][0], int) or rows[0][0] < 1:
-            raise self._damaged("it does not say from where on its blocks are whole")
+            raise self._damaged("its base height is missing or invalid")
         base = Height(rows[0][0])
         if self._is_begun:
             self._base = base
@@ -147,9 +149,9 @@ class SqliteReader:
 
     def certified_header(self, height: Height) -> CertifiedHeader | None:
         """The header at `height` with its certificate, even if the block was pruned."""
-        found = self.block(height)
-        if found is not None:
-            return CertifiedHeader(found.block.header, found.certificate)
+        certified = self.block(height)
+        if certified is not None:
+            return CertifiedHeader(certified.block.header, certified.certificate)
         rows = self._rows("SELECT header, certificate FROM headers WHERE height = ?", (height,))
         if not rows:
             return None
@@ -173,13 +175,13 @@ class SqliteReader:
 
     def heights_holding(self, needles: Sequence[bytes]) -> Iterator[Height]:
         """The heights of complete blocks whose encoding contains one of the needles, ascending."""
-        found = " OR ".join("instr(block, ?)" for _ in needles)
+        condition = " OR ".join("instr(block, ?)" for _ in needles)
         try:
             for (height,) in self._connection.execute(
-                f"SELECT height FROM blocks WHERE {found} ORDER BY height", needles
+                f"SELECT height FROM blocks WHERE {condition} ORDER BY height", needles
             ):
                 yield Height(height)
-        except _TROUBLE as error:
+        except _SQLITE_ERRORS as error:
             raise self._damaged(error) from error
 
     def transaction(self, id_: Digest) -> TransactionRecord | None:
@@ -204,7 +206,7 @@ class SqliteReader:
         ((digest, block, certificate),) = rows
         receipts = self._rows("SELECT idx, receipt FROM receipts WHERE height = ? ORDER BY idx", (height,))
         if [at for at, _ in receipts] != list(range(len(receipts))):
-            raise StoreDamaged(f"the receipts of height {height} are not numbered from 0 on")
+            raise StoreDamaged(f"the receipts of height {height} are not numbered consecutively from 0")
         return StoredBlock(
             self._blob(digest),
             self._blob(block),
@@ -249,37 +251,37 @@ class SqliteReader:
         try:
             for number, page in self._connection.execute(query, (start,)):
                 yield number, self._page(self._blob(page))
-        except _TROUBLE as error:
+        except _SQLITE_ERRORS as error:
             raise self._damaged(error) from error
 
     def _page(self, stored: bytes) -> bytes:
         if not is_page(stored):
-            raise self._damaged("a page of the state's tree is not of the form that was written")
+            raise self._damaged("a page of the state tree is malformed")
         return stored
 
     def _value(self, query: str, key: bytes | int) -> bytes | None:
         try:
             row = self._connection.execute(query, (key,)).fetchone()
-        except _TROUBLE as error:
+        except _SQLITE_ERRORS as error:
             raise self._damaged(error) from error
         return None if row is None else self._blob(row[0])
 
     def _rows(self, query: str, values: Sequence[Any]) -> list[Any]:
         try:
             return self._connection.execute(query, values).fetchall()
-        except _TROUBLE as error:
+        except _SQLITE_ERRORS as error:
             raise self._damaged(error) from error
 
     def _pairs(self, query: str, values: Sequence[Any]) -> Iterator[tuple[bytes, bytes]]:
         try:
             for key, value in self._connection.execute(query, values):
                 yield self._blob(key), self._blob(value)
-        except _TROUBLE as error:
+        except _SQLITE_ERRORS as error:
             raise self._damaged(error) from error
 
     def _blob(self, value: object) -> bytes:
         if not isinstance(value, bytes):
-            raise self._damaged("a value is not of the kind that was written")
+            raise self._damaged("a stored value has the wrong type")
         return value
 
     def _decoded(self, kind: type[T], stored: object, height: int) -> T:

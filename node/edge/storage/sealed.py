@@ -40,12 +40,12 @@ class FileSealer:
     def open(self, name: str, sealed: bytes) -> bytes:
         """Decrypt the content of the file `name`. Raises `FileDamaged`."""
         if len(sealed) < 1 + _NONCE_BYTES + _TAG_BYTES or sealed[:1] != _VERSION:
-            raise FileDamaged(f"{name} is not a sealed file: delete it, it will be made again")
+            raise FileDamaged(f"{name} is not an encrypted Lepton file: delete it and it will be recreated")
         nonce, rest = sealed[1 : 1 + _NONCE_BYTES], sealed[1 + _NONCE_BYTES :]
         for cipher in self._ciphers:
             with suppress(InvalidTag):
                 return cipher.decrypt(nonce, rest, _VERSION + name.encode())
-        raise FileDamaged(f"{name} was changed, renamed, or sealed with another data key")
+        raise FileDamaged(f"{name} was modified, renamed, or encrypted with another data key")
 
 
 def _cipher(data_key: bytes) -> AESGCM:

@@ -1,4 +1,4 @@
-"""Makes, keeps and receives snapshots of the state as files.
+"""Creates, stores and receives state snapshots.
 
 ::
 
@@ -193,8 +193,8 @@ def _framed(index: int, chunk: bytes) -> bytes:
 def _make(folder: Path, reader: SqliteReader, height: Height, cancelled: Callable[[], bool], files: Files) -> bool:
     """Write chunks and head. Returns False if cancelled."""
     certified, receipts = reader.block(height), reader.receipts(height)
-    assert certified is not None, "the chain has the block of its own height"
-    assert receipts is not None, "and its receipts"
+    assert certified is not None, "the latest block is stored"
+    assert receipts is not None, "the latest block's receipts are stored"
     parts: list[Part] = []
     descriptor, end = files.create(folder / "chunks", PRIVATE_MODE), 0
     try:
@@ -210,7 +210,7 @@ def _make(folder: Path, reader: SqliteReader, height: Height, cancelled: Callabl
         os.close(descriptor)
     if upper_nodes(parts)[0] != certified.block.header.state_root:
         raise StoreDamaged(
-            f"the state in the database is not the one that block {height} covers: "
+            f"the state in the database does not match the state root of block {height}: "
             "run `lepton chain verify`, then `lepton chain repair`"
         )
     path = build_path(system.set_history(reader), reader.certified_header, height)
@@ -243,7 +243,7 @@ def state_chunks(scratch: Path, reader: SqliteReader, files: Files = OS_FILES) -
             entries = table.execute(query, key_range(prefix, depth)).fetchall()
             chunk = encode_chunk(entries)
             if len(chunk) > CHUNK_BYTES_MAX:
-                raise StoreError(f"a part of the state has {len(chunk)} bytes; snapshots hold {CHUNK_BYTES_MAX}")
+                raise StoreError(f"a part of the state has {len(chunk)} bytes; the snapshot limit is {CHUNK_BYTES_MAX}")
             yield Part(prefix, depth, subtree(prefix, depth, hashed(entries)).root), chunk
     except sqlite3.Error as error:
         raise StoreError(f"cannot sort the state in {scratch} ({error}): check the disk's space") from error
@@ -297,5 +297,5 @@ def _chunk(path: Path, frame: _Frame) -> bytes:
         _, _, checksum = _FRAME.unpack(file.read(_FRAME.size))
         chunk = file.read(frame.length)
     if zlib.crc32(chunk) != checksum:
-        raise StoreDamaged(f"a chunk in {path} is not what was written: delete the folder, it is made again")
+        raise StoreDamaged(f"a chunk in {path} is damaged: delete the folder and it will be recreated")
     return chunk

@@ -12,7 +12,7 @@ table                              contents
 ``headers(height, header, certificate)``  for blocks below the base: pruned ones, and those that a trust path needs
 ``receipts(height, idx, receipt)`` in the order of the block's transactions
 ``transactions(id, height, idx)``  the block and position of each transaction
-``state(key, value)``              the state after the last block
+``state(key, value)``              the state after the latest block
 ``pages(number, keys)``            the lower levels of the state's Merkle tree; the upper ones are computed from them
 =================================  ============================================
 """
@@ -82,7 +82,7 @@ class SqliteStore:
             reader = SqliteReader(path)
             opened.callback(reader.close)
             if reader.chain_id() != chain:
-                raise StoreForeign(f"{path} holds another chain than the genesis file: each network has its own folder")
+                raise StoreForeign(f"{path} holds a different chain than the genesis file: use one folder per network")
             writer.hold()
             reader.begin(writer.here)
             _check_crown(reader, founding)
@@ -101,7 +101,7 @@ class SqliteStore:
         return self._reader
 
     def frozen(self) -> SqliteReader:
-        """A reader for any thread. It sees the present data, even if more blocks are written. Raises `StoreError`."""
+        """A point-in-time reader that any thread may use. Raises `StoreError`."""
         if not self._writing.locked():
             self._writer.end_row()
             self._writer.hold()
@@ -110,13 +110,13 @@ class SqliteStore:
     async def commit(
         self, certified: CertifiedBlock, receipts: Sequence[Receipt], writes: Writes, *, durable: bool = True
     ) -> None:
-        """Write block, certificate, receipts and state in one transaction.
+        """Write the block, certificate, receipts and state in one transaction.
 
-        If `durable`, this block and all before it are synced before this returns. Otherwise the newest blocks may be
-        lost if the process is killed or the power fails, but always completely, and the newest first.
+        If `durable`, this block and all earlier ones are synced before returning. Otherwise a crash or power failure
+        may lose the newest blocks, but only whole blocks and only from the end.
 
-        Raises `StoreError` if the disk fails. Then the block is not written. If earlier blocks that were not durable
-        are lost with it, later calls fail, too. If the caller is cancelled, the write is still completed.
+        Raises `StoreError` if the disk fails, leaving the block unwritten. If earlier non-durable blocks are lost with
+        it, later calls fail too. The write completes even if the caller is cancelled.
         """
         statements = [*_block_statements(certified, receipts), *_writes_statements(writes)]
         done = partial(self._crown.apply, writes.crown)
@@ -130,11 +130,10 @@ class SqliteStore:
             self._writer.hold()
 
     async def replace(self, base: NewBase) -> None:
-        """Replace the whole database by this block and its state, in one transaction that is synced before this
-        returns.
+        """Replace the whole database with this block and its state, in one durable transaction.
 
-        Checks the state root first. Raises `StoreError`, and any error from reading `base.writes`; then nothing is
-        changed.
+        Verifies the state root first. Raises `StoreError`, or any error from `base.writes`, leaving the database
+        unchanged.
         """
         header, crown = base.certified.block.header, Crown()
 
@@ -145,7 +144,7 @@ class SqliteStore:
                 yield from _writes_statements(part)
                 crown.apply(part.crown)
             if crown.digest(0) != header.state_root:
-                raise StoreDamaged("the state that was put together is not the one that the block covers")
+                raise StoreDamaged("the assembled state does not match the block's state root")
             yield from _block_statements(base.certified, base.receipts)
             yield from _header_statements(kept for kept in base.headers if kept.header.height < header.height)
             yield "UPDATE meta SET value = ? WHERE key = ?", [(header.height, "base")]
@@ -187,9 +186,9 @@ class SqliteStore:
         same_base: bool = True,
         done: Callable[[], None] = lambda: None,
     ) -> None:
-        await asyncio.shield(asyncio.ensure_future(self._in_turn(statements, durable, same_base, done)))
+        await asyncio.shield(asyncio.ensure_future(self._write_locked(statements, durable, same_base, done)))
 
-    async def _in_turn(
+    async def _write_locked(
         self, statements: Iterable[Statement], durable: bool, same_base: bool, done: Callable[[], None]
     ) -> None:
         async with self._writing:
@@ -203,7 +202,7 @@ class SqliteStore:
                 self._reader.begin(self._writer.here, base if same_base else None)
 
     async def close(self) -> None:
-        """Finish what is being written and close the file."""
+        """Finish pending writes and close the file."""
         async with self._writing:
             with suppress(StoreError):
                 # These blocks need not be durable: they are fetched again after the next start.
@@ -257,14 +256,14 @@ async def _create(writer: Writer, chain: Digest, founding: Writes) -> None:
 
 
 def _check_crown(reader: SqliteReader, founding: Writes) -> None:
-    """Raise `StoreDamaged` if the state's tree does not match the last block.
+    """Raise `StoreDamaged` if the state tree does not match the last block.
 
-    Otherwise this member would find every later block wrong, and blame the proposers.
+    Otherwise this member would reject every later block and blame the proposers.
     """
     last = reader.block(reader.height())
     expected = founding.crown[-1][1] if last is None else last.block.header.state_root
     if state_root(reader) != expected:
-        raise StoreDamaged("the state's tree is not the one that the last block covers: run `lepton chain repair`")
+        raise StoreDamaged("the state tree does not match the last block's state root: run `lepton chain repair`")
 
 
 def _block_statements(certified: CertifiedBlock, receipts: Sequence[Receipt]) -> list[Statement]:
@@ -286,7 +285,7 @@ def _block_statements(certified: CertifiedBlock, receipts: Sequence[Receipt]) ->
 
 def _headers(reader: SqliteReader, start: int, stop: int) -> list[CertifiedHeader]:
     try:
-        return [found for at in range(start, stop) if (found := reader.certified_header(Height(at)))]
+        return [header for at in range(start, stop) if (header := reader.certified_header(Height(at)))]
     finally:
         reader.close()
 

@@ -1,14 +1,14 @@
-"""The vote log: records what this member signs for heights that are not final yet, before it is sent.
+"""The vote log: a write-ahead log of what this member signs at heights that are not yet final.
 
-The file has a head (a tag and the chain's id), a frame with the member's `Silence`, and one frame for each `append`. A
-frame has a mark, the length and CRC-32 of its content, and the content. Each frame is synced before `append` returns.
-So after a crash only the last frame can be incomplete. Its votes were not sent yet, and it is dropped. Any other damage
-is an error, because votes that were sent are missing.
+The file holds a header (a tag and the chain id), a frame with the member's `Silence`, and one frame per `append`. A
+frame is a marker, the length and CRC-32 of its content, and the content. Each frame is synced before `append` returns,
+so only the last frame can be torn by a crash. Its votes were never sent, so it is dropped. Any other damage is an
+error, because votes that were sent would be missing.
 
-Frames of final heights stay until the file is large. This saves syncs, and the log always shows up to which height this
-member has signed, even if its ledger is lost. Then the file is replaced by a new one.
+Frames of final heights stay until the file is large enough to compact. This saves syncs, and the log always shows the
+highest height signed, even if the ledger is lost.
 
-The open file is locked, because two daemons with the same keys would sign twice. A missing log can also be opened: its
+The open file is locked, because two daemons with the same keys would double-sign. A missing log can also be opened: its
 `silence` is None, nothing can be appended, and `keep_silent` creates it.
 """
 
@@ -34,10 +34,11 @@ _HEAD_BYTES = len(_TAG) + 32
 _MARK = b"\xf5vl\n"
 _FRAME = struct.Struct(">4sII")
 COMPACT_BYTES = 4 << 20
-"""If the file is larger than this when a height becomes final, it is replaced by a shorter one."""
+"""The log is compacted if it exceeds this size when a height becomes final."""
 ROOM_BYTES = 256 << 10
-"""The file grows by this many zeros at a time. Syncing a write is faster if the file's length does not change, because
-the file system need not update its own records."""
+"""The file is preallocated with zeros in steps of this size. A sync is faster if the length is unchanged, because no
+file system metadata needs updating.
+"""
 _NO_FILE = -1
 
 
@@ -91,7 +92,7 @@ class FileVoteLog:
     def create(cls, path: Path, chain: Digest, files: Files = OS_FILES) -> None:
         """Create an empty log. Raises `StoreError` if there is one: replacing it would lose what was signed."""
         if path.exists():
-            raise StoreError(f"{path} is there already: a vote log is made once, when the member joins the chain")
+            raise StoreError(f"{path} already exists: a vote log is created only once, when the member joins the chain")
         os.close(replace_atomically(path, _head(chain, Silence()), mode=PRIVATE_MODE, files=files))
 
     @classmethod
@@ -118,7 +119,7 @@ class FileVoteLog:
 
     @property
     def silence(self) -> Silence | None:
-        """Tells below which height this member must not sign; None if the log is missing."""
+        """The height below which this member must not sign; None if the log is missing."""
         kept = self._content.silence
         # If the ledger is older than the log, this member has signed heights whose entries are no longer here.
         return None if kept is None else replace(kept, until=max(kept.until, self._content.height))
@@ -158,7 +159,7 @@ class FileVoteLog:
 
     def _append(self, batch: _Batch) -> None:
         if self._broken:
-            raise StoreError(f"an earlier write to {self._path} failed: restart the member when the disk is well")
+            raise StoreError(f"an earlier write to {self._path} failed: fix the disk, then restart the member")
         frame, size = _frame(encode(batch)), self._content.size
         end = size + len(frame)
         room = self._room if end <= self._room else end + ROOM_BYTES
@@ -179,12 +180,12 @@ class FileVoteLog:
         if self._descriptor != _NO_FILE and old.height >= silence.until:
             kept = os.pread(self._descriptor, old.size - old.start, old.start)
         try:
-            # The new file is locked before it gets its name, so that no other daemon can open it.
+            # Lock the new file before the rename, so that no other daemon can open it.
             descriptor = replace_atomically(
                 self._path, head + kept, mode=PRIVATE_MODE, prepare=_lock, files=self._files
             )
         except OSError as error:
-            # The new file may have its name already. Then later writes to the old one would be lost.
+            # The rename may have happened, in which case later writes to the old file would be lost.
             self._broken = True
             raise cannot_write(self._path, error) from error
         self._close()
@@ -212,7 +213,7 @@ def _lock(path: Path, descriptor: int) -> None:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError as error:
-        raise StoreBusy(f"{path} is in use: another daemon of this member runs; stop it first") from error
+        raise StoreBusy(f"{path} is in use by another daemon of this member: stop it first") from error
 
 
 def _read(path: Path, descriptor: int, chain: Digest) -> bytes:
@@ -220,9 +221,9 @@ def _read(path: Path, descriptor: int, chain: Digest) -> bytes:
     with open(descriptor, "rb", closefd=False) as file:
         content = file.read()
     if not content.startswith(_TAG) or len(content) < _HEAD_BYTES:
-        raise StoreDamaged(f"{path} does not begin like a vote log: {_ADVICE}")
+        raise StoreDamaged(f"{path} is not a vote log: {_ADVICE}")
     if content[len(_TAG) : _HEAD_BYTES] != chain:
-        raise StoreForeign(f"{path} is the vote log of another chain: each network has its own folder")
+        raise StoreForeign(f"{path} is the vote log of another chain: use one folder per network")
     return content
 
 
@@ -238,19 +239,19 @@ def _parse(path: Path, data: bytes) -> _Content:
     """Parse the file. Raises `StoreDamaged`."""
     first = _frame_at(data, _HEAD_BYTES)
     if first is None:
-        raise StoreDamaged(f"{path} is damaged at its head: {_ADVICE}")
+        raise StoreDamaged(f"{path} has a damaged header: {_ADVICE}")
     try:
         at = _HEAD_BYTES + _FRAME.size + len(first)
         content = _Content(decode(Silence, first), Height(0), at, at)
         while (batch := _frame_at(data, content.size)) is not None:
-            found = decode(_Batch, batch)
-            content.take(found.height, found.entries, content.size + _FRAME.size + len(batch))
+            decoded = decode(_Batch, batch)
+            content.take(decoded.height, decoded.entries, content.size + _FRAME.size + len(batch))
     except DecodeError as error:
-        raise StoreDamaged(f"{path} has a frame that no vote log writes: {_ADVICE}") from error
+        raise StoreDamaged(f"{path} has an invalid frame: {_ADVICE}") from error
     later = data.find(_MARK, content.size)
     while later >= 0:
         if later > content.size and _frame_at(data, later) is not None:
-            raise StoreDamaged(f"{path} is damaged at byte {content.size}, before votes that are whole: {_ADVICE}")
+            raise StoreDamaged(f"{path} is damaged at byte {content.size}, before intact votes: {_ADVICE}")
         later = data.find(_MARK, later + 1)
     return content
 
@@ -268,4 +269,4 @@ def _frame_at(content: bytes, at: int) -> bytes | None:
     return batch if zlib.crc32(batch) == checksum else None
 
 
-_ADVICE = "move the file away and start the member: it then stays silent until it is safe to vote"
+_ADVICE = "move the file away and start the member: it will not vote until that is safe"

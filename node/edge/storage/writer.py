@@ -1,8 +1,8 @@
-"""The connection that writes the ledger's database.
+"""The ledger database's write connection.
 
-When a member catches up, blocks need not be durable one by one, and most change the same database pages. So several
-such blocks (a row) are written in one transaction, which stays open in between. Until the row ends, only this
-connection can read them.
+While a member catches up, blocks need not be individually durable, and most change the same database pages. They are
+therefore batched into one open transaction (called a row here). Until the batch ends, only this connection can read
+them.
 """
 
 import sqlite3
@@ -20,11 +20,13 @@ CACHE_KIB = 2_048
 PAGE_BYTES = 2_048
 """The page size of new databases. A block changes a few keys on many pages, and SQLite reads and writes whole pages."""
 LOG_BLOCKS = 16
-"""After this many blocks, SQLite's write-ahead log is copied into the database. SQLite does this by itself at a
-thousand pages. Small blocks reach that only after about sixty, and the last one would then wait long."""
+"""Checkpoint the WAL after this many blocks. SQLite's automatic checkpoint at 1,000 pages would come only after about
+sixty small blocks, and stall the last of them.
+"""
 LOG_BYTES_KEPT = 4 << 20
-"""The log file is cut to this size after use. Otherwise it would keep its largest size, which after a snapshot is that
-of the whole state."""
+"""The WAL is truncated to this size after a checkpoint. Otherwise it would keep its peak size, which after a snapshot
+is that of the whole state.
+"""
 ROW_MAX = 256
 """The maximum number of blocks in one transaction. If the member is killed, it must fetch them again."""
 
@@ -45,7 +47,7 @@ class Writer(aiosqlite.Connection):
         super().__init__(connected, iter_chunk_size=64)
         self._path = path
         self._synced = True
-        self._row = 0
+        self._batch_blocks = 0
         """How many blocks the open transaction contains."""
         self._logged = 0
         self._is_lost = False
@@ -75,44 +77,44 @@ class Writer(aiosqlite.Connection):
             raise database_trouble(self._path, error) from error
 
     def hold(self) -> None:
-        """Begin to read: until the next write, the connection sees the data as they are now. Raises `StoreError`."""
+        """Open a read transaction, which lasts until the next write. Raises `StoreError`."""
         if not self.here.in_transaction:
-            with self._undone_where_refused():
+            with self._rollback_on_error():
                 self.here.execute("BEGIN")
 
     def end_row(self) -> None:
-        """End a row, so that other connections can read its blocks. Raises `StoreError`; then the row is lost."""
-        with self._undone_where_refused():
+        """Commit the open batch, so that other connections see its blocks. Raises `StoreError`, losing the batch."""
+        with self._rollback_on_error():
             self._end()
 
     async def write(self, statements: Iterable[Statement], *, durable: bool) -> None:
-        """Run all statements in one transaction on the writer's thread. No row may be open. Raises `StoreError`."""
-        assert self._row == 0, "nobody else would see the row meanwhile"
+        """Run the statements in one transaction on the writer's thread. No batch may be open. Raises `StoreError`."""
+        assert self._batch_blocks == 0, "an open batch would be invisible to other connections"
         await self._execute(self._run, statements, durable, 1)  # type: ignore[no-untyped-call]
 
     def add_to_row(self, statements: Iterable[Statement]) -> None:
-        """Run the statements in the row's transaction, on the caller's thread. Raises `StoreError`."""
+        """Run the statements in the open batch, on the caller's thread. Raises `StoreError`."""
         self._run(statements, False, ROW_MAX)
 
     def _run(self, statements: Iterable[Statement], durable: bool, row_max: int) -> None:
         if self._is_lost:
-            raise StoreError(f"{self._path} lacks blocks that the disk refused later: start the member again")
+            raise StoreError(f"{self._path} lost recent blocks in a failed write: restart the member")
         connection = self.here
-        with self._undone_where_refused():
-            if durable or self._row == 0:
-                # The open transaction only reads, or it is a row, which would not be synced.
+        with self._rollback_on_error():
+            if durable or self._batch_blocks == 0:
+                # The open transaction is either read-only or a batch, which would not be synced.
                 self._end()
                 self._begin(durable)
-            for words, rows in statements:
+            for sql, rows in statements:
                 if rows is None:
-                    connection.execute(words)
+                    connection.execute(sql)
                 elif rows:
-                    connection.executemany(words, rows)
-            if self._row + 1 < row_max:
-                self._row += 1
+                    connection.executemany(sql, rows)
+            if self._batch_blocks + 1 < row_max:
+                self._batch_blocks += 1
             else:
                 self._end()
-                self._tidy_log()
+                self._checkpoint_if_due()
 
     def _begin(self, durable: bool) -> None:
         if durable != self._synced:
@@ -124,9 +126,9 @@ class Writer(aiosqlite.Connection):
 
     def _end(self) -> None:
         self.here.commit()
-        self._row = 0
+        self._batch_blocks = 0
 
-    def _tidy_log(self) -> None:
+    def _checkpoint_if_due(self) -> None:
         self._logged += 1
         if self._logged == LOG_BLOCKS:
             self._logged = 0
@@ -135,15 +137,15 @@ class Writer(aiosqlite.Connection):
                 self.here.execute("PRAGMA wal_checkpoint")
 
     @contextmanager
-    def _undone_where_refused(self) -> Iterator[None]:
-        """Roll back after an error. If that loses a row of earlier blocks, later writes are refused."""
+    def _rollback_on_error(self) -> Iterator[None]:
+        """Roll back after an error. If that loses a batch of earlier blocks, later writes are refused."""
         try:
             yield
         except BaseException as error:
             # After most disk errors SQLite has already rolled back, and then this fails.
             with suppress(sqlite3.Error):
                 self.here.execute("ROLLBACK")
-            self._is_lost, self._row = self._is_lost or self._row > 0, 0
+            self._is_lost, self._batch_blocks = self._is_lost or self._batch_blocks > 0, 0
             if isinstance(error, sqlite3.Error):
                 raise database_trouble(self._path, error) from error
             raise

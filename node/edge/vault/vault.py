@@ -107,7 +107,7 @@ class Vault:
         if not slash or owner == self._org:
             return self.records, name
         if not is_org_id(owner):
-            raise NotKept(f"{data!r} is not a data set name: use NAME for your own, OWNER/NAME for a received one")
+            raise NotKept(f"invalid data set name {data!r}: use NAME for your own, OWNER/NAME for a received one")
         return self.received(OrgId(owner)), name
 
     def sealed_to_self(self, key: bytes, data: str, id_: bytes) -> bytes:
