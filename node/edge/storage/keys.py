@@ -110,7 +110,7 @@ def change_passphrase(directory: Path, old: str, new: str) -> int:
                 if not _opens(directory, name, new, generation):
                     raise WrongPassphrase(
                         f"{key_path(directory, name, generation)} cannot be decrypted with either passphrase, "
-                        "so nothing was changed: check the old one, and reuse the same new one after an interruption"
+                        "so nothing was changed: check the old one; to resume an interrupted change, reuse the new one"
                     ) from error
     for name, generation, secret in opened:
         write_atomically(key_path(directory, name, generation), _sealed(name, secret, new), mode=PRIVATE_MODE)

@@ -120,7 +120,7 @@ class Vault:
             return open_sealed_with_any(self._data_keys, version.sealed_key, _key_context(version.data, version.id))
         except SealError as error:
             raise VersionDamaged(
-                f"the key of version {version.number} of {version.name} cannot be decrypted with this member's data keys: "
+                f"the key of version {version.number} of {version.name} matches none of this member's data keys: "
                 "restore the version's record, or the keys, from a backup"
             ) from error
 
