@@ -22,7 +22,7 @@ async def test_cards_are_handed_in_over_the_network(tmp_path, tools):
 
         # Only the certificate in the given card is trusted; the stranger's card then waits for the operator.
         wrong = tools.refused("--dir", stranger, "network", "apply", "--to", to, "--member", b / "card.json")
-        assert "did not take the card" in wrong
+        assert "did not accept the card" in wrong
         assert tools.lepton_json("--dir", a, "network", "applicants") == []
         applied = tools.lepton_json("--dir", stranger, "network", "apply", "--to", to, "--member", a / "card.json")
         assert applied["answer"].startswith("received")

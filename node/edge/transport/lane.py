@@ -80,7 +80,7 @@ class Lane(Generic[S]):
             return PeerCut(f"cut off for {self.cut_for_s:.0f} s more")
         session = self._make(link, stream)
         if not self._attach(session):
-            return LinkError("already connected to this peer")
+            return LinkError("a link to this peer already exists")
         try:
             return await session.run()
         finally:

@@ -126,5 +126,5 @@ async def test_what_is_no_table_or_not_there_is_refused_in_words(desk: Desk, tmp
 
     with pytest.raises(LearnerError, match="ada/notes is of the kind npz"):
         await desk.rows.choose(JOB, Chosen("ada/notes", 1))
-    with pytest.raises(LearnerError, match="keeps no data set"):
+    with pytest.raises(LearnerError, match="has no data set"):
         await desk.rows.choose(JOB, Chosen("ada/nothing", 1))

@@ -59,7 +59,7 @@ def test_a_preview_writes_nothing_and_a_conversion_is_whole_or_not_at_all(folder
     assert run("data", "convert", "rows.csv", "--with", "mmol.toml", "--out", "out.csv").exit_code == 0
     assert (folder / "out.csv").read_text().splitlines()[:2] == ["age,chol", "40,193"]
     again = run("data", "convert", "rows.csv", "--with", "mmol.toml", "--out", "out.csv")
-    assert "not overwritten" in str(again.exception)
+    assert "already exists" in str(again.exception)
 
 
 def test_a_draft_names_the_columns_whose_rare_categories_it_leaves_out(folder: Path) -> None:

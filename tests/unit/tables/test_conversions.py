@@ -104,18 +104,18 @@ def test_a_schemas_types_are_given_to_the_new_names() -> None:
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("[", "no TOML"),
-        pytest.param("a = " + "[" * 50_000, "no TOML", id="deep"),
-        pytest.param("a = " + "9" * 5_000, "no TOML", id="long"),
-        ('drops = ["a"]', "cannot be used: drops"),
-        ("[column.a]\nunit = { factor = nan }", "cannot be used: column.a.unit.factor"),
-        ('[column.a]\nunit = { factor = "2" }', "cannot be used: column.a.unit.factor"),
-        ('[column.a]\ntype = "int"', "cannot be used: column.a.type"),
+        ("[", "not valid TOML"),
+        pytest.param("a = " + "[" * 50_000, "not valid TOML", id="deep"),
+        pytest.param("a = " + "9" * 5_000, "not valid TOML", id="long"),
+        ('drops = ["a"]', "invalid conversions file: drops"),
+        ("[column.a]\nunit = { factor = nan }", "invalid conversions file: column.a.unit.factor"),
+        ('[column.a]\nunit = { factor = "2" }', "invalid conversions file: column.a.unit.factor"),
+        ('[column.a]\ntype = "int"', "invalid conversions file: column.a.type"),
         ('drop = ["z"]', "no column 'z'"),
-        ('[column.a]\nrename = "b"', "each of another name: b"),
+        ('[column.a]\nrename = "b"', "duplicate column names: b"),
         ('drop = ["a"]\n[column.a]', "dropped and converted"),
         ('drop = ["a", "b"]', "1 to"),
-        ("[constant]\nb = 1", "each of another name: b"),
+        ("[constant]\nb = 1", "duplicate column names: b"),
     ],
 )
 def test_what_cannot_be_applied(text: str, words: str) -> None:
@@ -174,7 +174,7 @@ def test_a_failed_writing_leaves_nothing_and_an_existing_file_is_kept(tmp_path: 
         write(path, batch, other)
     assert list(tmp_path.iterdir()) == []
     parquet.write_table(pa.table({"n": [1]}), path)
-    with pytest.raises(TableError, match="not overwritten"):
+    with pytest.raises(TableError, match="already exists"):
         write(path, batch)
     assert parquet.read_table(path).num_rows == 1
 

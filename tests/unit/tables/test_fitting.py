@@ -107,12 +107,12 @@ def test_each_rule_counts_and_shows_the_row_and_the_value() -> None:
     }
     fit = fitted(columns, cells)
     assert [(m.row, m.column, m.rule, m.value, m.words) for m in fit.examples] == [
-        (4, "age", "missing", None, "the schema allows no missing value"),
-        (5, "age", "type", "'old'", "not of the type integer"),
+        (4, "age", "missing", None, "the schema does not allow missing values"),
+        (5, "age", "type", "'old'", "not of type integer"),
         (2, "age", "range", "'121'", "not from 0 to 120"),
         (3, "age", "range", "'-1'", "not from 0 to 120"),
-        (2, "sex", "category", "'M'", "none of the schema's categories"),
-        (3, "code", "category", "'2'", "none of the schema's categories"),
+        (2, "sex", "category", "'M'", "not one of the schema's categories"),
+        (3, "code", "category", "'2'", "not one of the schema's categories"),
     ]
     assert (fit.rows, fit.misfits) == (5, 6)
     assert [(c.name, c.values, c.missing) for c in fit.columns] == [("age", 4, 1), ("sex", 4, 1), ("code", 4, 1)]

@@ -60,24 +60,24 @@ def with_lines(text: str, at: int, *lines: str) -> str:
         (EUROPEAN.encode("cp1252"), "decimal commas in weight_kg, income"),
         (EUROPEAN.replace(";", "\t").encode("utf-16"), "tabs"),
         (EUROPEAN.replace(".414", " 414").replace(".714", "\N{NO-BREAK SPACE}714").encode(), "decimal commas"),
-        (PLAIN.replace("7414", '"7,414"').replace("14714", '"14,714"').encode(), "sign between thousands in income"),
+        (PLAIN.replace("7414", '"7,414"').replace("14714", '"14,714"').encode(), "thousands separators in income"),
         (("sep=;\n" + EUROPEAN).encode(), "semicolons"),
         (PLAIN.replace("2021-11-24", "11/24/2021").replace("2021-02-06", "2/6/2021").encode(), "month first"),
-        (with_lines(PLAIN, 0, "Patients of 2021").encode(), "1 line above the names"),
-        (with_lines(PLAIN, 0, "Patients of 2021,,,,,", ",,,,,", "Ward,3,,,,").encode(), "2 lines above the names"),
-        (with_lines(PLAIN, 1, "years,kg,EUR,,,").encode(), "one of units"),
-        (with_lines(PLAIN, 1, "-,-,-,,,-").encode(), "one of units"),
-        (with_lines(PLAIN, 3, ",,,,,").encode(), "1 row is skipped, being empty"),
+        (with_lines(PLAIN, 0, "Patients of 2021").encode(), "1 line above the header"),
+        (with_lines(PLAIN, 0, "Patients of 2021,,,,,", ",,,,,", "Ward,3,,,,").encode(), "2 lines above the header"),
+        (with_lines(PLAIN, 1, "years,kg,EUR,,,").encode(), "looks like units"),
+        (with_lines(PLAIN, 1, "-,-,-,,,-").encode(), "looks like units"),
+        (with_lines(PLAIN, 3, ",,,,,").encode(), "skipped 1 row that is empty"),
         (
             with_lines(PLAIN, 3, PLAIN.splitlines()[0]).encode(),
-            "the line of names again (the first is row 3)",
+            "a repeated header (first in row 3)",
         ),
-        (with_lines(PLAIN, 5, ",,,,,", ",,,,,").encode(), "2 rows are skipped, being empty"),
+        (with_lines(PLAIN, 5, ",,,,,", ",,,,,").encode(), "skipped 2 rows that are empty"),
         (with_lines(PLAIN, 5, "Total,,25047,,,").encode(), "below row 4"),
         (with_lines(PLAIN, 5, "", "Source: ward 3").encode(), "below row 4"),
         (
             PLAIN.replace("101.2,,", "101.2,n/a,").encode(),
-            "'n/a' in income is taken for a missing value (first in row 4)",
+            "'n/a' in income is read as a missing value (first in row 4)",
         ),
         (PLAIN.replace("Wien", " Wien ").replace(",0\n", ", 0\n").encode(), None),
         (PLAIN.encode("utf-32"), "UTF-32"),
@@ -92,10 +92,10 @@ def with_lines(text: str, at: int, *lines: str) -> str:
         (PLAIN.replace("2021-11-24", '"November 24, 2021"').encode(), "day first in visit"),
         (PLAIN.replace("-02-06", "-2-6").encode(), None),
         (PLAIN.replace(",,", ",NULL,").encode(), "'NULL' in income"),
-        ("\n".join(f"{n or ''},{row}" for n, row in enumerate(PLAIN.splitlines())).encode(), "only counts the rows"),
+        ("\n".join(f"{n or ''},{row}" for n, row in enumerate(PLAIN.splitlines())).encode(), "an unnamed row index"),
         (
             "\n".join((f'"{n}",' if n else "") + row for n, row in enumerate(PLAIN.splitlines())).encode(),
-            "only counts the rows",
+            "an unnamed row index",
         ),
         (PLAIN.replace('"Zürich, Seefeld"', "Seefeld").replace(",,", ",NA,").replace(",", " ").encode(), "spaces"),
         (with_lines(PLAIN, 5, ",,25047,,,").encode(), "below row 4"),
@@ -129,8 +129,8 @@ def test_a_sheet_of_excel_gives_the_same_rows(tmp_path: Path) -> None:
     rows, notes = read(tmp_path / "rows.xlsx", "sheet=Sheet")
 
     assert rows == [(*row[:1], str(float(row[1])).removesuffix(".0"), *row[2:]) for row in ROWS]
-    assert any("1 line above the names" in note for note in notes)
-    with pytest.raises(TableError, match="has no sheet 'Patients', but: Sheet, remarks"):
+    assert any("1 line above the header" in note for note in notes)
+    with pytest.raises(TableError, match="has no sheet 'Patients'; its sheets are: Sheet, remarks"):
         read(tmp_path / "rows.xlsx", "sheet=Patients")
 
 
@@ -138,10 +138,10 @@ def test_a_sheet_of_excel_gives_the_same_rows(tmp_path: Path) -> None:
     ("content", "question", "answer", "wanted"),
     [
         ("a,b\n1.234,x\n5.678,y\n", r"column a, row 1 has a number such as 1\.234", "decimal-comma", ["1234", "5678"]),
-        ("a,b\n1.234,x\n5.678,y\n", "say --read-as decimal-comma", "decimal-point", ["1.234", "5.678"]),
+        ("a,b\n1.234,x\n5.678,y\n", "pass --read-as decimal-comma", "decimal-point", ["1.234", "5.678"]),
         ("a;b\n1;x\n5,678;y\n", r"column a, row 2 has a number such as 1,234", "decimal-point", ["1", "5678"]),
         ("a,b\n01/02/2024,x\n", "in January or in February", "day-first", ["2024-02-01"]),
-        ("a,b\n01/02/2024,x\n", "say --read-as day-first", "month-first", ["2024-01-02"]),
+        ("a,b\n01/02/2024,x\n", "pass --read-as day-first", "month-first", ["2024-01-02"]),
     ],
 )
 def test_what_can_be_read_in_two_ways_is_asked(
@@ -214,7 +214,7 @@ def test_a_quote_that_is_a_sign_for_inches_ends_no_file(tmp_path: Path) -> None:
 def test_a_file_without_names_gives_nobodys_values_away(tmp_path: Path, first: str) -> None:
     (tmp_path / "rows.csv").write_text(f"{first}\n{first}\n{first}\n")
 
-    with pytest.raises(TableError, match="no line of names"):
+    with pytest.raises(TableError, match="no header row"):
         open_rows(file_source(tmp_path / "rows.csv"))
 
 
@@ -223,7 +223,7 @@ def test_a_point_that_may_stand_between_thousands_is_told_where_other_columns_de
 
     found = open_rows(file_source(tmp_path / "rows.csv"))
 
-    assert found.notes == ("numbers such as 1.234 in income are read with a decimal point, as other columns have one",)
+    assert found.notes == ("numbers such as 1.234 in income are read with a decimal point, like the other columns",)
     assert open_rows(file_source(tmp_path / "rows.csv"), read_as=parse_read_as(["decimal-point"])).notes == ()
 
 
@@ -236,12 +236,12 @@ def test_a_scale_may_name_columns(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("cells", "cause"),
     [
-        (["66.8 kg", "53.6 kg", "97.6 kg"], "a unit stands beside the number"),
-        (["5%", "7%", "9%"], "a unit stands beside the number"),
-        (["1.5", "<0.5", "2.5"], "row 2 differs from most others (it is a limit"),
+        (["66.8 kg", "53.6 kg", "97.6 kg"], "the number has a unit"),
+        (["5%", "7%", "9%"], "the number has a unit"),
+        (["1.5", "<0.5", "2.5"], "row 2 differs from most others (it is a bound"),
         (["24.11.21", "06.02.21", "19.04.21"], "its year has two digits"),
         (["24-NOV-21", "06-NOV-21", "19-NOV-21"], "its year has two digits"),
-        (["13/02/2021", "02/13/2021", "19/04/2021"], "different orders"),
+        (["13/02/2021", "02/13/2021", "19/04/2021"], "inconsistent day, month and year order"),
         (["########", "########", "########"], "too narrow"),
     ],
 )
@@ -266,14 +266,14 @@ def test_a_unit_that_is_named_is_left_out(tmp_path: Path, cells: list[str]) -> N
 @pytest.mark.parametrize(
     ("content", "words"),
     [
-        (b"age        weight_kg\n52         101.9\n", "would have a single column"),
-        (b'"age,ill"\n"52,0"\n', "would have a single column"),
-        (gzip.compress(PLAIN.encode()), "unpack it first"),
+        (b"age        weight_kg\n52         101.9\n", "no separator was detected"),
+        (b'"age,ill"\n"52,0"\n', "no separator was detected"),
+        (gzip.compress(PLAIN.encode()), "decompress it first"),
         (b"PK\x03\x04 rows.csv", "unpack it if it is a ZIP file"),
         (b'age, sex\n52, "Male"\n87, "Female"\n', "spaces between separators and quotes"),
         ("Ort,n\nKöln,1\nZürich,2\n".encode()[:-8] + b"\n", "neither UTF-8 nor Windows-1252"),
         (b"\xd0\xcf\x11\xe0 EncryptedPackage", "without a password"),
-        (b'"n" "name" "city"\n"1" 1 "A \\"B\\" C" "Wien"\n', "would have a single column"),
+        (b'"n" "name" "city"\n"1" 1 "A \\"B\\" C" "Wien"\n', "no separator was detected"),
         (PLAIN[:-18].encode(), "row 4 cannot be read"),
     ],
 )
@@ -301,7 +301,7 @@ def test_merged_cells_hidden_sheets_and_formulas_are_no_gaps(tmp_path: Path) -> 
 
     wards = [cell for batch in found.batches for cell in batch.cells["ward"].to_pylist()]
     assert wards == ["north", "north", "south"]
-    with pytest.raises(TableError, match="cell B4 has a formula without its result"):
+    with pytest.raises(TableError, match="cell B4 has a formula with no saved result"):
         open_rows(file_source(tmp_path / "formula.xlsx"))
 
 

@@ -32,7 +32,7 @@ def test_csv_comes_as_text_with_gaps_and_lines_within_quotes(tmp_path: Path) -> 
 def test_a_quote_that_nothing_closes_is_told(tmp_path: Path, end: str) -> None:
     path = tmp_path / "a.csv"
     path.write_text(f'a,b\n1,x\n2,"y\n3,z{end}')
-    with pytest.raises(TableError, match=r"a\.csv, row 2: a quote is opened"):
+    with pytest.raises(TableError, match=r"a\.csv, row 2: an unclosed quote"):
         read(path)
 
 
@@ -49,7 +49,7 @@ def test_ragged_rows_are_told_and_the_others_keep_their_numbers_over_many_batche
     path.write_text("a,b\n" + "\n".join(lines) + "\n")
     rows, numbers, broken = read(path)
     assert [int(str(row["a"])) for row in rows] == numbers == [at for at in range(1, count + 1) if at not in bad]
-    assert broken == [(at, "1 cells; the header has 2") for at in sorted(bad)]
+    assert broken == [(at, "1 cell; the header has 2") for at in sorted(bad)]
 
 
 def test_rows_of_which_none_can_be_read_are_told(tmp_path: Path) -> None:
@@ -73,19 +73,19 @@ def test_a_table_without_rows_has_columns(tmp_path: Path, ending: str) -> None:
 def test_a_file_of_nothing_but_ragged_rows_ends_in_words(tmp_path: Path) -> None:
     path = tmp_path / "a.csv"
     path.write_text("a,b\n" + "1\n" * (BROKEN_MAX + 1))
-    with pytest.raises(TableError, match=f"more than {BROKEN_MAX} rows that cannot be read"):
+    with pytest.raises(TableError, match=f"more than {BROKEN_MAX} unreadable rows"):
         read(path)
 
 
 @pytest.mark.parametrize(
     ("name", "content", "words"),
     [
-        ("a.csv", b"", "has no line of names"),
+        ("a.csv", b"", "has no header row"),
         ("a.csv", b"a,a\n1,2\n", "more than one column 'a'"),
         ("a.csv", b"a\n\x81\n", "save it as UTF-8"),
-        ("a.parquet", b"PAR1", "no Parquet file"),
-        ("a.jsonl", b"\n[1]\n", "holds no row"),
-        ("a.png", b"", "is no table"),
+        ("a.parquet", b"PAR1", "not a valid Parquet file"),
+        ("a.jsonl", b"\n[1]\n", "has no rows"),
+        ("a.png", b"", "is not a table"),
     ],
 )
 def test_what_is_no_table(tmp_path: Path, name: str, content: bytes, words: str) -> None:
@@ -100,7 +100,7 @@ def test_json_lines_come_as_text(tmp_path: Path) -> None:
     assert read(path) == (
         [{"a": "1", "b": "x"}, {"a": None, "b": "true"}, {"a": "2.5", "b": None}],
         [1, 2, 5],
-        [(3, "no JSON object"), (4, "a list or an object where a single value belongs")],
+        [(3, "not a JSON object"), (4, "a list or object instead of a single value")],
     )
 
 
@@ -117,7 +117,7 @@ def test_a_name_that_comes_late_is_told(tmp_path: Path) -> None:
     path.write_text('{"a": 1}\n' * SAMPLE_LINES + '{"a": 1, "b": 2}\n')
     _, numbers, broken = read(path)
     assert len(numbers) == SAMPLE_LINES
-    assert broken == [(SAMPLE_LINES + 1, f"a name that none of the first {SAMPLE_LINES} rows has")]
+    assert broken == [(SAMPLE_LINES + 1, f"a key that none of the first {SAMPLE_LINES} rows has")]
 
 
 def test_a_line_without_end_is_not_held_in_memory(tmp_path: Path) -> None:

@@ -52,7 +52,7 @@ def test_gaps_declared_and_empty_and_unknown_categories(tmp_path):
     assert rows.codes["pain"].tolist() == [1, MISSING, 0, 1]
     assert rows.labels is not None
     assert rows.labels.tolist() == [1, 0, 0, 1]
-    assert rows.reading == ("'?' in age is taken for a missing value (first in row 3)",)
+    assert rows.reading == ("'?' in age is read as a missing value (first in row 3)",)
     assert rows.notes == ("column sex: 1 rows of categories that the recipe does not name",)
 
 
@@ -156,14 +156,14 @@ def test_a_number_that_cannot_be_scaled_is_refused_by_column_and_row(tmp_path, l
         ("age,sex,pain,ill\n5,f,1,yes\n", "the label must be 0 or 1"),
         ("age,sex,pain,ill,age\n5,f,1,1,5\n", "more than one column 'age'"),
         ("age,sex,pain,ill\n", "has no rows"),
-        ("", "has no line of names"),
+        ("", "has no header row"),
         ("age,sex,pain,ill\n5,f,1,1\nold,f,1,1\n", "Column age, row 2: not a finite number"),
         ("age,sex,pain,ill\n5,f,1,1\n5,f,maybe,1\n", "Column pain, row 2: neither true nor false"),
         ("age,sex,pain,ill\n5,f,1,1\n5,f,1,2\n", "Column ill, row 2: the label must be 0 or 1"),
         ("age,sex,pain,ill\n5,f,1,1\n5,f,1,\n", "Column ill, row 2: the label must be 0 or 1"),
         ("age,sex,pain,ill\n5,f,1,yes\n", "Column ill, row 1: not a finite number"),
         ("age,sex,pain,ill\n5,f,1,1\n5,f,1\n", "rows.csv, row 2: 3 cells; the header has 4"),
-        ('age,sex,pain,ill\n5,f,1,1\n5,f,1,"1\n6,f,1,0\n', "rows.csv, row 2: a quote is opened"),
+        ('age,sex,pain,ill\n5,f,1,1\n5,f,1,"1\n6,f,1,0\n', "rows.csv, row 2: an unclosed quote"),
     ],
 )
 def test_wrong_rows_are_refused_in_words(tmp_path, text, reason):

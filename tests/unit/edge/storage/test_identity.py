@@ -81,7 +81,7 @@ def test_a_certificate_whose_signature_claims_unused_bits_is_refused():
     at = len(certificate) - len(x509.load_der_x509_certificate(certificate).signature) - 1
     check_certificate(certificate, OrgId("a"))
 
-    with pytest.raises(ValueError, match="of the form"):
+    with pytest.raises(ValueError, match="does not match the format"):
         check_certificate(certificate[:at] + b"\x01" + certificate[at + 1 :], OrgId("a"))
 
 
@@ -105,7 +105,7 @@ def test_a_file_that_says_one_thing_twice_is_refused(tmp_path, draft):
         line = f'"organisation_key": "{A.public_key.hex()}",'
         assert line in text
         path.write_text(text.replace(line, f'"organisation_key": "{B.public_key.hex()}", {line}'))
-        with pytest.raises(FileDamaged, match="each thing once"):
+        with pytest.raises(FileDamaged, match="unique keys"):
             read(path)
 
 
@@ -184,9 +184,9 @@ def test_a_genesis_is_whole_when_every_founder_has_signed(draft):
 
 
 def test_only_a_founder_signs_with_its_own_key(draft):
-    with pytest.raises(NotGenuine, match="does not name a"):
+    with pytest.raises(NotGenuine, match="does not list a"):
         sign_genesis(draft, OrgId("a"), B)
-    with pytest.raises(NotGenuine, match="does not name c"):
+    with pytest.raises(NotGenuine, match="does not list c"):
         sign_genesis(draft, OrgId("c"), C)
 
 
@@ -198,8 +198,8 @@ def test_a_genesis_that_reads_otherwise_or_is_signed_wrongly_is_refused(draft):
         (lambda content: content.update(chain="00"), "readable part"),
         (lambda content: content["parameters"].update(block_bytes_max=1), "readable part"),
         (lambda content: content["members"].pop(), "readable part"),
-        (lambda content: content["signatures"].update(b=content["signatures"]["a"]), "does not hold"),
-        (lambda content: content["signatures"].update(c=content["signatures"]["a"]), "no founder"),
+        (lambda content: content["signatures"].update(b=content["signatures"]["a"]), "is invalid"),
+        (lambda content: content["signatures"].update(c=content["signatures"]["a"]), "not a founder"),
     ]:
         draft.write_text(signed)
         change(draft, edit)
@@ -214,7 +214,7 @@ def test_a_genesis_with_another_body_keeps_no_signature(draft):
 
     write_genesis_draft(draft, body, signatures)
 
-    with pytest.raises(NotGenuine, match="does not hold"):
+    with pytest.raises(NotGenuine, match="is invalid"):
         read_genesis_draft(draft)
 
 

@@ -82,7 +82,7 @@ def test_a_key_is_nowhere_in_its_file_and_two_files_of_one_key_differ(tmp_path, 
 def test_a_wrong_passphrase_is_told_from_damage(tmp_path, written):
     place(tmp_path, written)
 
-    with pytest.raises(WrongPassphrase, match="does not open"):
+    with pytest.raises(WrongPassphrase, match="wrong passphrase"):
         read_key(tmp_path, KeyName.NODE, PASSPHRASE + " ")
     with pytest.raises(NoPassphrase):
         read_key(tmp_path, KeyName.NODE, "")
@@ -113,7 +113,7 @@ def test_a_change_on_purpose_does_not_open(tmp_path, written, at):
     sealed = written[:-32]
     place(tmp_path, rechecked(sealed[:at] + bytes([sealed[at] ^ 1]) + sealed[at + 1 :]))
 
-    with pytest.raises(WrongPassphrase, match="changed on purpose"):
+    with pytest.raises(WrongPassphrase, match="tampered with"):
         read_key(tmp_path, KeyName.NODE, PASSPHRASE)
 
 
@@ -122,11 +122,11 @@ def test_a_change_on_purpose_does_not_open(tmp_path, written, at):
     [
         (0, b"X", "not a key file"),
         (10, b"\x02", "upgrade lepton"),
-        (11, b"\x01", "another key"),
-        (12, b"\xff\xff\xff\xff", "absurd"),
-        (12, b"\x00\x00\x00\x00", "absurd"),
-        (16, b"\xff\xff\xff\xff", "absurd"),
-        (20, b"\x00\x00\x00\x00", "absurd"),
+        (11, b"\x01", "a different key"),
+        (12, b"\xff\xff\xff\xff", "out-of-range"),
+        (12, b"\x00\x00\x00\x00", "out-of-range"),
+        (16, b"\xff\xff\xff\xff", "out-of-range"),
+        (20, b"\x00\x00\x00\x00", "out-of-range"),
     ],
 )
 def test_a_hostile_header_is_refused_before_any_work(tmp_path, written, at, value, words):
@@ -140,7 +140,7 @@ def test_a_hostile_header_is_refused_before_any_work(tmp_path, written, at, valu
 def test_a_key_under_another_keys_name_is_refused(tmp_path, written):
     place(tmp_path, written, KeyName.DATA)
 
-    with pytest.raises(FileDamaged, match="another key"):
+    with pytest.raises(FileDamaged, match="a different key"):
         read_key(tmp_path, KeyName.DATA, PASSPHRASE)
 
 
@@ -204,7 +204,7 @@ def test_a_change_of_the_passphrase_that_broke_off_is_finished_by_the_same_call(
     assert change_passphrase(tmp_path, PASSPHRASE, "new") == 3
     # Files are replaced one after the other: so they stand where the last one was not reached.
     late.write_bytes(before)
-    with pytest.raises(WrongPassphrase, match="the same new one as before"):
+    with pytest.raises(WrongPassphrase, match="reuse the new one"):
         change_passphrase(tmp_path, PASSPHRASE, "another")
     assert read_key(tmp_path, KeyName.DATA, PASSPHRASE) == SECRET
     assert change_passphrase(tmp_path, PASSPHRASE, "new") == 1

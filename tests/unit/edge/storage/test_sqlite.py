@@ -154,7 +154,7 @@ async def test_another_chains_database_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "ledger.sqlite"
     async with await open_store(path, Founding()):
         pass
-    with pytest.raises(StoreForeign, match="another chain"):
+    with pytest.raises(StoreForeign, match="a different chain"):
         await open_store(path, Founding(name="other"))
 
 

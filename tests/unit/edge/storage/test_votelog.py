@@ -214,7 +214,7 @@ async def test_damage_before_whole_votes_is_an_error(tmp_path: Path) -> None:
 async def test_a_log_is_made_once(tmp_path: Path) -> None:
     path = tmp_path / "votes"
     await written(path, BATCHES)
-    with pytest.raises(StoreError, match="is there already"):
+    with pytest.raises(StoreError, match="already exists"):
         FileVoteLog.create(path, CHAIN)
     assert await read(path) == flat(BATCHES)
 

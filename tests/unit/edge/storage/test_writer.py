@@ -175,9 +175,9 @@ async def test_who_lost_a_row_writes_nothing_after_it(tmp_path: Path) -> None:
             await extend(store, chain, durable=False)
         assert store.chain.height() == 1
         for durable in (False, True):
-            with pytest.raises(StoreError, match="start the member again"):
+            with pytest.raises(StoreError, match="restart the member"):
                 await extend(store, chain, durable=durable)
-        with pytest.raises(StoreError, match="start the member again"):
+        with pytest.raises(StoreError, match="restart the member"):
             await store.sync()
     async with await open_store(path, chain.founding) as store:
         assert store.chain.height() == 1

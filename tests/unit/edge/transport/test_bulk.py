@@ -120,8 +120,8 @@ async def test_an_empty_answer_is_no_chunk(parties, shelf):
     ("request_", "words"),
     [
         (b"refuse", "b refused: a has no right to this "),
-        (b"disk", "b refused: the answerer's own disk or network failed"),
-        (b"bug", "b refused: the answerer failed; its log says how"),
+        (b"disk", "b refused: disk or network error on the serving member"),
+        (b"bug", "b refused: internal error on the serving member; see its log"),
     ],
 )
 async def test_a_refusal_comes_in_words_and_the_link_stays(parties, shelf, request_, words):
@@ -137,7 +137,7 @@ async def test_a_refusal_comes_in_words_and_the_link_stays(parties, shelf, reque
 async def test_a_peer_that_is_not_there_is_told_at_once(parties):
     a, _ = await parties.network("a", "b")
 
-    with pytest.raises(LinkError, match="no member"):
+    with pytest.raises(LinkError, match="not a member"):
         await collect(a.transport.fetch(OrgId("nobody"), b"1"))
     a.members.accepted[OrgId("c")] = (parties.secret("c").certificate,)
     a.transport.recheck()
@@ -152,7 +152,7 @@ async def test_an_answerer_that_vanishes_midway_is_a_link_error(parties, shelf):
 
     await b.transport.close()
 
-    with pytest.raises(LinkError, match="b went away"):
+    with pytest.raises(LinkError, match="b disconnected"):
         await collect(fetch)
     assert shelf.running == 0
 
@@ -228,9 +228,9 @@ async def test_votes_arrive_while_bulk_is_running(parties, shelf):
 async def test_what_is_too_long_is_refused_before_it_is_sent(parties):
     a, _ = await parties.network("a", "b")
 
-    with pytest.raises(ValueError, match="a request has"):
+    with pytest.raises(ValueError, match=r"request of \d+ bytes exceeds"):
         await collect(a.transport.fetch(B, bytes(REQUEST_BYTES_MAX + 1)))
-    with pytest.raises(ValueError, match="a message has"):
+    with pytest.raises(ValueError, match=r"message of \d+ bytes exceeds"):
         a.transport.send(B, bytes(3 * MIB))
 
 
@@ -240,7 +240,7 @@ async def test_a_chunk_too_long_is_the_answerers_bug_and_no_fault_of_the_asker(p
 
     a, b = await parties.network("a", "b", bulk_server=serve)
 
-    with pytest.raises(LinkError, match="the answerer failed"):
+    with pytest.raises(LinkError, match="internal error on the serving member"):
         await collect(a.transport.fetch(B, b"1"))
     assert (a.heard.refusals, b.heard.refusals) == ([], [])
 

@@ -63,7 +63,7 @@ async def test_whoever_has_an_invite_learns_of_its_network_alone():
     named = hashlib.sha256(key.certificate).digest()
     async with listening(refuse, key) as (_, address):
         found = await asyncio.to_thread(certificate_at, address, named)
-        with pytest.raises(LinkError, match="another certificate"):
+        with pytest.raises(LinkError, match="does not match the invite"):
             await asyncio.to_thread(certificate_at, address, bytes(32))
         with pytest.raises(LinkError, match="another network"):
             await introduction(address, found, b"x" * 32)
@@ -92,7 +92,7 @@ async def test_old_and_new_cards_of_the_member_both_reach_it():
     ("receive", "card", "words"),
     [
         (refuse, b"a card", "not this one"),
-        (fail, b"a card", "disk refused"),
+        (fail, b"a card", "disk error"),
         (lambda card, network: "received", bytes(CARD_BYTES_MAX + 1), "larger than max"),
     ],
 )
@@ -170,7 +170,7 @@ async def test_one_address_is_limited_until_time_has_passed():
     async with listening(lambda card, network: "received", key, now_s=lambda: now_s[0]) as (_, address):
         for _ in range(EACH.at_once):
             await show_card(address, key.certificate, b"a card")
-        with pytest.raises(LinkError, match="too many cards"):
+        with pytest.raises(LinkError, match="too many join requests"):
             await show_card(address, key.certificate, b"a card")
         now_s[0] += EACH.every_s
         assert await show_card(address, key.certificate, b"a card") == "received"

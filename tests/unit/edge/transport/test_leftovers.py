@@ -53,7 +53,7 @@ def link(party):
 
 
 def failed_to_dial(party) -> bool:
-    return any(words in (link(party).failure or "") for words in ("failed to connect", "nothing answers"))
+    return any(words in (link(party).failure or "") for words in ("failed to connect", "cannot connect to"))
 
 
 async def test_a_peer_that_goes_and_comes_back_leaves_no_channel_call_or_socket(parties):

@@ -24,7 +24,7 @@ async def failure(party, fits: Callable[[str], bool]) -> str:
 
 
 def is_knocked_for(reason: str) -> bool:
-    return reason.startswith("nothing answers at")
+    return reason.startswith("cannot connect to")
 
 
 async def test_four_members_link_up_and_messages_keep_their_order(parties):
@@ -112,7 +112,7 @@ async def test_a_peer_that_is_long_away_is_only_knocked_for_and_linked_when_it_i
     port = b.transport.bound_port
     await b.transport.close()
 
-    assert (await failure(a, is_knocked_for)).startswith(f"nothing answers at 127.0.0.1:{port}: ")
+    assert (await failure(a, is_knocked_for)).startswith(f"cannot connect to 127.0.0.1:{port}: ")
     again = await parties.start("b", listen=f"127.0.0.1:{port}")
     again.members.accepted[A] = a.members.accepted[A]
     again.transport.recheck()
@@ -139,7 +139,7 @@ async def test_a_peer_whose_machine_is_off_is_only_knocked_for_too(parties):
         a.members.where[B] = (refusing,)
         following = await failure(a, lambda reason: silent not in reason)
 
-    assert following.startswith(f"nothing answers at {refusing}")
+    assert following.startswith(f"cannot connect to {refusing}")
 
 
 async def test_names_that_nobody_answers_for_keep_no_other_peer_away(parties):

@@ -172,7 +172,7 @@ async def test_an_answer_beyond_its_bounds_ends_the_session_and_the_fetch(pieces
     wire.play(*pieces)
 
     assert isinstance(await running, PeerBroke)
-    with pytest.raises(LinkError, match="b went away"):
+    with pytest.raises(LinkError, match="b disconnected"):
         await rest_of(first, fetch)
 
 

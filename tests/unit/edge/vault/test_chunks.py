@@ -55,7 +55,7 @@ def test_a_buffer_seals_one_after_the_other_and_keeps_nothing_of_the_one_before(
     ],
 )
 def test_a_chunk_is_associated_data_its_place(other: ChunkPosition) -> None:
-    with pytest.raises(ChunkRefused, match="another place"):
+    with pytest.raises(ChunkRefused, match="another position"):
         open_chunk(KEY, other, seal_chunk(KEY, PLACE, b"rows"))
 
 
@@ -68,11 +68,11 @@ def test_bytes_of_chance_are_refused(sealed: bytes) -> None:
 @pytest.mark.parametrize(
     ("body", "words"),
     [
-        (b"\x01" + zstandard.ZstdCompressor().compress(bytes(CHUNK_BYTES + 1)), "unpacks to"),
-        (b"\x01" + zstandard.ZstdCompressor(write_content_size=False).compress(b"x" * 100), "unpacks to"),
-        (b"\x01\x00\x00", "unpack"),
+        (b"\x01" + zstandard.ZstdCompressor().compress(bytes(CHUNK_BYTES + 1)), "decompresses to"),
+        (b"\x01" + zstandard.ZstdCompressor(write_content_size=False).compress(b"x" * 100), "decompresses to"),
+        (b"\x01\x00\x00", "decompression failed"),
         (b"\x02rows", "upgrade"),
-        (b"", "no chunk has"),
+        (b"", "invalid chunk size"),
     ],
 )
 def test_what_the_owner_of_the_key_could_send_is_bounded_too(body: bytes, words: str) -> None:

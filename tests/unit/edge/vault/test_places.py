@@ -211,7 +211,7 @@ def test_wrong_credentials_are_named_and_nothing_is_kept(
         vault.add(looked, "rows", place=PLACE, **WORDS)
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     S3FileSystem.clear_instance_cache()
-    with pytest.raises(OSError, match=r"s3://bucket/lepton does not answer as it should: .*credentials"):
+    with pytest.raises(OSError, match=r"s3://bucket/lepton returned an unexpected error: .*credentials"):
         vault.add(looked, "rows", place=PLACE, **WORDS)
     assert vault.records.names() == []
 
@@ -330,5 +330,5 @@ def key_of(digest: bytes) -> str:
 
 
 def test_a_place_of_no_known_kind_is_refused_in_words() -> None:
-    with pytest.raises(VaultError, match="nowhere://x cannot be used"):
+    with pytest.raises(VaultError, match="nowhere://x is not a valid storage location"):
         ChunkPlace("nowhere://x")
