@@ -350,7 +350,7 @@ def test_who_upgrades_with_all_others_is_told_how_to_keep_the_chain(tmp_path: Pa
     told = run("-d", root, "chain", "verify")[1]
     codes = [run("-d", root, "chain", *command)[0] for command in (("repair", "--yes"), ("import", file), ("verify",))]
 
-    assert "`lepton chain export` with the old version, and afterwards `lepton chain import`" in told
+    assert "`lepton chain export` with the old release, then `lepton chain import`" in told
     assert codes == [0, 0, 0]
 
 
@@ -419,7 +419,7 @@ def test_a_file_that_is_no_backup_is_said_so(tmp_path: Path) -> None:
     file = tmp_path / "x"
     for content in (b"", b"hello", b"lepton chain 1\n"):
         file.write_bytes(content)
-        with pytest.raises(FileDamaged, match="no exported chain"):
+        with pytest.raises(FileDamaged, match="not a chain export"):
             backup.verify_backup(file, member.genesis, quiet)
 
 
