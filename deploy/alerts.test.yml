@@ -2,7 +2,7 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
-  - name: a healthy member, while one job trains
+  - name: a healthy member with a running job
     interval: 1m
     input_series:
       - {series: 'up{job="lepton", instance="north"}', values: 1x300}
@@ -30,7 +30,7 @@ tests:
       - {eval_time: 5h, alertname: LeptonCertificateEnds}
       - {eval_time: 5h, alertname: LeptonDiskFull}
 
-  - name: a member for which nothing goes well
+  - name: a member that triggers every alert
     interval: 1m
     input_series:
       - {series: 'up{job="lepton", instance="north"}', values: 0x300}
@@ -52,58 +52,58 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: north, job: lepton}
             exp_annotations:
-              summary: "The daemon of north does not answer. Start it again."
+              summary: "The daemon at north is not responding. Restart it."
       - eval_time: 5h
         alertname: LeptonWithoutQuorum
         exp_alerts:
           - exp_labels: {severity: critical, instance: north}
             exp_annotations:
-              summary: "north is linked to too few members for a quorum: no block can be made. Run lepton doctor."
+              summary: "north is connected to too few members for a quorum. Run lepton doctor."
       - eval_time: 5h
         alertname: LeptonStandsStill
         exp_alerts:
           - exp_labels: {severity: critical, instance: north}
             exp_annotations:
-              summary: "Transactions wait at north, and no block comes. Run lepton doctor."
+              summary: "Transactions are pending at north, but no blocks are being committed. Run lepton doctor."
       - eval_time: 5h
         alertname: LeptonDoesNotVote
         exp_alerts:
           - exp_labels: {severity: warning, instance: north}
             exp_annotations:
-              summary: "north does not vote on blocks. Run lepton status, which says why."
+              summary: "north is not voting on blocks. Run lepton status to see why."
       - eval_time: 5h
         alertname: LeptonBehind
         exp_alerts:
           - exp_labels: {severity: warning, instance: north}
             exp_annotations:
-              summary: "north is 30 blocks behind the others. Run lepton doctor."
+              summary: "north is 30 blocks behind its peers. Run lepton doctor."
       - eval_time: 5h
         alertname: LeptonPeerAway
         exp_alerts:
           - exp_labels: {severity: warning, instance: north, peer: west}
             exp_annotations:
-              summary: "north has not been linked to west for an hour. Run lepton doctor, or call them."
+              summary: "north has been disconnected from west for an hour. Run lepton doctor or contact that member."
       - eval_time: 5h
         alertname: LeptonPeerFaults
         exp_alerts:
           - exp_labels: {severity: warning, instance: north, peer: east}
             exp_annotations:
-              summary: "east sends north what breaks the rules. The log says what: peer fault."
+              summary: "east is sending invalid messages to north. Search the log for 'peer fault'."
       - eval_time: 5h
         alertname: LeptonTrainingStandsStill
         exp_alerts:
           - exp_labels: {severity: warning, instance: north}
             exp_annotations:
-              summary: "No training round has ended at north for hours. lepton job list says who is awaited."
+              summary: "No training round has completed at north for hours. Run lepton job list to see who is blocking it."
       - eval_time: 5h
         alertname: LeptonCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, instance: north}
             exp_annotations:
-              summary: "The certificate of north ends at 1970-01-11 00:00:00 +0000 UTC. Run lepton keys rotate tls."
+              summary: "The TLS certificate of north expires at 1970-01-11 00:00:00 +0000 UTC. Run lepton keys rotate tls."
       - eval_time: 5h
         alertname: LeptonDiskFull
         exp_alerts:
           - exp_labels: {severity: warning, instance: north}
             exp_annotations:
-              summary: "north has 1GiB of disk left. A full disk ends the daemon."
+              summary: "north has 1GiB of disk space left. Free some space, or the daemon will exit when the disk is full."

@@ -1,6 +1,6 @@
 # Four organisations on one machine, to try Lepton in containers:
 #   docker compose --file deploy/compose.yml up
-# In practice each organisation runs one container, on a machine of its own.
+# In production, each organisation runs one container on its own machine.
 
 x-member: &member
   image: lepton
@@ -16,7 +16,7 @@ services:
   south: {<<: *member, environment: {LEPTON_DIR: /member/south}}
   west: {<<: *member, environment: {LEPTON_DIR: /member/west}}
 
-  # Makes the four folders and founds their network, once.
+  # Creates the four member folders and their network on the first run.
   found:
     image: lepton
     build: {context: .., dockerfile: deploy/Containerfile, args: [TORCH_INDEX]}

@@ -1,5 +1,5 @@
-# One member in Kubernetes; docs/deploy.md says how it comes into a network.
-# Change the values of ORG and ADDRESS first: they go onto the card.
+# Runs one member. See docs/deploy.md for how to add it to a network.
+# Set ORG and ADDRESS first: they are written to the member's card.
 apiVersion: v1
 kind: Service
 metadata: {name: lepton}
@@ -13,7 +13,7 @@ kind: StatefulSet
 metadata: {name: lepton}
 spec:
   serviceName: lepton
-  # Never more: two daemons with one key contradict each other, and the member is suspended.
+  # Never scale up: two daemons with one key sign conflicting votes, which gets the member suspended.
   replicas: 1
   selector: {matchLabels: {app: lepton}}
   template:
@@ -36,13 +36,13 @@ spec:
           env: &env
             - {name: ORG, value: north}
             - {name: ADDRESS, value: "north.example:7400"}
-            # Not the volume itself, which belongs to root.
+            # A subdirectory, because root owns the mount point.
             - {name: LEPTON_DIR, value: /member/north}
           volumeMounts: &mounts
             - {name: member, mountPath: /member}
             - {name: passphrase, mountPath: /run/secrets, readOnly: true}
             - {name: tmp, mountPath: /tmp}
-          securityContext: &confined
+          securityContext: &restricted
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
@@ -51,7 +51,7 @@ spec:
           command: [sh, -c, 'until [ -e "$LEPTON_DIR/genesis.json" ]; do sleep 2; done']
           env: *env
           volumeMounts: *mounts
-          securityContext: *confined
+          securityContext: *restricted
       containers:
         - name: lepton
           image: *image
@@ -66,7 +66,7 @@ spec:
             requests: {cpu: 500m, memory: 1Gi}
             limits: {memory: 4Gi}
           volumeMounts: *mounts
-          securityContext: *confined
+          securityContext: *restricted
       volumes:
         - name: passphrase
           secret: {secretName: lepton-passphrase}

@@ -1,4 +1,4 @@
-# Scrapes one member, whose node.toml says: [metrics] listen = "127.0.0.1:9464"
+# Scrapes one member. Its node.toml needs: [metrics] listen = "127.0.0.1:9464"
 global:
   scrape_interval: 15s
 scrape_configs:
