@@ -7,11 +7,12 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from zeroconf import DNSOutgoing, DNSQuestionType, Error, InterfaceChoice, IPVersion, ServiceStateChange, Zeroconf
+from zeroconf import DNSQuestionType, Error, InterfaceChoice, IPVersion, ServiceStateChange, Zeroconf
 from zeroconf.asyncio import AsyncServiceBrowser, AsyncServiceInfo, AsyncZeroconf
 
 SERVICE = "_lepton._tcp.local."
 FOUND_MAX = 256
+LABEL_BYTES_MAX = 63
 ANSWER_MS = 1_000
 QUESTIONS = DNSQuestionType.QM
 """Answers come by multicast. One to this machine alone would reach only one of the programs that share the port."""
@@ -74,10 +75,11 @@ async def look_around(seconds: float, interfaces: Sequence[str]) -> list[Announc
 def _is_valid(name: str) -> bool:
     """Whether zeroconf can ask for this name. It receives names that it refuses to send."""
     try:
-        DNSOutgoing(0).write_name(AsyncServiceInfo(SERVICE, name).name)
-    except (Error, UnicodeError):
+        AsyncServiceInfo(SERVICE, name)
+    except Error:
         return False
-    return True
+    # Invalid UTF-8 was decoded to replacement characters, which take more bytes.
+    return all(len(label.encode()) <= LABEL_BYTES_MAX for label in name.split("."))
 
 
 def _opened(interfaces: Sequence[str]) -> AsyncZeroconf:
