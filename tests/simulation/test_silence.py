@@ -211,7 +211,7 @@ def test_the_operator_is_refused_while_the_member_is_behind_and_when_it_is_not_s
     lost, other = simulation.founded.orgs[:2]
     replica = simulation.members[other].replica
     assert replica is not None
-    assert "not silent" in str(replica.recovery_refusal)
+    assert "already allowed to vote" in str(replica.recovery_refusal)
     stop(simulation, lost)
     simulation.members[lost].disk.wipe()
     simulation.start(lost)
@@ -220,7 +220,7 @@ def test_the_operator_is_refused_while_the_member_is_behind_and_when_it_is_not_s
         5_000, lambda: behind.replica is not None and bool(behind.replica.tips) and behind.disk.height() == 0
     )
     assert behind.replica is not None
-    assert re.search(r"height 0, and \w+ says 3: wait until it has caught up", str(behind.replica.recovery_refusal))
+    assert re.search(r"height 0, but \w+ reports 3: wait until it catches up", str(behind.replica.recovery_refusal))
 
     simulation.feed(lost, EndSilence())
 

@@ -51,9 +51,9 @@ TIME_SLACK_MS = 60_000
 """Between hearing of a fresh block, when its time is checked, and preparing it."""
 BLAMELESS = (
     "did not answer a request for blocks",
-    "ms from this member's clock",
+    "ms off this member's clock",
     "lowered its tip from",
-    "answered a request for blocks from",
+    "sent the wrong blocks for a request",
 )
 """What a member may say of a correct one, because loss, skewed clocks and late messages look like it."""
 

@@ -236,6 +236,7 @@ def _faulty(simulation: Simulation) -> int:
 
 def support(simulation: Simulation, org: OrgId, motion: Motion) -> None:
     """The member's operator is for the motion."""
+    assert not isinstance(motion, membership.Upgrade), "an upgrade has a method of its own"
     simulation.submit_if_up(org, membership.NAME, "support", encode(Support(motion)))
 
 

@@ -209,7 +209,7 @@ BUGS: tuple[Bug, ...] = (
     Bug(
         "what is prepared may be ignored",
         _JUSTIFICATION,
-        'return "ignores what members have prepared"',
+        'return "omits the prepare certificate that its round changes claim"',
         "return None",
     ),
     Bug(
@@ -292,7 +292,7 @@ BUGS: tuple[Bug, ...] = (
         "return (state.first,)",
         "return ()",
     ),
-    Bug("who lacks a prepare is left alone", _MESSAGES, "self._answer(message)", "pass"),
+    Bug("who lacks a prepare is left alone", _MESSAGES, "self._answer_commit(message)", "pass"),
     # Certificates and signatures
     Bug("a certificate needs no quorum", _CERTIFICATES, "if len(names) < members.quorum:", "if not names:"),
     Bug(
@@ -341,7 +341,7 @@ BUGS: tuple[Bug, ...] = (
         "if reason := verify_final(position.chain, signers, certificate, verify):",
         "if reason := None:",
     ),
-    Bug("results are not compared", _APPLY, "if getattr(header, field) != getattr(found, field):", "if False:"),
+    Bug("results are not compared", _APPLY, "if getattr(header, field) != getattr(computed, field):", "if False:"),
     Bug(
         "bodies under another root",
         "engine/assembly.py",
@@ -384,7 +384,7 @@ BUGS: tuple[Bug, ...] = (
         "if known is None or tip.height > known.height or (tip.height, tip.head) == (known.height, known.head):",
         "if True:",
     ),
-    Bug("a liar is asked for the same snapshot again", "core/sync/machine.py", "self._liars.add(peer)", "pass"),
+    Bug("a liar is asked for the same snapshot again", "core/sync/machine.py", "self._faulty.add(peer)", "pass"),
     Bug("any chunk is a part of the snapshot", _SNAPSHOT, "if tree.root != part.digest:", "if False:"),
     Bug(
         "a snapshot's parts need not give its header's state",

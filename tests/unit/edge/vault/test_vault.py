@@ -129,7 +129,7 @@ def test_a_folder_of_images_is_added_whole_or_not_at_all(tmp_path: Path) -> None
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_bytes(b"x")
     (tmp_path / "pets" / "dog").symlink_to(tmp_path / "elsewhere")
-    with pytest.raises(SourceRefused, match="dog is a link"):
+    with pytest.raises(SourceRefused, match="dog is a symlink"):
         open_source(tmp_path / "pets")
     (tmp_path / "pets" / "dog").unlink()
     (tmp_path / "pets" / os.fsdecode(b"caf\xe9.png")).write_bytes(b"x")
@@ -152,17 +152,17 @@ def test_kinds_and_columns(tmp_path: Path) -> None:
     [
         ("a.csv", b"", "empty"),
         ("a.doc", b"x", "no kind"),
-        ("a.parquet", b"PAR1 not", "no Parquet"),
-        ("a.jsonl", b"[1]\n", "holds no row"),
-        ("a.jsonl", b"{\n", "holds no row"),
+        ("a.parquet", b"PAR1 not", "not a valid Parquet"),
+        ("a.jsonl", b"[1]\n", "has no rows"),
+        ("a.jsonl", b"{\n", "has no rows"),
         ("a.npz", b"PK no", "no NPZ"),
         ("a.csv", b"a,a\n1,2\n", "more than one column"),
         ("a.csv", b"a,b\n", "no rows"),
-        ("a.csv", b"age,sex\n30,f\n41\n", "row 2: 1 cells; the header has 2"),
-        ("a.csv", b'age,sex\n30,f\n41,"f\n52,m\n', "row 2: a quote is opened"),
+        ("a.csv", b"age,sex\n30,f\n41\n", "row 2: 1 cell; the header has 2"),
+        ("a.csv", b'age,sex\n30,f\n41,"f\n52,m\n', "row 2: an unclosed quote"),
         ("a.csv", b"age,name\n30,J\x81rg\n", "save it as UTF-8"),
-        ("a.csv", b"30,f\n41,m\n", "no line of names"),
-        ("pets/notes.txt", b"x", "no image"),
+        ("a.csv", b"30,f\n41,m\n", "no header row"),
+        ("pets/notes.txt", b"x", "not an image"),
         ("pets/._a.png", b"x", "hidden"),
         (".a.csv", b"a\n1\n", "hidden"),
     ],
@@ -186,7 +186,7 @@ def test_a_large_file_of_which_no_row_fits_is_refused_without_having_all_of_it_i
     path.write_text("age,words,sex\n" + f"30,{'x' * 90}\n" * 200_000)
     tracemalloc.start()
     try:
-        with pytest.raises(SourceRefused, match="more than 10000 rows that cannot be read"):
+        with pytest.raises(SourceRefused, match="more than 10000 unreadable rows"):
             open_source(path)
         assert tracemalloc.get_traced_memory()[1] < path.stat().st_size / 2
     finally:
@@ -248,7 +248,7 @@ def test_versions_have_keys_of_their_own_and_a_history(tmp_path: Path) -> None:
     third = vault.add(open_source(rows(tmp_path, 12)), "rows", **WORDS)
     assert [version.number for version in vault.records.versions("rows")] == [2, 3]
     assert vault.verify(second) == vault.verify(third) == []
-    with pytest.raises(NotKept, match="keeps versions 2, 3"):
+    with pytest.raises(NotKept, match=r"no version 1 of rows \(available: 2, 3\)"):
         vault.records.version("rows", 1)
     assert len({first.sealed_key, second.sealed_key, third.sealed_key}) == 3
 
@@ -270,7 +270,7 @@ def test_every_damaged_chunk_is_named_and_the_rest_is_not_touched(tmp_path: Path
     (place / missing[:2] / missing).unlink()
     problems = vault.verify(version)
     assert [problem.chunk for problem in problems] == [1, 2]
-    assert "changed" in problems[0].reason
+    assert "modified" in problems[0].reason
     assert "missing" in problems[1].reason
     assert vault.verify(whole) == []
 
@@ -290,7 +290,7 @@ def test_a_record_that_was_changed_is_found(tmp_path: Path) -> None:
     vault.add(open_source(rows(tmp_path, 10)), "rows", **WORDS)
     (listed,) = (tmp_path / "vault").rglob("*.chunks")
     listed.write_bytes(listed.read_bytes()[:-32] + bytes(32))
-    with pytest.raises(VersionDamaged, match="not the one that its root covers"):
+    with pytest.raises(VersionDamaged, match="does not match its Merkle root"):
         vault.records.version("rows")
     (record,) = (tmp_path / "vault").rglob("*.json")
     for damaged in (json.dumps({"id": 1}), "[]", "[" * 100_000):
@@ -477,7 +477,7 @@ def test_a_name_that_no_file_can_have_is_refused_in_words(tmp_path: Path, name: 
     vault = make_vault(tmp_path)
     version = vault.add(open_source(rows(tmp_path, 1)), "rows", **WORDS)
     harmful = resealed(vault, version, f'[["{name}", 9]]'.encode(), b"a,b\n0,x0\n")
-    with pytest.raises(VersionDamaged, match="name that no file can have"):
+    with pytest.raises(VersionDamaged, match="has an invalid name"):
         vault.extract(harmful, tmp_path / "back")
 
 
@@ -501,7 +501,7 @@ def test_chunks_of_other_sizes_than_the_first_end_in_words(tmp_path: Path) -> No
     vault = make_vault(tmp_path)
     version = vault.add(open_source(rows(tmp_path, 1)), "rows", **WORDS)
     harmful = resealed(vault, version, b'[["rows.csv", 9]]', b"a", b",b", b"\n0,x0\n")
-    with pytest.raises(VersionDamaged, match="other sizes"), vault.open(harmful) as file:
+    with pytest.raises(VersionDamaged, match="inconsistent chunk sizes"), vault.open(harmful) as file:
         file.read()
 
 
@@ -520,7 +520,7 @@ def test_what_breaks_off_on_its_way_out_leaves_no_file_that_looks_whole(tmp_path
     place.put(last, sealed)
     (back,) = vault.extract(version, tmp_path / "back")
     assert back.read_bytes() == data.read_bytes()
-    with pytest.raises(FileExistsError, match="not overwritten"):
+    with pytest.raises(FileExistsError, match="already exists"):
         vault.extract(version, tmp_path / "back")
 
 
@@ -593,7 +593,7 @@ def test_names_with_an_owner_mean_what_was_received(tmp_path: Path) -> None:
     vault = make_vault(tmp_path)
     assert vault.records_of("rows")[0] is vault.records
     assert vault.records_of("ada/rows")[0] is vault.records
-    with pytest.raises(NotKept, match="keeps no data set 'rows'"):
+    with pytest.raises(NotKept, match="has no data set 'rows'"):
         vault.records_of("bob/rows")[0].version("rows")
     with pytest.raises(NotKept, match="OWNER/NAME"):
         vault.records_of("../x/rows")
