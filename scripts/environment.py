@@ -40,7 +40,9 @@ def _enter_newer_python() -> None:
 
 
 def _stamp() -> str:
-    inputs = LOCK.read_bytes() + (ROOT / "pyproject.toml").read_bytes()
+    # The settings of linters and tests, which come last, do not affect what is installed.
+    packaging = (ROOT / "pyproject.toml").read_bytes().partition(b"[tool.ruff]")[0]
+    inputs = LOCK.read_bytes() + packaging
     return hashlib.sha256(inputs + sys.version.encode()).hexdigest()
 
 

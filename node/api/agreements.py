@@ -6,7 +6,7 @@ from typing import cast
 from node.api.arguments import parse_moment, parse_operation, parse_org
 from node.api.session import Question, Session
 from node.api.shapes import Agreement
-from node.app.moments import iso
+from node.app.common.timestamps import iso
 from node.base.types import Digest
 from node.ledger.contracts.agreements import Sign, Terms, Withdraw
 from node.operator import Outcome

@@ -13,8 +13,8 @@ from node.operator import Outcome
 
 if TYPE_CHECKING:
     # Imported where they are used, because building the file's schema takes time.
-    from node.app.contracts.cases import CaseResult
-    from node.app.contracts.rulesfile import RulesFile, Trouble
+    from node.app.formats.rules.cases import CaseResult
+    from node.app.formats.rules.rulesfile import RulesFile
     from node.ledger.contracts.rules import Compiled
 
 
@@ -35,7 +35,7 @@ class Tested:
 class InvalidContract(InvalidArgument):
     """A contract's file with conditions that are not valid."""
 
-    def __init__(self, file: Path, troubles: "Sequence[Trouble]") -> None:
+    def __init__(self, file: Path, troubles: "Sequence[FileProblem]") -> None:
         super().__init__(
             f"{file} cannot be deployed: {len(troubles)} error{'s' if len(troubles) > 1 else ''} to correct"
         )
@@ -60,8 +60,8 @@ class Contracts:
 
     def test(self, file: Path | str) -> Tested:
         """Check a contract's file (TOML), and run its example cases. Raises `InvalidContract`."""
-        from node.app.contracts.cases import run_cases
-        from node.app.contracts.rulesfile import check_rules, read_rules
+        from node.app.formats.rules.cases import run_cases
+        from node.app.formats.rules.rulesfile import check_rules, read_rules
 
         read = read_rules(Path(file))
         compiled, troubles = check_rules(read)

@@ -12,8 +12,8 @@ from node.api.session import Progress, Question, Session, aside, counted, unseen
 from node.api.shapes import DataSet, ListedDataSet
 from node.api.sharing import Sharing
 from node.api.tables import Checked, check, registered_schema
-from node.app.settings import Folder
-from node.app.vaults import registration
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import registration
 from node.base.types import is_data_name
 from node.edge.storage import SqliteReader
 from node.edge.vault import (
@@ -214,7 +214,7 @@ class Data:
     def _copies(self, shown: Version) -> list[dict[str, Any]]:
         """What this member's ledger says of copies of an own version; the daemon need not run."""
         # Imported where it is used: the other calls would wait for all that can be read of a ledger.
-        from node.app.readings.sharing import read_copies
+        from node.app.daemon.queries.sharing import read_copies
 
         folder = Folder(self._session.folder)
         if shown.received is not None or not folder.ledger.exists():

@@ -12,17 +12,17 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, accepted, aside, unseen
 from node.api.shapes import Job, JobSummary, Status
 from node.api.tables import find_schema
-from node.app.jobfile import proposal, proposing, terms_from_file
-from node.app.programs import own_learner
-from node.app.settings import Folder
-from node.edge.learning.recipe import program_in
+from node.app.folder.settings import Folder
+from node.app.formats.jobfile import proposal, proposing, terms_from_file
+from node.app.tasks.allowlist import own_learner
+from node.learning.spec.recipe import program_in
 from node.ledger.contracts import training
 from node.operator import Outcome
 
 if TYPE_CHECKING:
     # Imported where they are used: they load pyarrow and torch.
-    from node.app.jobdraft import JobDraft
-    from node.edge.learning.trial import Trial
+    from node.app.jobs.draft import JobDraft
+    from node.learning.evaluation.dry_run import Trial
 
 ACTIVE = ("proposed", "preparing", "training")
 WATCH_INTERVAL_S = 0.5
@@ -93,7 +93,7 @@ class Jobs:
         Write `draft.text(...)` to a file, edit it, and propose it.
         """
         # Imported where it is used: it loads pyarrow.
-        from node.app.jobdraft import draft_from_rows, draft_from_schema
+        from node.app.jobs.draft import draft_from_rows, draft_from_schema
 
         if table is None:
             source, columns = await find_schema(self._session, schema)
@@ -114,8 +114,8 @@ class Jobs:
         Every fourth row is held out for the figures. `progress` is told of training rounds.
         """
         # Imported where they are used: they load torch.
-        from node.edge.learning import apart
-        from node.edge.learning.trial import try_job
+        from node.learning.evaluation.dry_run import try_job
+        from node.learning.worker import one_shot
 
         file, data, session = Path(file), Path(data), self._session
         terms = self.read(file, rounds=rounds)
@@ -126,7 +126,7 @@ class Jobs:
         if program_in(terms.recipe) is None:
             return Tried(terms, await aside(lambda: try_job(terms.recipe, data, terms.rounds, show)))
         learner = own_learner(session.folder, file.parent)
-        return Tried(terms, await aside(lambda: apart.try_program(learner, terms.recipe, data, terms.rounds, show)))
+        return Tried(terms, await aside(lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show)))
 
     def read(self, file: Path | str, *, rounds: int | None = None) -> training.JobTerms:
         """The terms in a job file. Raises `JobFileError`, `LearnerError` for what cannot be proposed."""
@@ -167,7 +167,7 @@ class Jobs:
         )
         if program_in(terms.recipe) is not None:
             # It loads torch.
-            from node.app.proposing import ready_to_propose
+            from node.app.jobs.proposal import ready_to_propose
 
             plain = terms
             terms = await aside(lambda: ready_to_propose(plain, Folder(session.folder), file.parent))
@@ -176,7 +176,7 @@ class Jobs:
     async def continue_from(self, job: str, *, rounds: int | None = None) -> Outcome:
         """Propose a new job that trains on from the model of one that has ended, with the same terms."""
         # Imported where it is used: it loads the training engine.
-        from node.app.continuing import continued
+        from node.app.jobs.continuation import continued
 
         found = await self.get(job)
         terms = continued(found, Folder(self._session.folder), rounds)
@@ -202,7 +202,7 @@ class Jobs:
         if basis and not data_set:
             raise InvalidArgument("a file needs no request: --basis belongs to --dataset")
         # Imported where it is used: it loads pyarrow.
-        from node.app.datafolder import needs_vault, readable_rows
+        from node.app.folder.data_import import needs_vault, readable_rows
 
         session = self._session
         id_ = await session.find("job", job)

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 from node.api.errors import InvalidArgument
 from node.api.session import Session, aside
-from node.app.applicants import Applicant, Applicants
-from node.app.invites import DAYS_MAX, Invite, InviteError, code_of, invite_to, parse_invite
-from node.app.member import install_network, keep_cards, open_join_port
-from node.app.moments import DAY_MS
-from node.app.settings import Folder
+from node.app.common.timestamps import DAY_MS
+from node.app.daemon.applicants import Applicant, Applicants
+from node.app.folder.creation import install_network, keep_cards, open_join_port
+from node.app.folder.settings import Folder
+from node.app.formats.invites import DAYS_MAX, Invite, InviteError, code_of, invite_to, parse_invite
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import LinkError
 from node.base.types import Card, GenesisBody, PublicKey, chain_id, is_org_id

@@ -7,9 +7,9 @@ from typing import TypedDict
 
 from node.api.errors import InvalidArgument
 from node.api.session import Session, accepted, aside, noticed
-from node.app.member import TLS_DAYS, member_passphrase
-from node.app.rotation import NextCard, change_addresses, rotate_keys
-from node.app.settings import Folder
+from node.app.admin.key_rotation import NextCard, change_addresses, rotate_keys
+from node.app.folder.creation import TLS_DAYS, member_passphrase
+from node.app.folder.settings import Folder
 from node.base.codec import decode, encode
 from node.base.types import Card, CardBody
 from node.edge.storage import KeyName, read_card, write_card

@@ -8,20 +8,20 @@ from typing import Any, TypedDict, TypeVar
 from node.api.arguments import parse_digest, parse_moment, parse_org
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, aside, unseen
-from node.app import backup
-from node.app.auditing import gather
-from node.app.prooffile import key_bytes, proof_text
-from node.app.settings import Folder
-from node.app.versions import installed_cel_version
+from node.app.admin import backup
+from node.app.admin.audit import gather
+from node.app.common.versions import installed_cel_version
+from node.app.folder.settings import Folder
+from node.app.formats.prooffile import key_bytes, proof_text
 from node.base.types import CertifiedBlock, Genesis, Height, OrgId, Receipt, data_owner, final_votes
 from node.edge.storage import SqliteReader, read_genesis
 from node.ledger.audit import Audit, Subject
 from node.ledger.contracts import membership, sharing
 from node.ledger.contracts.contract import view
 from node.ledger.errors import ChainBroken
-from node.ledger.offline import prove_state, prove_transaction
-from node.ledger.proofs import verify_chain
+from node.ledger.inclusion import prove_state, prove_transaction
 from node.ledger.stored import Verified
+from node.ledger.verification import verify_chain
 
 T = TypeVar("T")
 
@@ -130,7 +130,7 @@ class Ledger:
     ) -> Iterator[Audit]:
         """Who had access to a data set or dealt with an organisation, with proofs; in several parts if it is long.
 
-        `since` and `until` are dates or times in UTC. `node.app.auditfile.readable_audit` makes JSON of a part. This is
+        `since` and `until` are dates or times in UTC. `readable_audit` makes JSON of a part. This is
         a plain generator, so that a long audit needs no more memory than a short one: it works in the caller's thread.
         """
         subject = self._subject(data, org)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Self, cast
 
 from node.api.session import Question, Session, go_on, warn
 from node.api.shapes import Card, Status
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
 from node.edge.storage import read_card, readable_card
 from node.operator import OperatorClient, Outcome
 
@@ -92,7 +92,7 @@ class Member:
         return await self._session.submit(contract, method, call)
 
     async def read(self, topic: str, **arguments: Any) -> Any:
-        """What the daemon says of a topic that has no methods here: one of `node/app/readings`."""
+        """What the daemon says of a topic that has no methods here: one of `node/app/daemon/queries`."""
         return await self._session.client.read(topic, **arguments)
 
     # Each topic is imported when it is first used: a command needs one of them, and some load much.

@@ -12,11 +12,11 @@ from typing import Any, cast
 from node.api.errors import InvalidArgument
 from node.api.session import Session, aside
 from node.api.shapes import ModelVersion
-from node.app.programs import own_learner
-from node.base.drafts import draft_of
+from node.app.tasks.allowlist import own_learner
+from node.base.atomic_files import draft_of
 from node.base.types import Digest
-from node.edge.learning.modelfile import MODEL_FILE_BYTES_MAX, open_model
-from node.edge.learning.recipe import program_in
+from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
+from node.learning.spec.recipe import program_in
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class Predictions:
 
     def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
         """Write the rows of `data` with the predictions to a .csv, .xlsx or .parquet file. Returns notes about it."""
-        from node.edge.learning.predict import write_beside
+        from node.learning.evaluation.predict import write_beside
 
         return write_beside(self.columns, Path(data), Path(out), read_as)
 
@@ -76,9 +76,9 @@ class Models:
         `accept_range` names columns that are right although they lie far outside the expected range.
         """
         # They load torch, which neither the daemon nor other calls may.
-        from node.edge.learning import apart
-        from node.edge.learning.predict import columns_of, meanings_of
-        from node.edge.learning.predict import predict as answers_of
+        from node.learning.evaluation.predict import columns_of, meanings_of
+        from node.learning.evaluation.predict import predict as answers_of
+        from node.learning.worker import one_shot
 
         path, _ = await self._file_of(model)
 
@@ -86,7 +86,7 @@ class Models:
             content = _read(path)
             answer = answers_of
             if program_in(open_model(content)[0]) is not None:
-                answer = partial(apart.predict, own_learner(self._session.folder))
+                answer = partial(one_shot.predict, own_learner(self._session.folder))
             found = answer(content, Path(data), self._session.say, accepted=accept_range, read_as=read_as)
             return Predictions(found, columns_of(found, content), meanings_of(content))
 
@@ -102,8 +102,8 @@ class Models:
                 "this needs the packages onnx and onnxscript: install Lepton with its extra, as pip install '.[onnx]'"
             )
         # They load torch, which neither the daemon nor other calls may.
-        from node.edge.learning import apart
-        from node.edge.learning.onnxfile import write_onnx
+        from node.learning.export.onnxfile import write_onnx
+        from node.learning.worker import one_shot
 
         path, _ = await self._file_of(model)
 
@@ -111,7 +111,7 @@ class Models:
             content = _read(path)
             if program_in(open_model(content)[0]) is None:
                 return write_onnx(content)
-            return apart.export(own_learner(self._session.folder), content, None if data is None else Path(data))
+            return one_shot.export(own_learner(self._session.folder), content, None if data is None else Path(data))
 
         graph = await aside(exported)
         with draft_of(Path(out), mode=0o666) as file:

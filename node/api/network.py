@@ -11,9 +11,9 @@ from node.api.errors import InvalidArgument
 from node.api.joining import Invited, Joined, Nearby, card_named
 from node.api.session import Question, Session
 from node.api.shapes import Membership, Motion
-from node.app.applicants import Applicant
-from node.app.member import found_alone
-from node.app.versions import installed_cel_version
+from node.app.common.versions import installed_cel_version
+from node.app.daemon.applicants import Applicant
+from node.app.folder.creation import found_alone
 from node.base.codec import decode
 from node.base.types import Digest, Height, Parameters, PublicKey, is_cel_version
 from node.edge.storage import read_card
@@ -43,7 +43,7 @@ class Network:
     async def found(self, name: str, *, parameters: Parameters | None = None) -> Digest:
         """Found a network of this organisation alone, for others to join. Returns the chain's id.
 
-        Organisations that found one together pass a genesis file on: `node.app.member` drafts and signs it.
+        Organisations that found one together pass a genesis file on: `node.app.folder.creation` drafts and signs it.
         """
         chosen = parameters or Parameters(cel_version=installed_cel_version())
         session = self._session

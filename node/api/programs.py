@@ -8,20 +8,20 @@ from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, aside, unseen
-from node.app.jobfile import read_toml
-from node.app.kinds import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
-from node.app.programs import Programs as Allowed
-from node.app.programs import own_learner
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
+from node.app.formats.jobfile import read_toml
+from node.app.tasks.allowlist import Programs as Allowed
+from node.app.tasks.allowlist import own_learner
+from node.app.tasks.builtin import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.base.types import Digest
-from node.edge.learning.recipe import Program, parse_recipe, program_in
-from node.edge.learning.shipped import source_to_run
 from node.engine.tasks import Shelf
 from node.engine.tasks.documents import read_inputs
+from node.learning.program.catalog import source_to_run
+from node.learning.spec.recipe import Program, parse_recipe, program_in
 
 if TYPE_CHECKING:
     # Imported where it is used: it loads torch.
-    from node.edge.learning.trial import Trial
+    from node.learning.evaluation.dry_run import Trial
 
 TRAINING = {"epochs": 3, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.001}
 """For a trial without a job file."""
@@ -90,7 +90,7 @@ class Programs:
         Returns the recipe too.
         """
         # Imported where it is used: it loads torch.
-        from node.edge.learning import apart
+        from node.learning.worker import one_shot
 
         path, rows = Path(file), Path(data)
         source = _read(path)
@@ -105,7 +105,7 @@ class Programs:
         parse_recipe(content)
         learner = own_learner(self._session.folder, path.parent)
         trial = await aside(
-            lambda: apart.try_program(learner, content, rows, rounds, lambda done: progress(done, rounds))
+            lambda: one_shot.try_program(learner, content, rows, rounds, lambda done: progress(done, rounds))
         )
         return content, trial
 
@@ -149,7 +149,7 @@ def _read(file: Path) -> str:
 
 def _drafted(data: Path, label: str) -> dict[str, Any]:
     """The recipe that the rows suggest."""
-    from node.app.jobdraft import draft_from_rows
+    from node.app.jobs.draft import draft_from_rows
 
     text = draft_from_rows(data, label).text(source=data.name, out="job.toml", name="A trial", purpose="a trial")
     recipe: dict[str, Any] = read_toml(text)["recipe"]

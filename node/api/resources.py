@@ -11,7 +11,7 @@ from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.api.shapes import Lease, Lending
-from node.app.amounts import duration_ms, size_mb
+from node.app.common.units import duration_ms, size_mb
 from node.base.errors import faults_in_words
 from node.ledger.contracts.resources import Amount, Apply, Offer, Release, Renew
 from node.operator import Outcome

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 from node.api.arguments import parse_org
 from node.api.session import Progress, Question, Session, aside, unseen
 from node.api.tables import columns_of
-from node.app.schemafile import draft_text, read_schema_file
+from node.app.formats.schemafile import draft_text, read_schema_file
 from node.ledger.contracts.schemas import SchemaColumn
 from node.operator import Outcome
 

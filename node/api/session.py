@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.shapes import DataSet
-from node.app.member import member_passphrase
-from node.app.settings import Settings, read_settings
+from node.app.folder.creation import member_passphrase
+from node.app.folder.settings import Settings, read_settings
 from node.base.codec import encode
 from node.base.types import Digest
 from node.operator import OperatorClient, Outcome
@@ -124,7 +124,7 @@ class Session:
 
     async def vault(self) -> "Vault":
         """This member's data sets at rest. Raises `SettingsError`, `FileError`."""
-        from node.app.vaults import open_vault
+        from node.app.folder.vaults import open_vault
 
         # A terminal must be asked in the caller's thread, where an interrupt can end the question.
         words = member_passphrase(self.folder, self.settings, self.passphrase)

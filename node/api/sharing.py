@@ -10,8 +10,8 @@ from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session
 from node.api.shapes import Arrival
-from node.app.commitments import SALT_BYTES, commit_file, keep
-from node.app.settings import Folder
+from node.app.folder.commitments import SALT_BYTES, commit_file, keep
+from node.app.folder.settings import Folder
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.replicas import Release, Replicate
 from node.ledger.contracts.sharing import Authorize, ShareData, Unauthorize

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, aside
-from node.app.schemafile import read_schema_file
-from node.base.kinds import TABLE_KINDS
+from node.app.formats.schemafile import read_schema_file
+from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import NotKept
 from node.ledger.contracts.schemas import SchemaColumn
 

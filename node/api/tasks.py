@@ -8,8 +8,8 @@ from typing import Any, cast
 from node.api.errors import InvalidArgument
 from node.api.session import Session, aside
 from node.api.shapes import Task, TaskResult
-from node.app.amounts import counted
-from node.app.settings import Folder
+from node.app.common.units import counted
+from node.app.folder.settings import Folder
 from node.base.types import Digest, data_owner
 from node.engine.tasks import Shelf
 from node.ledger.contracts.tasks import Stop
@@ -51,7 +51,7 @@ class Tasks:
         `files` go to other members: `sharing` lists them.
         """
         # It loads pyarrow.
-        from node.app.taskfile import prepare, read_task_file
+        from node.app.tasks.taskfile import prepare, read_task_file
 
         path, session = Path(file), self._session
         described, org = read_task_file(path), session.settings.org
@@ -67,7 +67,7 @@ class Tasks:
     async def sharing(self, file: Path | str) -> Sharing:
         """The files that `run` would share for this task file, and with whom."""
         # It loads pyarrow.
-        from node.app.taskfile import read_task_file, shared_files
+        from node.app.tasks.taskfile import read_task_file, shared_files
 
         described, org = read_task_file(Path(file)), self._session.settings.org
         files = shared_files(Path(file), described)

@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
-from node.base.crown import Crown, CrownEntry
 from node.base.errors import ExplainedError
-from node.base.figures import Evaluation
+from node.base.metrics import Evaluation
 from node.base.normalization import NormLayer
+from node.base.top_levels import Crown, CrownEntry
 from node.base.types import (
     GENESIS_HEIGHT,
     CertifiedBlock,

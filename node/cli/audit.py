@@ -9,7 +9,7 @@ import typer
 from rich.progress import BarColumn, Progress, TextColumn
 
 from node.api import Member
-from node.app.auditfile import audit_text, readable_audit
+from node.app.formats.auditfile import audit_text, readable_audit
 from node.cli.common import Json, console, print_json, print_table, write_out
 from node.ledger.audit import Audit, joined
 

@@ -9,8 +9,8 @@ import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 
 from node.api import Member
-from node.app import backup
-from node.app.settings import Folder
+from node.app.admin import backup
+from node.app.folder.settings import Folder
 from node.cli.common import INTEGER_MAX, CommandError, Json, ask, console, print_json
 from node.edge.storage import SqliteReader, StoreError, read_genesis
 from node.ledger.stored import Verified

@@ -19,7 +19,7 @@ from rich.markup import escape
 from rich.table import Table
 
 from node.api import LISTED_MAX, Member, NotAccepted, Outcome, Question
-from node.base.drafts import PRIVATE, draft_of
+from node.base.atomic_files import PRIVATE, draft_of
 from node.base.errors import ExplainedError
 from node.ledger.contracts.contract import is_text
 

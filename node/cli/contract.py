@@ -9,7 +9,7 @@ import typer
 
 from node.api import Member
 from node.api.contracts import FailedCases, InvalidContract, Tested
-from node.app.moments import iso
+from node.app.common.timestamps import iso
 from node.base.types import is_data_name
 from node.cli.common import (
     INTEGER_MAX,
@@ -27,8 +27,8 @@ from node.ledger.contracts.rules import VARIABLES
 
 if TYPE_CHECKING:
     # Imported only in the functions that use it, because building the file's schema takes time.
-    from node.app.contracts.cases import CaseResult
-    from node.app.contracts.rulesfile import Trouble
+    from node.app.formats.rules.cases import CaseResult
+    from node.app.formats.rules.rulesfile import Trouble
 
 commands = typer.Typer(
     no_args_is_help=True,
@@ -51,7 +51,7 @@ def new(
 
     Example: lepton contract new patients-access.toml --template by-requester --data patients
     """
-    from node.app.contracts.templates import TEMPLATES, template_text
+    from node.app.formats.rules.templates import TEMPLATES, template_text
 
     if template is None:
         print_table("templates", ["template", "who may have the data"], list(TEMPLATES.items()))

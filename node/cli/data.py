@@ -9,7 +9,6 @@ import typer
 from node.api.data import DoesNotFit
 from node.api.shapes import DataSet
 from node.cli import access, table, transfer
-from node.cli.bar import byte_bar
 from node.cli.common import (
     INTEGER_MAX,
     CommandError,
@@ -22,6 +21,7 @@ from node.cli.common import (
     report,
     say_more,
 )
+from node.cli.progress import byte_bar
 from node.cli.table import print_fit
 from node.cli.transfer import show_arrivals
 from node.edge.vault import Strays

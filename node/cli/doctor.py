@@ -7,9 +7,9 @@ import typer
 from rich.markup import escape
 from rich.table import Table
 
-from node.app.doctor import Finding, Severity, Snapshot, examine, gather
-from node.app.doctor.snapshot import DaemonReading
-from node.app.settings import SettingsError
+from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
+from node.app.admin.doctor.snapshot import DaemonReading
+from node.app.folder.settings import SettingsError
 from node.cli.common import CommandError, Json, console, legible, print_json
 
 CANNOT_RUN = 2

@@ -11,7 +11,7 @@ from rich.table import Table
 
 from node.api import Member, Outcome
 from node.api.shapes import Job, Status
-from node.app.jobfile import DEADLINE_MS
+from node.app.formats.jobfile import DEADLINE_MS
 from node.cli import jobfile
 from node.cli.common import (
     CommandError,
@@ -25,9 +25,9 @@ from node.cli.common import (
     publish,
     say_more,
 )
-from node.cli.figures import compared, print_figures, round_line
 from node.cli.jobstatus import Notices, unused_rows
 from node.cli.jobterms import print_job
+from node.cli.metrics import compared, print_figures, round_line
 from node.ledger.contracts.training import DEADLINE_MS_MAX, DEADLINE_MS_MIN, PARTICIPANTS_MAX, ROUNDS_MAX
 
 commands = typer.Typer(no_args_is_help=True, help="Train a model together, each on its own rows.")

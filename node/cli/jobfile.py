@@ -11,16 +11,16 @@ import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 from node.api import Member
-from node.cli.bar import byte_bar
 from node.cli.common import CommandError, Json, ask, console, print_json, print_table, say, write_out
+from node.cli.progress import byte_bar
 from node.cli.table import ReadingChoices, say_notes
 from node.ledger.contracts.training import ROUNDS_MAX
 
 if TYPE_CHECKING:
     # Imported where they are used: they load pyarrow and torch.
-    from node.app.jobdraft import Input
-    from node.edge.learning.evaluation import Evaluation
-    from node.edge.learning.trial import Trial
+    from node.app.jobs.draft import Input
+    from node.learning.evaluation.dry_run import Trial
+    from node.learning.evaluation.metrics import Evaluation
 
 VALUE_BYTES = 4
 

@@ -10,8 +10,8 @@ import typer
 
 from node.api import Member
 from node.api.joining import LOOK_S
-from node.app.invites import DAYS_MAX, code_of
-from node.app.settings import Folder, read_settings
+from node.app.folder.settings import Folder, read_settings
+from node.app.formats.invites import DAYS_MAX, code_of
 from node.base.codec import encode
 from node.base.types import Card
 from node.cli.common import Json, ask, console, legible, print_json, print_table, say

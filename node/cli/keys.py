@@ -10,9 +10,9 @@ from typing import Annotated
 import typer
 
 from node.api import Outcome
-from node.app.member import TLS_DAYS, member_passphrase
-from node.app.rotation import NextCard
-from node.app.settings import Settings, read_settings
+from node.app.admin.key_rotation import NextCard
+from node.app.folder.creation import TLS_DAYS, member_passphrase
+from node.app.folder.settings import Settings, read_settings
 from node.cli.common import (
     CommandError,
     Json,

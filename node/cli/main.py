@@ -12,7 +12,7 @@ import typer
 import node
 from node.base.errors import EXPLAINED
 from node.cli.common import MemberFolder, answered, legible, print_json
-from node.cli.lazily import MARKUP, LazyGroup
+from node.cli.lazy_commands import MARKUP, LazyGroup
 from node.cli.owner import explain_import, explain_refusal, work_as_owner
 
 lepton = typer.Typer(

@@ -7,10 +7,10 @@ from typing import Annotated
 import typer
 
 from node.api.shapes import Status
-from node.app.doctor import counted, daemon_reading
-from node.app.doctor.snapshot import DaemonReading
-from node.app.member import TLS_DAYS, create_member, member_passphrase
-from node.app.settings import Folder, read_settings
+from node.app.admin.doctor import counted, daemon_reading
+from node.app.admin.doctor.snapshot import DaemonReading
+from node.app.folder.creation import TLS_DAYS, create_member, member_passphrase
+from node.app.folder.settings import Folder, read_settings
 from node.cli.common import (
     Json,
     ask,
@@ -95,7 +95,7 @@ def run(
     Example: lepton --dir north run
     """
     # Imported here because it loads the whole daemon, which would slow down every other command.
-    from node.app.daemon import run_daemon
+    from node.app.daemon.main import run_daemon
     from node.web import Dashboard
 
     root: Path = context.obj.dir

@@ -10,7 +10,7 @@ import typer
 from node.api import Member
 from node.api.network import Vote
 from node.api.shapes import Membership, Motion
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
 from node.cli.common import INTEGER_MAX, CommandError, Json, ask, console, print_json, print_table, publish, report
 from node.cli.join import hand_over
 from node.edge.storage import read_card, readable_card

@@ -9,7 +9,7 @@ import typer
 from node.api.models import Predictions
 from node.api.shapes import ModelVersion
 from node.cli.common import CommandError, Json, ask, console, legible, print_json, print_table, say, say_more, write_out
-from node.cli.figures import number
+from node.cli.metrics import number
 from node.cli.table import ReadingChoices
 
 commands = typer.Typer(no_args_is_help=True, help="Use a model that a job made.")

@@ -6,9 +6,9 @@ from typing import Annotated
 
 import typer
 
-from node.app.member import draft_network, install_network, keep_peers, sign_network
-from node.app.settings import Folder
-from node.app.versions import installed_cel_version
+from node.app.common.versions import installed_cel_version
+from node.app.folder.creation import draft_network, install_network, keep_peers, sign_network
+from node.app.folder.settings import Folder
 from node.base.types import Parameters, chain_id
 from node.cli import join, membership
 from node.cli.common import (

@@ -15,7 +15,7 @@ from pathlib import Path
 import typer
 
 import node
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
 from node.cli.common import CommandError
 from node.operator import whose
 

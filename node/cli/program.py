@@ -8,14 +8,14 @@ import typer
 
 from node.api import Member
 from node.api.programs import ROUNDS, functions_in
-from node.app.kinds import TASK_PROGRAMS
-from node.app.settings import Folder, read_settings
+from node.app.folder.settings import Folder, read_settings
+from node.app.tasks.builtin import TASK_PROGRAMS
 from node.cli.common import CommandError, Json, ask, console, legible, print_json, print_table, write_out
 from node.cli.jobfile import print_trial, trial_as_json, trial_progress
 from node.cli.table import say_notes
-from node.edge.learning.recipe import Program
-from node.edge.learning.shipped import is_shipped, shipped
-from node.programs.confinement import describe_sandbox
+from node.learning.program.catalog import is_shipped, shipped
+from node.learning.spec.recipe import Program
+from node.programs.sandbox import describe_sandbox
 
 commands = typer.Typer(no_args_is_help=True, help="Train a PyTorch model of your own.")
 

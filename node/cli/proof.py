@@ -7,14 +7,14 @@ from typing import Annotated
 
 import typer
 
-from node.app.auditfile import FORMAT as AUDIT_FORMAT
-from node.app.auditfile import audit_in, check_readable, readable_audit
-from node.app.prooffile import proof_in, read_shown, readable
+from node.app.formats.auditfile import FORMAT as AUDIT_FORMAT
+from node.app.formats.auditfile import audit_in, check_readable, readable_audit
+from node.app.formats.prooffile import proof_in, read_shown, readable
 from node.cli.audit import show_audit
 from node.cli.common import Json, ask, console, legible, print_json, print_table, write_out
 from node.edge.storage import read_genesis
 from node.ledger.audit import Audit, joined, verify_audit
-from node.ledger.offline import Proof, StateKeyProof, verify_proof
+from node.ledger.inclusion import Proof, StateKeyProof, verify_proof
 
 commands = typer.Typer(
     no_args_is_help=True, help="Prove something on the ledger to others, who need only the genesis file to verify it."

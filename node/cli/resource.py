@@ -6,8 +6,8 @@ from typing import Annotated
 import typer
 
 from node.api.shapes import Amount, Offer
-from node.app.amounts import counted, in_words_mb, in_words_ms
-from node.app.settings import read_settings
+from node.app.common.units import counted, in_words_mb, in_words_ms
+from node.app.folder.settings import read_settings
 from node.cli.common import CommandError, Json, ask, console, print_json, print_table, publish
 from node.cli.top import top
 

@@ -8,8 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from node.api import Member
-from node.app.schemafile import RARE_ROWS, rare_categories, read_schema_file
-from node.cli.bar import byte_bar
+from node.app.formats.schemafile import RARE_ROWS, rare_categories, read_schema_file
 from node.cli.common import (
     CommandError,
     Json,
@@ -24,6 +23,7 @@ from node.cli.common import (
     say_more,
     write_out,
 )
+from node.cli.progress import byte_bar
 from node.cli.table import ReadingChoices
 from node.ledger.contracts.schemas import SchemaColumn
 

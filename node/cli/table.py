@@ -9,8 +9,8 @@ import typer
 
 from node.api.converting import NotConverted
 from node.api.tables import Checked
-from node.cli.bar import byte_bar
 from node.cli.common import INTEGER_MAX, CommandError, Json, ask, console, print_json, print_table, say
+from node.cli.progress import byte_bar
 
 if TYPE_CHECKING:
     # Imported where it is used: it loads pyarrow, for which neither the daemon, started by this same program, nor most

@@ -13,7 +13,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 from node.api import Member, Question
 from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
-from node.app.settings import read_settings
+from node.app.folder.settings import read_settings
 from node.cli.common import (
     CommandError,
     Json,

@@ -2,8 +2,8 @@
 
 import typer
 
-from node.app.entrance import LINK_S, entrance_of
-from node.app.settings import Folder
+from node.app.folder.login import LINK_S, entrance_of
+from node.app.folder.settings import Folder
 from node.cli.common import Json, ask, console, print_json
 
 

@@ -29,7 +29,7 @@ from node.base.types import (
     transaction_signing_bytes,
 )
 from node.core import consensus, gossip, mempool
-from node.engine.assembly import Assembly
+from node.engine.block_assembly import Assembly
 from node.engine.chain_head import ChainHead
 from node.engine.proposal_size import ProposalSize
 from node.engine.replica_io import CommitBlock, Effect, Send

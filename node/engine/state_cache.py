@@ -6,8 +6,8 @@ Only blocks of this replica change the state, so cached values stay valid until 
 from collections.abc import Iterator
 from itertools import chain, islice
 
-from node.base.crown import Crown
 from node.base.ports import StateReader, Writes
+from node.base.top_levels import Crown
 
 PAGES_KEPT_MAX = 512
 VALUES_KEPT_MAX = 2_048

@@ -29,6 +29,7 @@ from node.base.types import (
     transactions_root,
 )
 from node.ledger import protocol, system
+from node.ledger.block_hooks import begin_block, end_block
 from node.ledger.certificates import verify_final
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import BUDGET_SPENT, Context, Contract, Frame, Method, Readable, Rejected, View
@@ -38,7 +39,6 @@ from node.ledger.overlay import Overlay
 from node.ledger.signers import SigningRight, is_other_key, signing_right
 from node.ledger.system import Head, NonceWindow
 from node.ledger.tree import updated
-from node.ledger.turn import begin_block, end_block
 
 ACCEPTED = "ok"
 

@@ -3,8 +3,8 @@
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 
-from node.base.crown import Crown
 from node.base.ports import Writes
+from node.base.top_levels import Crown
 
 
 class MemoryState:

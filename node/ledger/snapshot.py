@@ -15,8 +15,8 @@ from itertools import accumulate, groupby
 
 from node.base import crypto
 from node.base.codec import DecodeError, decode, encode
-from node.base.crown import CROWN_LEVELS, LEVEL_BITS, PARTS, CrownEntry, crown_index
 from node.base.ports import Verifier, Writes
+from node.base.top_levels import CROWN_LEVELS, LEVEL_BITS, PARTS, CrownEntry, crown_index
 from node.base.types import (
     CertifiedBlock,
     Digest,
@@ -29,7 +29,7 @@ from node.base.types import (
 )
 from node.ledger.certificates import verify_final
 from node.ledger.errors import Untrusted
-from node.ledger.light import Trusted, TrustPath, verify_path
+from node.ledger.light_client import Trusted, TrustPath, verify_path
 from node.ledger.tree import DEPTH_MAX, branch_digest, hashed, is_branch, subtree
 
 _COUNTED = PARTS**CROWN_LEVELS

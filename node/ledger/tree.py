@@ -25,7 +25,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby, pairwise
 
-from node.base.crown import (
+from node.base.ports import TreeReader
+from node.base.top_levels import (
     CROWN_BYTES,
     CROWN_LEVELS,
     FIRST_BELOW,
@@ -35,7 +36,6 @@ from node.base.crown import (
     CrownEntry,
     crown_index,
 )
-from node.base.ports import TreeReader
 from node.base.types import ZERO_DIGEST, Digest
 
 LEAVES_MAX = 30

@@ -12,10 +12,10 @@ from typing import Any
 from rich.console import Console
 
 import node
-from node.app.entrance import entrance_of
-from node.app.settings import Folder
-from node.edge.learning.recipe import program_in
-from node.local.figures import Figures, measure
+from node.app.folder.login import entrance_of
+from node.app.folder.settings import Folder
+from node.learning.spec.recipe import program_in
+from node.local.comparison import Figures, measure
 from node.local.plan import Scenario, deal_rows, member_names, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import Ended, let_programs_run, propose_and_approve, settle, watch

@@ -8,11 +8,11 @@ from typing import Any
 
 import pyarrow as pa
 
-from node.app.jobfile import read_job_file, terms_from_file, with_program
-from node.base.kinds import TABLE_KINDS
+from node.app.formats.jobfile import read_job_file, terms_from_file, with_program
+from node.base.table_formats import TABLE_KINDS
 from node.base.types import is_org_id
-from node.edge.learning.split import deal, split, write_table
-from node.edge.learning.table import read_table
+from node.learning.data.split import deal, split, write_table
+from node.learning.data.table import read_table
 from node.local.processes import ClusterError
 from node.tables.matching import match_names
 

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from node.app.member import create_member, draft_network, install_network, sign_network
-from node.app.settings import Folder
+from node.app.folder.creation import create_member, draft_network, install_network, sign_network
+from node.app.folder.settings import Folder
 from node.base.errors import ExplainedError
 from node.base.types import OrgId, Parameters
 from node.edge.storage import make_private_folder, write_atomically

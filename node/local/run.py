@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from node.app.jobfile import proposal, terms_from_file
-from node.app.programs import Programs
-from node.app.proposing import ready_to_propose
-from node.app.settings import Folder
-from node.edge.learning.recipe import program_in
+from node.app.folder.settings import Folder
+from node.app.formats.jobfile import proposal, terms_from_file
+from node.app.jobs.proposal import ready_to_propose
+from node.app.tasks.allowlist import Programs
+from node.learning.spec.recipe import program_in
 from node.local.plan import Share
 from node.local.processes import LOG, ClusterError, ProcessCluster
 from node.local.screen import Screen, counted

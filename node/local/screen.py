@@ -12,8 +12,8 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Column, Table
 
-from node.edge.learning.evaluation import Evaluation
-from node.local.figures import Figures
+from node.learning.evaluation.metrics import Evaluation
+from node.local.comparison import Figures
 
 ROUND_LINES_MAX = 4
 """The number of training rounds to report when the output is not a terminal."""

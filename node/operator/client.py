@@ -80,7 +80,7 @@ class OperatorClient:
         return path
 
     async def read(self, topic: str, **arguments: Any) -> Any:
-        """Read a topic from the ledger. `node.app.readings` lists the topics with their arguments and results."""
+        """Read a topic from the ledger. `node.app.daemon.queries` lists the topics with their arguments and results."""
         query = operator_pb2.Query(topic=topic, arguments=json.dumps(arguments))
         reply = await self._call(self._stub.Read(query, timeout=CALL_TIMEOUT_S))
         return json.loads(reply.text)

@@ -126,86 +126,82 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
         await self._server.stop(SHUTDOWN_GRACE_S)
         self._path.unlink(missing_ok=True)
 
-    async def Status(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:  # noqa: D102
+    async def Status(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:
         return _json(self._backend.status())
 
-    async def Jobs(self, request: operator_pb2.JobQuery, context: Any) -> operator_pb2.Json:  # noqa: D102
+    async def Jobs(self, request: operator_pb2.JobQuery, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(self._backend.jobs(request.job or None))
 
-    async def Models(self, request: operator_pb2.JobQuery, context: Any) -> operator_pb2.Json:  # noqa: D102
+    async def Models(self, request: operator_pb2.JobQuery, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(self._backend.models(request.job))
 
-    async def RestoreModel(self, request: operator_pb2.ModelCall, context: Any) -> operator_pb2.Json:  # noqa: D102
+    async def RestoreModel(self, request: operator_pb2.ModelCall, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(await self._backend.restore_model(request.job, request.training_round))
 
-    async def RemoveModel(self, request: operator_pb2.ModelCall, context: Any) -> operator_pb2.Json:  # noqa: D102
+    async def RemoveModel(self, request: operator_pb2.ModelCall, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(await self._backend.remove_model(request.job, request.training_round))
 
-    async def Read(self, request: operator_pb2.Query, context: Any) -> operator_pb2.Json:  # noqa: D102
+    async def Read(self, request: operator_pb2.Query, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(self._backend.read(request.topic, _arguments(request.arguments)))
 
-    async def Submit(self, request: operator_pb2.Call, context: Any) -> operator_pb2.Outcome:  # noqa: D102
+    async def Submit(self, request: operator_pb2.Call, context: Any) -> operator_pb2.Outcome:
         wait_s = request.timeout_seconds if request.wait else None
         async with _refusals(context):
             return _to_wire(await self._backend.submit(request.contract, request.method, request.payload, wait_s))
 
-    async def SubmitMany(self, request: operator_pb2.Calls, context: Any) -> operator_pb2.Outcomes:  # noqa: D102
+    async def SubmitMany(self, request: operator_pb2.Calls, context: Any) -> operator_pb2.Outcomes:
         calls = [(call.contract, call.method, call.payload) for call in request.calls]
         async with _refusals(context):
             if len(calls) > CALLS_MAX:
                 raise OperatorRefusal(f"one request may have at most {CALLS_MAX} calls")
             return operator_pb2.Outcomes(outcomes=map(_to_wire, await self._backend.submit_many(calls)))
 
-    async def Approve(self, request: operator_pb2.Approval, context: Any) -> operator_pb2.Outcome:  # noqa: D102
+    async def Approve(self, request: operator_pb2.Approval, context: Any) -> operator_pb2.Outcome:
         async with _refusals(context):
             outcome = await self._backend.approve(
                 request.job, request.data, request.data_set, request.basis, tuple(request.accept_range)
             )
             return _to_wire(outcome)
 
-    async def Recover(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:  # noqa: D102
+    async def Recover(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(await self._backend.recover())
 
-    async def Halt(self, request: operator_pb2.HaltCall, context: Any) -> operator_pb2.Json:  # noqa: D102
+    async def Halt(self, request: operator_pb2.HaltCall, context: Any) -> operator_pb2.Json:
         if not request.off and not request.HasField("height"):
             return _json(self._backend.halting())
         async with _refusals(context):
             return _json(await self._backend.halt(None if request.off else request.height))
 
-    async def Card(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.CardReply:  # noqa: D102
+    async def Card(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.CardReply:
         return operator_pb2.CardReply(card=self._backend.card())
 
-    async def TakeKeys(self, request: operator_pb2.Passphrase, context: Any) -> operator_pb2.Json:  # noqa: D102
+    async def TakeKeys(self, request: operator_pb2.Passphrase, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(await self._backend.take_keys(request.text))
 
-    async def Present(self, request: operator_pb2.CardPresented, context: Any) -> operator_pb2.Outcome:  # noqa: D102
+    async def Present(self, request: operator_pb2.CardPresented, context: Any) -> operator_pb2.Outcome:
         async with _refusals(context):
             return _to_wire(await self._backend.present(request.card, request.endorsement))
 
-    async def FetchData(self, request: operator_pb2.FetchCall, context: Any) -> operator_pb2.Json:  # noqa: D102
+    async def FetchData(self, request: operator_pb2.FetchCall, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(await self._backend.fetch_data(request.data, request.basis, request.version))
 
-    async def Arrivals(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:  # noqa: D102
+    async def Arrivals(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:
         return _json(await self._backend.arrivals())
 
-    async def RestoreData(  # noqa: D102
-        self, request: operator_pb2.RestoreCall, context: Any
-    ) -> AsyncIterator[operator_pb2.Json]:
+    async def RestoreData(self, request: operator_pb2.RestoreCall, context: Any) -> AsyncIterator[operator_pb2.Json]:
         async with _refusals(context), aclosing(self._backend.restore_data(request.name, request.version)) as updates:
             async for progress in updates:
                 yield _json(progress)
 
-    async def Receipts(  # noqa: D102
-        self, request: operator_pb2.Empty, context: Any
-    ) -> AsyncIterator[operator_pb2.BlockReceipts]:
+    async def Receipts(self, request: operator_pb2.Empty, context: Any) -> AsyncIterator[operator_pb2.BlockReceipts]:
         async for block in self._backend.follow():
             yield operator_pb2.BlockReceipts(height=block.height, accepted=block.accepted, refused=block.refused)
 

@@ -4,11 +4,10 @@ Tables are streamed, never loaded whole. The CLI and the training process use th
 values are only ever shown to the data owner.
 """
 
-from node.tables.causes import cause_of
 from node.tables.conversions import Conversions, Converter, read_conversions
+from node.tables.diagnostics import cause_of
 from node.tables.drafting import DraftColumn, draft_columns
 from node.tables.errors import TableError
-from node.tables.fitting import Fit, Fitting, Misfit, range_words
 from node.tables.layout import GAPS, is_gap
 from node.tables.matching import category_patterns, literal, padded, with_categories
 from node.tables.notation import DATABASE_GAPS, GAP_TEXTS
@@ -17,6 +16,7 @@ from node.tables.read_as import parse_read_as
 from node.tables.reading import Rows, column_names, open_rows
 from node.tables.sources import TableSource, file_source
 from node.tables.typed import as_python, as_text, plain, typed, with_types
+from node.tables.validation import Fit, Fitting, Misfit, range_words
 from node.tables.writing import open_writer, with_output_types
 
 __all__ = [

@@ -36,9 +36,9 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from node.base.errors import faults_in_words
 from node.tables.errors import TableError
-from node.tables.fitting import Misfit, shown_value
 from node.tables.raw import COLUMNS_MAX, Batch
 from node.tables.typed import as_python, as_text, plain, typed
+from node.tables.validation import Misfit, shown_value
 
 CONVERSIONS_BYTES_MAX = 1 << 20
 VALUES_MAX = 10_000

@@ -7,7 +7,6 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import csv
 
-from node.tables.ahead import one_ahead
 from node.tables.encoding import find_encoding, text_pieces
 from node.tables.errors import TableError
 from node.tables.formulas import unescape_formula, unescape_formulas
@@ -21,6 +20,7 @@ from node.tables.layout import (
     require_quotes_at_separators,
     split_records,
 )
+from node.tables.prefetch import one_ahead
 from node.tables.raw import BROKEN_MAX, Batch, BrokenRow, BrokenRows, RawTable
 from node.tables.read_as import ReadAs
 from node.tables.records import OPEN_QUOTE, whole_rows

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from node.tables.errors import TableError
-from node.tables.tidying import BLANKS
+from node.tables.normalization import BLANKS
 
 SAMPLE_ROWS = 200
 SEPARATORS = ",;\t|"

@@ -12,7 +12,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from node.tables.tidying import BLANKS
+from node.tables.normalization import BLANKS
 
 _SPACE = r"[\t-\r\x1c-\x1f\x85\pZ]"
 """What `str.split` splits at."""

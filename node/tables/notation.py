@@ -13,11 +13,11 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from node.tables.causes import cause_of
+from node.tables.diagnostics import cause_of
 from node.tables.layout import GAPS
+from node.tables.normalization import is_untidy, tidied
 from node.tables.raw import Batch
 from node.tables.read_as import ReadAs
-from node.tables.tidying import is_untidy, tidied
 
 _EXPONENT = "([eE][+-]?[0-9]{1,3})?"
 _CLOCK = "([ T:]+[0-9]{1,2}:[0-9]{2}(:[0-9]{2}([.][0-9]+)?)?( ?[AaPp][Mm])?)?"

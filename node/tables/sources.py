@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
 
-from node.base.kinds import TABLE_KINDS
+from node.base.table_formats import TABLE_KINDS
 from node.tables.errors import TableError
 
 _OLD_WORKBOOK = b"\xd0\xcf\x11\xe0"

@@ -14,11 +14,11 @@ from openpyxl.utils.exceptions import InvalidFileException
 from node.tables.errors import TableError
 from node.tables.excel import unescape_text
 from node.tables.layout import SAMPLE_ROWS, find_layout
+from node.tables.normalization import BLANKS
 from node.tables.raw import BATCH_CELLS, Batch, BrokenRows, RawTable, text_batch
 from node.tables.read_as import ReadAs
 from node.tables.sheetmarks import SheetMarks, find_marks
 from node.tables.sources import TableSource
-from node.tables.tidying import BLANKS
 
 _BROKEN = (InvalidFileException, zipfile.BadZipFile, LookupError, ValueError, OSError, AttributeError, SyntaxError)
 """What openpyxl raises for an unreadable file; `SyntaxError` comes from its XML parser."""

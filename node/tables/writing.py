@@ -17,8 +17,8 @@ import pyarrow.compute as pc
 from openpyxl import Workbook
 from pyarrow import csv, parquet
 
-from node.base.drafts import draft_of
-from node.base.kinds import TABLE_KINDS
+from node.base.atomic_files import draft_of
+from node.base.table_formats import TABLE_KINDS
 from node.tables.errors import TableError
 from node.tables.excel import excel_cell
 from node.tables.formulas import escape_formulas

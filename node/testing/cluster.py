@@ -24,10 +24,10 @@ from typing import Any, Literal, Self
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from node.app.assembly import MemberNode, RunningTransport, Wiring
-from node.app.daemon import grpc_transport
-from node.app.member import TLS_DAYS
-from node.app.settings import Folder, Settings
+from node.app.daemon.assembly import MemberNode, RunningTransport, Wiring
+from node.app.daemon.main import grpc_transport
+from node.app.folder.creation import TLS_DAYS
+from node.app.folder.settings import Folder, Settings
 from node.base.codec import encode
 from node.base.crypto import Ed25519Signer
 from node.base.ports import TransactionRecord

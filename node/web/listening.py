@@ -8,8 +8,8 @@ from ipaddress import ip_address
 
 import structlog
 
-from node.app.entrance import Entrance, publish
-from node.app.settings import Folder, Settings
+from node.app.folder.login import Entrance, publish
+from node.app.folder.settings import Folder, Settings
 from node.engine.capability import Capability
 from node.operator import OperatorBackend
 from node.web.staging import remove_abandoned

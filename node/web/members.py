@@ -6,7 +6,7 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.api.shapes import Membership
-from node.app.invites import code_of
+from node.app.formats.invites import code_of
 from node.web.pages import Shown
 
 

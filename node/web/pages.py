@@ -21,10 +21,10 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response, StreamingResponse
 
 from node.api import Member
-from node.app.moments import iso
+from node.app.common.timestamps import iso
 from node.base.errors import ExplainedError
 from node.ledger.contracts.contract import is_text
-from node.web.words import COOKIE, LANGUAGES, Words, language_of
+from node.web.i18n import COOKIE, LANGUAGES, Words, language_of
 
 log = structlog.get_logger()
 

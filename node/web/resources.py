@@ -5,7 +5,7 @@ import asyncio
 from starlette.requests import Request
 
 from node.api import Member
-from node.app.amounts import in_words_mb, in_words_ms
+from node.app.common.units import in_words_mb, in_words_ms
 from node.web.pages import Shown
 
 

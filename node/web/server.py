@@ -13,11 +13,11 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from node.api import Member
-from node.app.entrance import Entrance
-from node.app.settings import Folder, read_settings
+from node.app.folder.login import Entrance
+from node.app.folder.settings import Folder, read_settings
 from node.operator import OperatorBackend
-from node.operator.inside import InsideClient
-from node.web import data, files, history, jobs, members, now, resources
+from node.operator.in_process import InsideClient
+from node.web import data, files, history, jobs, members, overview, resources
 from node.web.actions import Actions
 from node.web.guard import Guard
 from node.web.pages import Pages
@@ -41,7 +41,7 @@ def application(member: Member, org: str, folder: Path, entrance: Entrance, uplo
     pages = Pages(member, org)
     app = Starlette(
         routes=[
-            Route("/", pages.shown(now.now)),
+            Route("/", pages.shown(overview.now)),
             Route("/jobs", pages.shown(jobs.job_list)),
             Route("/jobs/{job}", pages.shown(jobs.job_detail)),
             Route("/jobs/{job}/models/{training_round:number}", files.model),

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from node.app.entrance import entrance_of
-from node.app.settings import Folder
+from node.app.folder.login import entrance_of
+from node.app.folder.settings import Folder
 from node.local.processes import ProcessCluster
 
 FOUNDERS = ("east", "north", "west")

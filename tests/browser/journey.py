@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
 
 TRAINED_MS_MAX = 300_000
 ORGS = ("east", "north", "south", "west")

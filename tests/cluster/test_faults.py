@@ -15,8 +15,8 @@ from statistics import median
 import pytest
 import pytest_asyncio
 
-from node.app.jobfile import terms_from_file
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
+from node.app.formats.jobfile import terms_from_file
 from node.base.codec import decode, encode
 from node.base.types import FIRST_HEIGHT, Digest, PeerMessage, Proposal, final_votes
 from node.edge.storage import FileVoteLog, SqliteReader

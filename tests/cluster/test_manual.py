@@ -19,7 +19,7 @@ from typer.testing import CliRunner
 
 from node.cli.main import lepton
 from node.local.plan import deal_rows, member_names, read_scenario, write_job
-from node.programs.confinement import why_not
+from node.programs.sandbox import why_not
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from node.api import Member
-from node.app.doctor import examine, gather
-from node.app.member import keep_cards
-from node.app.settings import read_settings
+from node.app.admin.doctor import examine, gather
+from node.app.folder.creation import keep_cards
+from node.app.folder.settings import read_settings
 from node.edge.transport import free_port
 
 pytestmark = pytest.mark.slow

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from node.app.jobfile import terms_from_file
-from node.app.settings import read_settings
+from node.app.folder.settings import read_settings
+from node.app.formats.jobfile import terms_from_file
 from node.base.codec import encode
 from node.local.plan import deal_rows, member_names, read_scenario
 from tests.tools.soak.wires import Wires

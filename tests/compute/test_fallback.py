@@ -1,4 +1,4 @@
-"""`unconfined = true` on a machine without a working sandbox; tests/confinement/fallback.py has the other case."""
+"""`unconfined = true` on a machine without a working sandbox; tests/sandbox/fallback.py has the other case."""
 
 import subprocess
 import sys
@@ -7,7 +7,7 @@ import pytest
 
 from node.base.work import Resources, WorkError, WorkProgram, WorkRange
 from node.edge.compute.local import LocalEngine
-from node.programs.confinement import describe_sandbox, uses_sandbox
+from node.programs.sandbox import describe_sandbox, uses_sandbox
 
 WORK = WorkRange(WorkProgram("test", "def run(item, data, config): return item"), [7], needs=Resources(1, 200 << 20))
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="bubblewrap is used only on Linux")

@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import replace
 
 from node.base.work import Resources, WorkProgram, WorkRange
-from node.edge.compute.room import Room
+from node.edge.compute.slots import Room
 
 WORK = WorkRange(WorkProgram("test", ""), [1], needs=Resources(1, 1, 1))
 

@@ -10,10 +10,12 @@ import pytest
 from typer.main import get_command
 
 from node.api import resources
-from node.app import schemafile, settings, taskfile
-from node.app.contracts import rulesfile
+from node.app.folder import settings
+from node.app.formats import schemafile
+from node.app.formats.rules import rulesfile
+from node.app.tasks import taskfile
 from node.cli.main import lepton
-from node.edge.learning import recipe
+from node.learning.spec import recipe
 from node.tables import conversions
 
 ROOT = Path(__file__).resolve().parents[2]

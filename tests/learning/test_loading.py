@@ -5,8 +5,8 @@ import json
 import pytest
 
 from node.base.types import Digest, OrgId
-from node.edge.learning.learner import ProcessLearner
-from node.edge.learning.modelfile import start_of
+from node.learning.spec.modelfile import start_of
+from node.learning.worker.learner import ProcessLearner
 
 pytestmark = pytest.mark.slow
 

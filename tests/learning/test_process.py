@@ -14,9 +14,9 @@ import pytest
 
 from node.base.ports import Learner, LearnerError, PreparedModel
 from node.base.types import Digest, OrgId
-from node.edge.learning.initial import initial_parameters
-from node.edge.learning.learner import PROCESSES_MAX, ProcessLearner
-from node.edge.learning.preparation import read_preparation
+from node.learning.spec.preprocessing import read_preparation
+from node.learning.training.initialization import initial_parameters
+from node.learning.worker.learner import PROCESSES_MAX, ProcessLearner
 from node.programs.process import STDERR_BYTES_MAX
 
 pytestmark = pytest.mark.slow
@@ -287,7 +287,7 @@ sys.stdin.read()
     daemon = f"""
 import asyncio, sys
 from pathlib import Path
-from node.edge.learning.learner import ProcessLearner
+from node.learning.worker.learner import ProcessLearner
 asyncio.run(ProcessLearner("a", command=[sys.executable, "-c", {program!r}]).statistics(bytes(32), b"", Path()))
 """
     secrets = {"AWS_SECRET_ACCESS_KEY": "x", "HF_TOKEN": "x", "LEPTON_PASSPHRASE": "x", "https_proxy": "http://a:b@c"}
@@ -352,7 +352,7 @@ async def test_beyond_the_maximum_the_job_idle_longest_gives_way_and_busy_ones_d
 DAEMON = """
 import asyncio, sys
 from pathlib import Path
-from node.edge.learning.learner import ProcessLearner
+from node.learning.worker.learner import ProcessLearner
 
 async def main(recipe, data):
     learner, job = ProcessLearner("a"), bytes(32)
@@ -391,7 +391,7 @@ async def test_the_process_gives_way_to_the_daemon_and_leaves_ctrl_c_to_it(learn
 
 def test_the_process_ends_when_its_parent_is_gone():
     child = subprocess.Popen(
-        [sys.executable, "-m", "node.programs.background", "node.edge.learning.child"],
+        [sys.executable, "-m", "node.programs.background", "node.learning.worker.process"],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
     )
@@ -407,7 +407,7 @@ def test_the_process_ends_when_its_parent_is_gone():
 
 def test_the_daemons_side_imports_neither_torch_nor_pyarrow():
     program = (
-        "import sys, node.edge.learning.learner, node.edge.learning.modelfile, node.edge.learning.statistics\n"
+        "import sys, node.learning.worker.learner, node.learning.spec.modelfile, node.learning.spec.statistics\n"
         "print([name for name in ('torch', 'pyarrow', 'pandas', 'sklearn') if name in sys.modules])"
     )
 

@@ -10,18 +10,18 @@ import pytest
 from sklearn.linear_model import LogisticRegressionCV
 
 from node.base.types import OrgId
-from node.edge.learning.alone import train_alone
-from node.edge.learning.evaluation import evaluate
-from node.edge.learning.features import features_of, statistics_of, to_train_on
-from node.edge.learning.initial import initial_parameters
-from node.edge.learning.model import predictions, train
-from node.edge.learning.predict import score
-from node.edge.learning.preparation import prepare
-from node.edge.learning.ranges import outside_recipe, unlike_others
-from node.edge.learning.recipe import canonical_json, parse_recipe
-from node.edge.learning.split import split, write_table
-from node.edge.learning.statistics import combine
-from node.edge.learning.table import read_rows, read_table
+from node.learning.data.features import features_of, statistics_of, to_train_on
+from node.learning.data.ranges import outside_recipe, unlike_others
+from node.learning.data.split import split, write_table
+from node.learning.data.table import read_rows, read_table
+from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.metrics import evaluate
+from node.learning.evaluation.predict import score
+from node.learning.spec.preprocessing import prepare
+from node.learning.spec.recipe import canonical_json, parse_recipe
+from node.learning.spec.statistics import combine
+from node.learning.training.initialization import initial_parameters
+from node.learning.training.model import predictions, train
 
 SCENARIOS = Path(__file__).parents[2] / "scripts" / "scenarios"
 NAMES = ["credit", "drives", "flights", "heart"]

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from node.app.vaults import registration, vault_of
+from node.app.folder.vaults import registration, vault_of
 from node.base.codec import encode
 from node.base.types import Digest, Height, OrgId
 from node.edge.storage import KeyName

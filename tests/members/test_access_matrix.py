@@ -13,17 +13,16 @@ from functools import partial
 import pytest
 from structlog.testing import capture_logs
 
-from node.app.kinds import KINDS
-from node.app.programs import Programs
-from node.app.taskfile import TaskFile, prepare
-from node.app.vaults import vault_of
+from node.app.folder.vaults import vault_of
+from node.app.tasks.allowlist import Programs
+from node.app.tasks.builtin import KINDS
+from node.app.tasks.taskfile import TaskFile, prepare
 from node.base.codec import encode
 from node.base.ports import PeerRefused
 from node.base.types import Digest, OrgId
 from node.base.types.envelopes import Binding, VersionKey, envelope_digest, seal_version_key
 from node.core.tasks import refusals
 from node.core.transfer import ChunkSource
-from node.edge.learning.recipe import Program
 from node.edge.storage import KeyName, write_atomically
 from node.edge.vault import Envelopes
 from node.engine.tasks import Shelf
@@ -37,6 +36,7 @@ from node.engine.transfer.requests import (
     KeyRequest,
     RecordRequest,
 )
+from node.learning.spec.recipe import Program
 from node.ledger.contracts import access, replicas, tasks
 from node.ledger.contracts.access import Ask, Fetch, Revoke, Seal, store
 from node.ledger.contracts.agreements import Operation

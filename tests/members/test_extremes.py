@@ -13,10 +13,10 @@ from contextlib import suppress
 import pytest
 from structlog.testing import capture_logs
 
-from node.app.programs import Programs
-from node.app.readings import READINGS
-from node.app.taskfile import prepare, read_task_file
-from node.app.vaults import registration, vault_of
+from node.app.daemon.queries import READINGS
+from node.app.folder.vaults import registration, vault_of
+from node.app.tasks.allowlist import Programs
+from node.app.tasks.taskfile import prepare, read_task_file
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
 from node.base.work import WorkProgram

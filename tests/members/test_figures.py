@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from node.app.jobfile import proposing
+from node.app.formats.jobfile import proposing
 from node.base.types import OrgId
 from node.ledger.contracts.training import JobTerms
 from node.operator import OperatorRefusal

@@ -13,7 +13,7 @@ from typing import Any
 
 from node._proto.link_pb2 import Frame, Messages
 from node._proto.link_pb2 import Request as Asked
-from node.app.vaults import registration, vault_of
+from node.app.folder.vaults import registration, vault_of
 from node.base.codec import encode
 from node.base.types import (
     NONCE_WINDOW,

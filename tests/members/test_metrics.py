@@ -8,7 +8,7 @@ from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from node.app.metrics import Metrics
+from node.app.daemon.metrics import Metrics
 from node.base.codec import encode
 from node.base.types import Digest
 from node.edge.transport import free_port

@@ -7,17 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from node.app.continuing import continued
-from node.app.programs import Programs
-from node.app.proposing import ready_to_propose
+from node.app.jobs.continuation import continued
+from node.app.jobs.proposal import ready_to_propose
+from node.app.tasks.allowlist import Programs
 from node.base.codec import encode
-from node.edge.learning.model import load
-from node.edge.learning.modelfile import open_model
-from node.edge.learning.predict import judge
-from node.edge.learning.preparation import read_preparation
-from node.edge.learning.recipe import FILES_VARIABLE, program_in
-from node.edge.learning.shipped import shipped
 from node.engine.training.files import STARTS
+from node.learning.evaluation.predict import judge
+from node.learning.program.catalog import shipped
+from node.learning.spec.modelfile import open_model
+from node.learning.spec.preprocessing import read_preparation
+from node.learning.spec.recipe import FILES_VARIABLE, program_in
+from node.learning.training.model import load
 from node.ledger.contracts.training import JobTerms
 from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from node.app.vaults import registration, vault_of
+from node.app.folder.vaults import registration, vault_of
 from node.base.codec import encode
 from node.base.ports import LinkError
 from node.base.types import Digest, OrgId

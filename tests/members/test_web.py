@@ -12,8 +12,8 @@ from urllib.parse import urlencode, urlsplit
 
 import pytest
 
-from node.app.entrance import Entrance, entrance_of
-from node.app.settings import Folder, Settings, SettingsError, Web, write_settings
+from node.app.folder.login import Entrance, entrance_of
+from node.app.folder.settings import Folder, Settings, SettingsError, Web, write_settings
 from node.base.codec import encode
 from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.contracts.access import Ask, Grant

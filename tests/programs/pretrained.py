@@ -16,13 +16,13 @@ import pytest
 from huggingface_hub import hf_hub_download
 from PIL import Image
 
-from node.app.jobfile import terms_from_file
-from node.app.programs import Programs
-from node.app.proposing import ready_to_propose
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
+from node.app.formats.jobfile import terms_from_file
+from node.app.jobs.proposal import ready_to_propose
+from node.app.tasks.allowlist import Programs
 from node.base.codec import encode
-from node.edge.learning.modelfile import open_model
-from node.edge.learning.recipe import program_in
+from node.learning.spec.modelfile import open_model
+from node.learning.spec.recipe import program_in
 from node.local.plan import SCENARIOS
 from node.testing.processes import ProcessCluster
 

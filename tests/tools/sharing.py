@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-from node.app.vaults import registration, vault_of
+from node.app.folder.vaults import registration, vault_of
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
 from node.edge.storage import KeyName

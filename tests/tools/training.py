@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from numpy.typing import NDArray
 
 from node.base.codec import decode
-from node.base.figures import Evaluation
+from node.base.metrics import Evaluation
 from node.base.normalization import NormLayer
 from node.base.ports import (
     BulkRefused,

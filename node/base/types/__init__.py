@@ -1,6 +1,6 @@
 """Immutable values that all layers use: organisations and keys, transactions and blocks, votes, and messages."""
 
-from node.base.types.agreement import (
+from node.base.types.consensus import (
     ALL_PREPARED,
     Certificate,
     RoundChange,

@@ -6,7 +6,7 @@ from functools import cached_property
 
 from node.base.codec import encode, keeps_bytes
 from node.base.crypto import digest, merkle_root
-from node.base.types.agreement import Certificate
+from node.base.types.consensus import Certificate
 from node.base.types.names import Digest, Height, OrgId, Signature
 
 HEADER_VERSION = 2

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from node.base.types.agreement import Certificate, RoundChange, Vote, VoteKind
+from node.base.types.consensus import Certificate, RoundChange, Vote, VoteKind
 from node.base.types.ledger import Block, Header, header_digest
 from node.base.types.names import Digest, OrgId, Signature
 

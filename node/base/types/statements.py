@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import assert_never
 
-from node.base.types.agreement import (
+from node.base.types.consensus import (
     RoundChange,
     Vote,
     VoteKind,

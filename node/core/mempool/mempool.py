@@ -13,7 +13,7 @@ from typing import assert_never
 
 from node.base.crypto import digest
 from node.base.types import NONCE_WINDOW, Digest, Instant, OrgId, PeerFault, Tick, Transaction
-from node.core.mempool.gathering import Companions, Gatherings
+from node.core.mempool.batching import Companions, Gatherings
 from node.ledger.errors import Unacceptable
 
 SWEEP_MS = 5_000

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from node.base.work import ItemResult, Resources, WorkProgram, WorkRange
-from node.edge.compute.room import Left, Room, fits
+from node.edge.compute.slots import Left, Room, fits
 from node.edge.compute.usage import whole_machine
 from node.edge.compute.worker import Worker
-from node.programs.confinement import uses_sandbox
 from node.programs.memory import process_tree
+from node.programs.sandbox import uses_sandbox
 
 IDLE_S: Final = 30.0
 """How long a process stays without work."""

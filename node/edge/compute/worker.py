@@ -28,9 +28,9 @@ from node.base.work import (
     plain_file_name,
 )
 from node.programs.background import command
-from node.programs.confinement import FILES, Confined, ConfinementError, confine
 from node.programs.framing import FrameError, cut_body
 from node.programs.process import GONE, ChildProcess
+from node.programs.sandbox import FILES, Confined, ConfinementError, confine
 
 START_S: Final = 120.0
 """How long a program may take to be imported."""

@@ -11,8 +11,8 @@ import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from node.base.atomic_files import draft_of
 from node.base.codec import decode, encode
-from node.base.drafts import draft_of
 from node.base.machine import sync_file
 from node.base.types import CertifiedBlock, Digest, Height
 from node.edge.storage.errors import FileDamaged, FileMissing, NotGenuine
@@ -22,7 +22,7 @@ from node.edge.storage.snapshots import state_chunks
 from node.ledger import system
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
-from node.ledger.light import build_path
+from node.ledger.light_client import build_path
 from node.ledger.snapshot import SnapshotHead
 
 _TAG = b"lepton chain 1\n"

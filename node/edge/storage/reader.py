@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from node.base.codec import DecodeError, decode
-from node.base.crown import Crown
 from node.base.ports import TransactionRecord
+from node.base.top_levels import Crown
 from node.base.types import Block, Certificate, CertifiedBlock, CertifiedHeader, Digest, Header, Height, Receipt
 from node.edge.storage.errors import StoreDamaged, StoreForeign, StoreMissing, database_trouble
 from node.ledger.stored import StoredBlock

@@ -28,7 +28,7 @@ from node.edge.storage.errors import StoreDamaged, StoreError
 from node.edge.storage.files import OS_FILES, PRIVATE_MODE, Files, make_private_folder, replace_atomically
 from node.edge.storage.reader import SqliteReader
 from node.ledger import system
-from node.ledger.light import build_path
+from node.ledger.light_client import build_path
 from node.ledger.snapshot import (
     CHUNK_BYTES_MAX,
     ENTRY_BYTES,

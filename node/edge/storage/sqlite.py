@@ -27,8 +27,8 @@ from types import TracebackType
 from typing import Self
 
 from node.base.codec import encode
-from node.base.crown import Crown
 from node.base.ports import NewBase, Writes
+from node.base.top_levels import Crown
 from node.base.types import CertifiedBlock, CertifiedHeader, Digest, Height, Receipt
 from node.edge.storage.errors import StoreDamaged, StoreError, StoreForeign, database_trouble
 from node.edge.storage.reader import SCHEMA, SqliteReader

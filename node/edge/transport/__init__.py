@@ -8,8 +8,8 @@ from node.edge.transport.allowance import beyond_share
 from node.edge.transport.credentials import TlsKey
 from node.edge.transport.health import LinkHealth, TransportHealth
 from node.edge.transport.join import JoinRefused, JoinServer, certificate_at, introduction, show_card
-from node.edge.transport.knock import proves
 from node.edge.transport.ports import free_port
+from node.edge.transport.probe import proves
 from node.edge.transport.report import Refusal, RefusalKind, Traffic
 from node.edge.transport.transport import GrpcTransport
 

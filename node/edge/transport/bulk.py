@@ -38,10 +38,10 @@ from node.edge.transport.limits import (
 )
 from node.edge.transport.rate_limiter import RateLimiter
 from node.edge.transport.report import RefusalReport
+from node.edge.transport.sanitize import legible
 from node.edge.transport.session import Link, Session
 from node.edge.transport.stream import FrameStream
 from node.edge.transport.wire import Piece, encode_frame, ending
-from node.edge.transport.words import legible
 
 SMALL_CHUNK_BYTES = 64 << 10
 """A queued final chunk up to this size is copied to set its `last` flag, which saves a frame."""

@@ -10,7 +10,6 @@ import grpc
 from node.base.ports import LinkError, Members
 from node.edge.transport.claims import claim
 from node.edge.transport.credentials import Identity, TlsKey, channel_credentials, channel_options
-from node.edge.transport.knock import knock
 from node.edge.transport.lane import Lane
 from node.edge.transport.limits import (
     BACKOFF_FIRST_S,
@@ -24,6 +23,7 @@ from node.edge.transport.limits import (
     RENEWALS_COUNTED_MAX,
     RENEWING_MAX,
 )
+from node.edge.transport.probe import knock
 from node.edge.transport.report import RefusalReport
 from node.edge.transport.session import Link, Session, error_of, settle, without_trace
 from node.edge.transport.stream import SERVICE, FrameStream, check_hello, hello_frame

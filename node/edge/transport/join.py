@@ -17,8 +17,8 @@ from node.base.ports import LinkError
 from node.edge.transport.allowance import Allowance, Rate
 from node.edge.transport.credentials import TlsKey, channel_options, to_pem
 from node.edge.transport.limits import CONNECTION_IDLE_MS, CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_MS
+from node.edge.transport.sanitize import legible
 from node.edge.transport.strangers import StrangerLimit, parse_address
-from node.edge.transport.words import legible
 
 CARD_BYTES_MAX = 20 << 10
 INTRODUCTION_BYTES_MAX = 16 << 20
@@ -100,12 +100,12 @@ class JoinServer(join_pb2_grpc.JoinServicer):
             await self._server.stop(None)
         self._strangers.close()
 
-    async def Introduce(self, request: join_pb2.NetworkAsked, context: Any) -> join_pb2.Introduction:  # noqa: D102
+    async def Introduce(self, request: join_pb2.NetworkAsked, context: Any) -> join_pb2.Introduction:
         async with _answering(context, self._asked):
             genesis, cards = self._introduce(request.chain)
             return join_pb2.Introduction(genesis=genesis, cards=cards)
 
-    async def Show(self, request: join_pb2.CardShown, context: Any) -> join_pb2.Received:  # noqa: D102
+    async def Show(self, request: join_pb2.CardShown, context: Any) -> join_pb2.Received:
         async with _answering(context, self._allowance) as network:
             return join_pb2.Received(answer=self._receive(request.card, network))
 

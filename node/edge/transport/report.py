@@ -13,7 +13,7 @@ from node.base.types import OrgId
 from node.edge.transport.errors import NoCommonVersion, PeerBroke, PeerTooSlow
 from node.edge.transport.limits import REFUSALS_LOGGED_AT_ONCE, REFUSALS_LOGGED_PER_S
 from node.edge.transport.rate_limiter import RateLimiter
-from node.edge.transport.readings import Flow, PeerReadings
+from node.edge.transport.stats import Flow, PeerReadings
 
 log = structlog.get_logger("node.edge.transport")
 

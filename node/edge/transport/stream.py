@@ -15,9 +15,9 @@ from node.edge.transport.credentials import Identity
 from node.edge.transport.errors import NoCommonVersion, PeerBroke
 from node.edge.transport.limits import HELLO_BYTES_MAX, HELLO_TIMEOUT_S, INSTANCE_BYTES, SOFTWARE_CHARACTERS_MAX
 from node.edge.transport.report import Purpose, RefusalReport
+from node.edge.transport.sanitize import legible
 from node.edge.transport.versions import Versions
 from node.edge.transport.wire import Piece, decode_frame, encode_frame
-from node.edge.transport.words import legible
 
 SERVICE = "lepton.Link"
 NO_COMMON_VERSION = grpc.StatusCode.UNIMPLEMENTED

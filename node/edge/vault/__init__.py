@@ -1,10 +1,10 @@
 """Encrypted storage for a member's own and received data sets. The entry point is `vault.Vault`."""
 
-from node.edge.vault.arrivals import Arrival, Arrivals, Copies, Copy, Envelopes
+from node.edge.vault.backends import ChunkPlace
 from node.edge.vault.chunks import chunk_digest, chunks_root, sealed_bytes_max
+from node.edge.vault.downloads import Arrival, Arrivals, Copies, Copy, Envelopes
 from node.edge.vault.errors import AlreadyKept, Busy, NotKept, SourceRefused, VaultError, VersionDamaged
 from node.edge.vault.journal import Strays
-from node.edge.vault.places import ChunkPlace
 from node.edge.vault.records import Damage, Received, Version
 from node.edge.vault.sources import Column, Source, open_source
 from node.edge.vault.vault import Problem, Vault

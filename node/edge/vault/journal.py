@@ -14,8 +14,8 @@ from pathlib import Path
 
 from node.base.machine import sync_file
 from node.base.types import Digest
+from node.edge.vault.backends import ChunkPlace
 from node.edge.vault.errors import VaultError
-from node.edge.vault.places import ChunkPlace
 
 _DIGEST = re.compile(r"[0-9a-f]{64}\Z")
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from tokenize import TokenError
 
-from node.base.kinds import TABLE_KINDS
+from node.base.table_formats import TABLE_KINDS
 from node.edge.vault.errors import SourceRefused
 from node.edge.vault.images import find_images, require_whole
 

@@ -19,11 +19,11 @@ from node.base.crypto import SealError, open_sealed_with_any, seal
 from node.base.locks import take_lock
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId, PublicKey, is_org_id
+from node.edge.vault.backends import ChunkPlace
 from node.edge.vault.chunks import CHUNK_BYTES, chunks_root
 from node.edge.vault.errors import AlreadyKept, Busy, NotKept, VaultError, VersionDamaged
+from node.edge.vault.extraction import VersionReader
 from node.edge.vault.journal import ChunkJournal, Strays, sweep
-from node.edge.vault.opening import VersionReader
-from node.edge.vault.places import ChunkPlace
 from node.edge.vault.reading import ChunkReader
 from node.edge.vault.records import Damage, Records, Version, WriteFile
 from node.edge.vault.sources import Source, SourceFile

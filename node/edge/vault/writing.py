@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from node.base.types import Digest
+from node.edge.vault.backends import ChunkPlace
 from node.edge.vault.chunks import MANIFEST_BYTES_MAX, ChunkBuffer, ChunkPosition, chunk_digest, seal_chunk
 from node.edge.vault.errors import VaultError
 from node.edge.vault.journal import ChunkJournal
-from node.edge.vault.places import ChunkPlace
 from node.edge.vault.sources import Source, SourceFile
 
 WORKERS = 4

@@ -2,7 +2,7 @@
 
 from node.engine.tasks.documents import Inputs
 from node.engine.tasks.engine import Parts, TaskEngine
-from node.engine.tasks.running import DataSets, Leaving
-from node.engine.tasks.shelf import Shelf
+from node.engine.tasks.runner import DataSets, Leaving
+from node.engine.tasks.store import Shelf
 
 __all__ = ["DataSets", "Inputs", "Leaving", "Parts", "Shelf", "TaskEngine"]

@@ -21,13 +21,13 @@ from node.base.work import Resources, WorkEngine, WorkError
 from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, RunRange, Submission, Worker, pools, refusals
 from node.engine.capability import Capability
 from node.engine.exchange import Fetcher, Liars
-from node.engine.tasks.collecting import Collector
+from node.engine.tasks.collector import Collector
 from node.engine.tasks.documents import DocumentError
 from node.engine.tasks.errors import contained, internal_error
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.requests import Serving
-from node.engine.tasks.running import DataSets, Leaving, Place, RangeRunner
-from node.engine.tasks.shelf import Shelf
+from node.engine.tasks.runner import DataSets, Leaving, Place, RangeRunner
+from node.engine.tasks.store import Shelf
 from node.engine.tasks.summary import Tally, tally_results
 from node.ledger.contracts import membership, resources, tasks
 from node.ledger.contracts.contract import View, touches, view

@@ -17,7 +17,7 @@ from node.engine.tasks.documents import (
     read_inputs,
 )
 from node.engine.tasks.requests import TaskInput
-from node.engine.tasks.shelf import Shelf
+from node.engine.tasks.store import Shelf
 from node.ledger.contracts.tasks import Task
 
 READ_MAX = 16

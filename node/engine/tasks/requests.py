@@ -9,7 +9,7 @@ from typing import Any
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.engine.exchange import Chunks, Served
-from node.engine.tasks.shelf import Shelf
+from node.engine.tasks.store import Shelf
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import RangeId

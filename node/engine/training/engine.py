@@ -20,7 +20,7 @@ import structlog
 from structlog.contextvars import bind_contextvars, bound_contextvars
 
 from node.base.codec import encode
-from node.base.figures import Evaluation
+from node.base.metrics import Evaluation
 from node.base.ports import Clock, Entropy, Learner, LearnerError, Sealer, StateReader, Transport, Writes
 from node.base.types import Digest, Height, OrgId, PeerMessage, Tick, TrainingProgress
 from node.core.averaging import (

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.documents import read_object
-from node.base.figures import Evaluation
+from node.base.metrics import Evaluation
 from node.base.ports import Sealer
 from node.base.types import Digest
 from node.core.averaging import RuleError, SaltedStatistics, pack24, unpack24

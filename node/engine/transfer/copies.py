@@ -19,11 +19,11 @@ from node.edge.vault.records import RECORD_BYTES_MAX, from_bytes
 from node.engine.exchange import RELAYS_MAX, Fetcher, Liars
 from node.engine.transfer.failures import isolated
 from node.engine.transfer.fetching import ask_digests, holders
-from node.engine.transfer.goal import Goal, to_the_end
 from node.engine.transfer.library import Library
 from node.engine.transfer.requests import Keeping, RecordRequest
 from node.engine.transfer.sealing import Submit
 from node.engine.transfer.serving import record_info
+from node.engine.transfer.target import Goal, to_the_end
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import replicas, resources, sharing
 from node.ledger.contracts.contract import view

@@ -20,11 +20,11 @@ from node.engine.exchange import Fetcher, Liars, Served
 from node.engine.transfer.copies import CopyKeeper, NoCopy, Restorer
 from node.engine.transfer.failures import isolated, log_failure
 from node.engine.transfer.fetching import FetchStatus, Stopped, VersionFetcher
-from node.engine.transfer.goal import Goal
 from node.engine.transfer.keys import Keys
 from node.engine.transfer.library import Library
 from node.engine.transfer.sealing import DataKeyOf, Sealing, Submit
 from node.engine.transfer.serving import Server
+from node.engine.transfer.target import Goal
 from node.ledger.contracts import access, agreements, membership, replicas, sharing
 from node.ledger.contracts.contract import touches
 

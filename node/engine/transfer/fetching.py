@@ -32,10 +32,10 @@ from node.edge.vault import (
 from node.edge.vault.chunks import split_digests
 from node.engine.exchange import Fetcher, Liars
 from node.engine.transfer.failures import isolated
-from node.engine.transfer.goal import Goal, to_the_end
 from node.engine.transfer.keys import Keys, ask_envelope
 from node.engine.transfer.requests import Claim, DigestsRequest, EnvelopeRequest, Fetching
 from node.engine.transfer.sealing import binding_of
+from node.engine.transfer.target import Goal, to_the_end
 from node.ledger.contracts import access, replicas, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.contract import view

@@ -6,8 +6,8 @@ complete.
 
 from node.ledger.audit.account import Row, Use, rows, uses
 from node.ledger.audit.claims import UNPROVEN, Claim, claims, standing_keys
-from node.ledger.audit.concern import AUDITED, Concern, Subject, payload_of
 from node.ledger.audit.proof import ENTRIES_MAX, Audit, AuditedBlock, ProvenEntry, joined, verify_audit
+from node.ledger.audit.selection import AUDITED, Concern, Subject, payload_of
 
 __all__ = [
     "AUDITED",

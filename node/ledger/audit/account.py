@@ -9,12 +9,12 @@ from typing import Any
 
 from node.base.codec import decode
 from node.base.types import Digest, Header, OrgId, header_digest
-from node.ledger.audit.concern import LEFT_OUT, event_of, own_data, payload_of
 from node.ledger.audit.proof import Audit
+from node.ledger.audit.selection import LEFT_OUT, event_of, own_data, payload_of
 from node.ledger.contracts import access, agreements, sharing
 from node.ledger.contracts.access import AccessEvent
 from node.ledger.contracts.training import JobEvent
-from node.ledger.offline import ProvenTransaction
+from node.ledger.inclusion import ProvenTransaction
 
 _DECIDED = ("granted", "refused")
 _BASES = ("access.request", "sharing.authorize")

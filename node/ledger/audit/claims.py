@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from node.base.codec import decode
 from node.base.types import OrgId
 from node.ledger.audit.account import Row
-from node.ledger.audit.concern import Subject
 from node.ledger.audit.proof import Audit
+from node.ledger.audit.selection import Subject
 from node.ledger.contracts.access import Counts
 from node.ledger.contracts.sharing import DataSet, Grant
 

@@ -7,10 +7,10 @@ from itertools import pairwise
 from node.base import crypto
 from node.base.ports import Verifier
 from node.base.types import CertifiedHeader, Digest, Genesis, Height
-from node.ledger.audit.concern import Concern, Subject
+from node.ledger.audit.selection import Concern, Subject
 from node.ledger.errors import Untrusted
-from node.ledger.light import Step, Trusted, verify_headers
-from node.ledger.offline import ProvenTransaction, check_entry
+from node.ledger.inclusion import ProvenTransaction, check_entry
+from node.ledger.light_client import Step, Trusted, verify_headers
 from node.ledger.tree import StateProof, verify_key
 
 ENTRIES_MAX = 20_000

@@ -11,8 +11,8 @@ import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from node.app.backup import remove_database
-from node.app.settings import Folder
+from node.app.admin.backup import remove_database
+from node.app.folder.settings import Folder
 from node.base.types import Height
 from node.edge.storage import SqliteReader
 from node.local.processes import ClusterError, ProcessCluster

@@ -19,10 +19,10 @@ from pathlib import Path
 from statistics import median
 
 from node.api import Member
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
 from node.base.machine import usable_cores
 from node.local.processes import ClusterError, ProcessCluster
-from node.programs.confinement import why_not
+from node.programs.sandbox import why_not
 from tests.tools.bench.figures import Figure, ratio
 from tests.tools.lending import jain_index, plan_over_bound
 

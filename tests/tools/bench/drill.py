@@ -12,12 +12,12 @@ from pathlib import Path
 import torch
 import uvloop
 
-from node.edge.learning.examples import read_rows
-from node.edge.learning.features import features_of
-from node.edge.learning.model import train
-from node.edge.learning.modelfile import open_model
-from node.edge.learning.preparation import read_preparation
-from node.edge.learning.recipe import FILES_VARIABLE
+from node.learning.data.examples import read_rows
+from node.learning.data.features import features_of
+from node.learning.spec.modelfile import open_model
+from node.learning.spec.preprocessing import read_preparation
+from node.learning.spec.recipe import FILES_VARIABLE
+from node.learning.training.model import train
 from tests.tools.bench.crew import Worker
 
 MODULE = "tests.tools.bench.drill"

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.local.plan import read_scenario
-from node.programs.confinement import why_not
+from node.programs.sandbox import why_not
 from tests.tools.bench.averaging import measure_averaging
 from tests.tools.bench.busy import measure_busy
 from tests.tools.bench.catchup import measure_catch_up

@@ -17,10 +17,10 @@ from pathlib import Path
 
 from rich.console import Console
 
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
 from node.base.types import Digest
-from node.edge.learning.shipped import shipped
 from node.edge.storage.reader import SqliteReader
+from node.learning.program.catalog import shipped
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, TrainingRound
 from node.ledger.contracts.training.store import training_rounds

@@ -22,10 +22,10 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from node.app.jobfile import DEADLINE_MS
-from node.app.settings import read_settings, write_settings
+from node.app.folder.settings import read_settings, write_settings
+from node.app.formats.jobfile import DEADLINE_MS
 from node.base.types import Digest
-from node.edge.learning.modelfile import open_model
+from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import TrainingRound
 from node.local.plan import Share, deal_rows, member_names, read_scenario, write_job
 from node.local.processes import START_S_MAX, ProcessCluster

@@ -20,8 +20,8 @@ from urllib.parse import urlsplit
 
 from rich.console import Console
 
-from node.app.entrance import Entrance, entrance_of
-from node.app.settings import Folder
+from node.app.folder.login import Entrance, entrance_of
+from node.app.folder.settings import Folder
 from node.local.plan import deal_rows, member_names, read_scenario
 from node.local.processes import ProcessCluster
 from node.local.run import propose_and_approve

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.base.errors import EXPLAINED
-from node.edge.learning.predict import judge
-from node.edge.learning.recipe import FILES_VARIABLE
-from node.edge.learning.table import read_table
+from node.learning.data.table import read_table
+from node.learning.evaluation.predict import judge
+from node.learning.spec.recipe import FILES_VARIABLE
 from node.local.command import Wanted, spawn
 from node.local.plan import read_scenario, scenario_names
 from node.local.signals import interrupted

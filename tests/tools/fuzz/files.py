@@ -5,9 +5,9 @@ import weakref
 from collections.abc import Callable
 from pathlib import Path
 
-from node.app.auditfile import readable_audit
-from node.app.auditing import gather
-from node.app.prooffile import ProofFileError, proof_text, read_proof
+from node.app.admin.audit import gather
+from node.app.formats.auditfile import readable_audit
+from node.app.formats.prooffile import ProofFileError, proof_text, read_proof
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import Ed25519Signer, digest
 from node.base.types import (
@@ -30,7 +30,7 @@ from node.ledger.audit import Audit, Subject, verify_audit
 from node.ledger.contracts.sharing import Authorize, Register
 from node.ledger.errors import InvalidGenesis, Untrusted
 from node.ledger.genesis import genesis_writes, verify_genesis
-from node.ledger.offline import prove_state
+from node.ledger.inclusion import prove_state
 from node.testing.signing import verify_hash
 from tests.tools.founding import Founding, MemoryChain
 from tests.tools.simulation import Disk

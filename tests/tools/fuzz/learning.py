@@ -6,12 +6,12 @@ from pathlib import Path
 
 from node.base.ports import LearnerError
 from node.base.types import OrgId
-from node.edge.learning.features import statistics_of
-from node.edge.learning.modelfile import open_model, write_model
-from node.edge.learning.preparation import prepare, read_preparation, write_preparation
-from node.edge.learning.recipe import parse_recipe
-from node.edge.learning.statistics import combine
-from node.edge.learning.table import read_rows
+from node.learning.data.features import statistics_of
+from node.learning.data.table import read_rows
+from node.learning.spec.modelfile import open_model, write_model
+from node.learning.spec.preprocessing import prepare, read_preparation, write_preparation
+from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.statistics import combine
 
 Built = tuple[list[bytes], Callable[[bytes], bool]]
 

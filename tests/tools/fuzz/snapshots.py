@@ -8,7 +8,7 @@ from node.base.types import Height
 from node.ledger import system
 from node.ledger.contracts.sharing import Register
 from node.ledger.errors import Untrusted
-from node.ledger.light import build_path
+from node.ledger.light_client import build_path
 from node.ledger.snapshot import CHUNK_BYTES, SnapshotHead, chunk_writes, decode_head, verify_head
 from tests.tools.founding import Founding, MemoryChain
 from tests.tools.simulation import Disk

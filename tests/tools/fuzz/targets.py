@@ -41,8 +41,8 @@ from node.engine.transfer.requests import (
     RecordRequest,
 )
 from node.ledger.contracts.registry import CONTRACTS
-from node.ledger.light import TrustPath
-from node.ledger.offline import Proof
+from node.ledger.inclusion import Proof
+from node.ledger.light_client import TrustPath
 from tests.tools.fuzz import contracts, files, learning, links, rules, snapshots
 from tests.tools.fuzz.values import Known, forms
 

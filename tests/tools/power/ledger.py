@@ -14,8 +14,8 @@ from node.base.types import Digest, Height, Transaction
 from node.edge.storage import SqliteStore
 from node.ledger.contracts.sharing import Register
 from node.ledger.genesis import genesis_writes
-from node.ledger.proofs import verify_chain
 from node.ledger.tree import state_root
+from node.ledger.verification import verify_chain
 from node.testing.signing import verify_hash
 from tests.tools.founding import Founding, MemoryChain
 from tests.tools.power.journal import Journal

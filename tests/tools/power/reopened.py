@@ -6,9 +6,9 @@ from node.base.types import Digest, Height, Instant, LinkChanged, OrgId, Tick
 from node.edge.storage import FileVoteLog, SnapshotFiles, SqliteStore
 from node.engine.replica import CommitBlock, Effect, Replica, Send, Started
 from node.ledger.genesis import genesis_writes
-from node.ledger.proofs import verify_chain
 from node.ledger.snapshot import all_writes, chunk_writes, decode_head, verify_head
 from node.ledger.tree import state_root
+from node.ledger.verification import verify_chain
 from tests.tools.founding import Founding
 from tests.tools.power.engine import LEDGER, SNAPSHOTS, VOTES, restarted, signed_by
 from tests.tools.power.facts import EngineFacts

@@ -19,7 +19,7 @@ from node.core.sync import SnapshotOffer
 from node.ledger import system
 from node.ledger.contracts.sharing import Register
 from node.ledger.errors import Untrusted
-from node.ledger.light import build_path
+from node.ledger.light_client import build_path
 from node.ledger.memory import MemoryState
 from node.ledger.snapshot import (
     Chunk,

@@ -11,7 +11,7 @@ from typing import Any
 
 import psutil
 
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
 from node.base.types import Digest, Height, OrgId
 from node.edge.storage import SqliteReader
 from node.local.processes import LOG, ProcessCluster

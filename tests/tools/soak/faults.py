@@ -12,7 +12,7 @@ from itertools import combinations
 
 import psutil
 
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
 from node.base.types import OrgId
 from node.local.processes import ClusterError, ProcessCluster, wipe
 from node.operator import OperatorError

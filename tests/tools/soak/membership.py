@@ -12,7 +12,7 @@ from contextlib import closing
 from itertools import pairwise
 from pathlib import Path
 
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
 from node.base.types import Height, OrgId
 from node.edge.storage import SqliteReader
 from node.local.processes import ClusterError, ProcessCluster

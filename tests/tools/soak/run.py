@@ -5,7 +5,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from node.app.settings import read_settings
+from node.app.folder.settings import read_settings
 from node.base.types import OrgId
 from node.local.processes import ProcessCluster
 from tests.tools.soak import checks

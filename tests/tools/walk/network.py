@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
 from node.base.codec import encode
 from node.base.types import Digest
 from node.edge.transport import free_port

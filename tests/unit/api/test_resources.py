@@ -3,7 +3,7 @@
 import pytest
 
 from node.api.resources import Part
-from node.app.amounts import AmountError, duration_ms, size_mb
+from node.app.common.units import AmountError, duration_ms, size_mb
 from node.ledger.contracts.resources import Amount
 
 

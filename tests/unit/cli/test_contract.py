@@ -7,7 +7,7 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from node.api.contracts import InvalidContract
-from node.app.contracts.errors import RulesFileError
+from node.app.formats.rules.errors import RulesFileError
 from node.cli.common import CommandError
 from node.cli.main import lepton
 

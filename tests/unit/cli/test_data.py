@@ -5,9 +5,9 @@ from pathlib import Path
 
 from typer.testing import CliRunner, Result
 
-from node.app.member import create_member
-from node.app.settings import Folder
-from node.app.vaults import open_vault
+from node.app.folder.creation import create_member
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import open_vault
 from node.base.types import Digest, OrgId
 from node.cli.main import lepton
 from node.edge.storage import make_private_folder, write_atomically

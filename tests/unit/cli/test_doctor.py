@@ -1,6 +1,6 @@
 """The doctor's tables."""
 
-from node.app.doctor.snapshot import DaemonReading, PeerReading
+from node.app.admin.doctor.snapshot import DaemonReading, PeerReading
 from node.cli.common import console
 from node.cli.doctor import peers_table
 

@@ -4,7 +4,7 @@ import re
 
 from rich.console import Console
 
-from node.app.jobfile import terms_from_file
+from node.app.formats.jobfile import terms_from_file
 from node.cli.job import _progress, propose
 
 JOB = {

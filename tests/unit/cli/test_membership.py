@@ -1,6 +1,6 @@
 """What operators see before they vote."""
 
-from node.app.readings.membership import read_membership
+from node.app.daemon.queries.membership import read_membership
 from node.cli.membership import _print_motions
 from node.ledger.contracts.membership import Admit, Support
 from node.testing.signing import HashSigner

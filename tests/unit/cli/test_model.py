@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from node.api import InvalidArgument
 from node.cli.main import lepton
-from node.edge.learning.alone import train_alone
+from node.learning.evaluation.baseline import train_alone
 
 
 def predicted(model, data, out):

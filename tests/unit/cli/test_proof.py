@@ -1,7 +1,7 @@
 """What commands say of proofs."""
 
 from node.cli.proof import _what_is_proven
-from node.ledger.offline import prove_transaction, verify_proof
+from node.ledger.inclusion import prove_transaction, verify_proof
 from tests.tools.founding import Founding, MemoryChain
 from tests.tools.simulation import Disk
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from node.base.crown import Crown
 from node.base.ports import Writes
+from node.base.top_levels import Crown
 from node.engine.state_cache import (
     PAGES_KEPT_MAX,
     PAIRS_KEPT_MAX,

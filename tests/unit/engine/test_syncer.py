@@ -16,7 +16,7 @@ from node.engine.sync import SnapshotSync, Terms
 from node.engine.sync.requests import Offers, SnapshotChunkRequest, SnapshotHeadRequest, SnapshotsRequest
 from node.ledger import system
 from node.ledger.contracts.sharing import Register
-from node.ledger.light import build_path
+from node.ledger.light_client import build_path
 from node.ledger.snapshot import CHUNK_BYTES, SnapshotHead, parts_digest
 from tests.tools.founding import Founding, MemoryChain
 from tests.tools.snapshots import cut

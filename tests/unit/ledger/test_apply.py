@@ -34,8 +34,8 @@ from node.ledger.contracts.contract import ORGANISATION_STEPS_MAX, Context, Cont
 from node.ledger.contracts.rules import Deploy, Line, Otherwise, Outcome, RuleSet
 from node.ledger.contracts.sharing import Authorize, Register, data_set
 from node.ledger.contracts.training import Approve, Commit, Have, JobTerms, Prepared, Reduced, Used
+from node.ledger.contracts.training.data_rights import COST_OF_LOOKING
 from node.ledger.contracts.training.types import USED_MAX
-from node.ledger.contracts.training.using import COST_OF_LOOKING
 from node.ledger.errors import InvalidBlock, Unacceptable
 from node.ledger.overlay import Overlay
 from tests.tools.founding import GENESIS_TIME_MS, Founding, MemoryChain

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from node.app.auditfile import audit_in, audit_text, check_readable, readable_audit
-from node.app.auditing import gather
-from node.app.prooffile import ProofFileError, read_shown
+from node.app.admin.audit import gather
+from node.app.formats.auditfile import audit_in, audit_text, check_readable, readable_audit
+from node.app.formats.prooffile import ProofFileError, read_shown
 from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId, Transaction

@@ -10,10 +10,10 @@ from node.ledger import apply, protocol
 from node.ledger.contracts.contract import Contract, Frame, Method
 from node.ledger.contracts.membership import Leave, Motion, Upgrade
 from node.ledger.errors import InvalidGenesis, NewerProtocol
-from node.ledger.following import follow
 from node.ledger.genesis import genesis_writes, verify_genesis
 from node.ledger.memory import MemoryState
 from node.ledger.overlay import Overlay
+from node.ledger.replay import follow
 from node.testing.signing import verify_hash
 from tests.tools.founding import Founding
 from tests.tools.society import Society

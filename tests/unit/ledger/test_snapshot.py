@@ -14,7 +14,7 @@ from node.base.types import CertifiedBlock, CertifiedHeader, Digest, Height, Sig
 from node.ledger import snapshot, system, tree
 from node.ledger.contracts.sharing import Register
 from node.ledger.errors import Untrusted
-from node.ledger.light import build_path
+from node.ledger.light_client import build_path
 from node.ledger.memory import MemoryState
 from node.ledger.snapshot import Sizes, SnapshotHead, all_writes, chunk_writes, upper_nodes, verify_head
 from node.ledger.tree import key_hash, state_root, tree_rows, updated

@@ -9,8 +9,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from node.base.crown import CROWN_LEVELS, FIRST_BELOW, Crown
 from node.base.ports import Writes
+from node.base.top_levels import CROWN_LEVELS, FIRST_BELOW, Crown
 from node.base.types import ZERO_DIGEST
 from node.ledger import tree
 from node.ledger.memory import MemoryState

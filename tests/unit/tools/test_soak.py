@@ -6,7 +6,7 @@ from itertools import islice
 
 import pytest
 
-from node.app.settings import Folder
+from node.app.folder.settings import Folder
 from node.base.crypto import digest
 from node.base.types import Digest, Height, OrgId
 from node.edge.storage import SqliteStore

@@ -17,7 +17,7 @@ from distributed import LocalCluster, Security
 from distributed.core import Status, rpc
 from pydantic import BaseModel
 
-from node.base.drafts import draft_of
+from node.base.atomic_files import draft_of
 from node.base.work import WorkError
 from node.edge.compute.dask.localcluster import secured
 from node.edge.compute.settings import Compute

@@ -19,8 +19,8 @@ from pydantic import TypeAdapter
 from node.base.work import ItemResult, Resources, WorkError, WorkRange
 from node.edge.compute.dask.cluster import OwnCluster
 from node.edge.compute.dask.launcher import Ended, Inputs, keep_alive, run_item
-from node.edge.compute.room import Left, Room
 from node.edge.compute.settings import Compute
+from node.edge.compute.slots import Left, Room
 from node.programs.framing import read_request
 from node.programs.serving import Answer, take_stdout
 

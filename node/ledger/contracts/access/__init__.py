@@ -31,9 +31,9 @@ revoked, cancelled, unknown-version, already-sealed, not-due, not-fetchable, err
 
 from node.base.types import Digest
 from node.ledger.contracts import sharing
-from node.ledger.contracts.access.deciding import cancel, grant, refuse, request, revoke
-from node.ledger.contracts.access.serving import fetch, seal
-from node.ledger.contracts.access.standing import (
+from node.ledger.contracts.access.decisions import cancel, grant, refuse, request, revoke
+from node.ledger.contracts.access.delivery import fetch, seal
+from node.ledger.contracts.access.permissions import (
     ROW_OPERATIONS,
     basis,
     owner_of,

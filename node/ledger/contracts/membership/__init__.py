@@ -33,7 +33,7 @@ too-many-motions, unknown-height, unknown-key, wrong-root.
 from node.ledger.contracts.contract import Contract, Method
 from node.ledger.contracts.membership.cards import end_overlaps, found_member, present
 from node.ledger.contracts.membership.changes import changes_max, coming_members, take_changes
-from node.ledger.contracts.membership.entering import leave, ready, recovered
+from node.ledger.contracts.membership.lifecycle import leave, ready, recovered
 from node.ledger.contracts.membership.motions import support, suspend_now, vote, withdraw
 from node.ledger.contracts.membership.store import (
     NAME,

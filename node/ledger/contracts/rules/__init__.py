@@ -30,7 +30,7 @@ from node.ledger.contracts.rules.compiled import (
     compiling_cost,
     ready,
 )
-from node.ledger.contracts.rules.deploying import deploy, upgrade
+from node.ledger.contracts.rules.deployment import deploy, upgrade
 from node.ledger.contracts.rules.facts import VARIABLES, AgreementFacts, Counts, DataFacts, Facts
 from node.ledger.contracts.rules.store import NAME, binding, contracts, history, schedule_of, version_of
 from node.ledger.contracts.rules.types import (

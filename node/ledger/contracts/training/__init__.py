@@ -22,6 +22,7 @@ key                          value
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
+from node.ledger.contracts.training.data_rights import why_not_used
 from node.ledger.contracts.training.jobs import (
     approve,
     present,
@@ -105,7 +106,6 @@ from node.ledger.contracts.training.types import (
     more_than_third,
     quorum,
 )
-from node.ledger.contracts.training.using import why_not_used
 
 
 def _examples() -> Examples:

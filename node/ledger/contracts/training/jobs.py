@@ -5,6 +5,7 @@ from dataclasses import replace
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import Context, Rejected, is_text
+from node.ledger.contracts.training.data_rights import check_used
 from node.ledger.contracts.training.phases import load_open, open_round
 from node.ledger.contracts.training.quorums import TWO_OF_THREE_SINCE
 from node.ledger.contracts.training.store import emit, holds_out_key, job_key, leaves_key, patience_key, proposed_key
@@ -37,7 +38,6 @@ from node.ledger.contracts.training.types import (
     Refuse,
     Withdraw,
 )
-from node.ledger.contracts.training.using import check_used
 from node.ledger.contracts.training.weights import weights_of
 
 LEAF_SIZES = tuple(1 << power for power in range(LEAF_VALUES.bit_length() - 1, LEAF_VALUES_MAX.bit_length()))

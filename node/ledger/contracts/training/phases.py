@@ -4,7 +4,8 @@ from dataclasses import dataclass, replace
 
 from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
-from node.ledger.contracts.training.judging import is_judged, judge, record_figure
+from node.ledger.contracts.training.data_rights import leave_out
+from node.ledger.contracts.training.model_selection import is_judged, judge, record_figure
 from node.ledger.contracts.training.store import (
     JobView,
     early_key,
@@ -32,7 +33,6 @@ from node.ledger.contracts.training.types import (
     leaf_count,
     more_than_third,
 )
-from node.ledger.contracts.training.using import leave_out
 from node.ledger.contracts.training.weights import map_ranges, relieve, without
 
 

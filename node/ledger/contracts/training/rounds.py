@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
-from node.ledger.contracts.training.judging import check_figure, record_figure
+from node.ledger.contracts.training.model_selection import check_figure, record_figure
 from node.ledger.contracts.training.phases import (
     OpenRound,
     add_commitment,

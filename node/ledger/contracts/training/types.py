@@ -160,7 +160,7 @@ class JudgedCommit:
 
     commit: Commit
     figure: int
-    """On the caller's held-out rows, in steps (`node.base.figures.STEPS`)."""
+    """On the caller's held-out rows, in steps (`node.base.metrics.STEPS`)."""
 
 
 @dataclass(frozen=True, slots=True)

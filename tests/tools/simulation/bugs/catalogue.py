@@ -32,7 +32,7 @@ _HEAD = "engine/chain_head.py"
 _REPLICA = "engine/replica.py"
 _CATCH_UP = "core/gossip/catch_up.py"
 _MOTIONS = "ledger/contracts/membership/motions.py"
-_ENTERING = "ledger/contracts/membership/entering.py"
+_ENTERING = "ledger/contracts/membership/lifecycle.py"
 _SNAPSHOT = "ledger/snapshot.py"
 _EVIDENCE = "ledger/contracts/evidence.py"
 
@@ -344,7 +344,7 @@ BUGS: tuple[Bug, ...] = (
     Bug("results are not compared", _APPLY, "if getattr(header, field) != getattr(computed, field):", "if False:"),
     Bug(
         "bodies under another root",
-        "engine/assembly.py",
+        "engine/block_assembly.py",
         "if transactions_root(bodies) == header.transactions_root:",
         "if True:",
     ),

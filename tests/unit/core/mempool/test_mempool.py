@@ -18,7 +18,7 @@ from node.core.mempool import (
     PeerTransaction,
     Refused,
 )
-from node.core.mempool.gathering import ALONE_MS, GATHER_MS
+from node.core.mempool.batching import ALONE_MS, GATHER_MS
 from node.core.mempool.mempool import EARLY_MAX
 from node.ledger.apply import check_transaction
 from node.ledger.contracts.membership import Remove

@@ -20,8 +20,8 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.sharing import Register, data_set
 from node.ledger.errors import ChainBroken
 from node.ledger.genesis import genesis_writes
-from node.ledger.proofs import verify_chain
 from node.ledger.tree import state_root, tree_rows
+from node.ledger.verification import verify_chain
 from node.testing.signing import verify_hash
 from tests.tools.founding import Founding, MemoryChain
 

@@ -17,8 +17,8 @@ from node.edge.storage.reader import SqliteReader
 from node.edge.storage.sqlite import FEW_ROWS, SqliteStore
 from node.edge.storage.writer import LOG_BLOCKS, LOG_BYTES_KEPT, ROW_MAX
 from node.ledger.genesis import genesis_writes
-from node.ledger.proofs import verify_chain
 from node.ledger.tree import state_root
+from node.ledger.verification import verify_chain
 from node.testing.signing import verify_hash
 from tests.tools.founding import Founding, MemoryChain
 

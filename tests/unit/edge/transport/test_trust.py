@@ -7,7 +7,7 @@ import grpc
 import pytest
 
 from node._proto.link_pb2 import Frame, Hello, Messages
-from node.app.doctor.network import CERTIFICATE_REFUSED
+from node.app.admin.doctor.network import CERTIFICATE_REFUSED
 from node.base.types import Digest, OrgId
 from node.edge.storage.identity import make_tls_secret
 from node.edge.transport import RefusalKind

@@ -11,8 +11,8 @@ import pytest
 from node.base.types import Digest, OrgId
 from node.edge.vault import ChunkPlace
 from node.engine.exchange import File, Liars, Search
-from node.engine.transfer.goal import Goal
 from node.engine.transfer.requests import Keeping
+from node.engine.transfer.target import Goal
 from tests.tools.links import Archive, Links, PartsRequest
 
 BOB = OrgId("bob")

@@ -12,7 +12,7 @@ from node.base.types import (
     TransactionBody,
     transactions_root,
 )
-from node.engine.assembly import ATTEMPTS_MAX, Assembly
+from node.engine.block_assembly import ATTEMPTS_MAX, Assembly
 from tests.tools.council import Forge
 
 ONE, TWO = (

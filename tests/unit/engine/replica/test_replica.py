@@ -25,7 +25,7 @@ from node.base.types import (
     VoteKind,
 )
 from node.core.mempool import Refused
-from node.core.mempool.gathering import GATHER_MS
+from node.core.mempool.batching import GATHER_MS
 from node.engine.replica import (
     AppendVotes,
     BlockStored,

@@ -7,7 +7,7 @@ import pytest
 from node.base.types import Digest, OrgId
 from node.engine.tasks.documents import DocumentError, Inputs
 from node.engine.tasks.inputs import InputStore
-from node.engine.tasks.shelf import Shelf
+from node.engine.tasks.store import Shelf
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, Task
 

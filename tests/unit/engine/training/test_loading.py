@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from node.app.readings.figures import read_unused_rounds
+from node.app.daemon.queries.metrics import read_unused_rounds
 from node.engine.training.engine import STILL_LOADING
 from node.engine.training.heartbeat import STEP_MS_MAX
 from node.engine.training.loading import IDLE_S

@@ -1,0 +1,1 @@
+"""Maintenance of a member: diagnostics, backups, audits and key rotation."""

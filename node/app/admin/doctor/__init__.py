@@ -1,0 +1,13 @@
+"""Diagnoses a member for `lepton doctor`, with or without a running daemon.
+
+`gather` collects facts into a `Snapshot`. `findings`, `network` and `quorum` are pure functions that turn it into
+findings with advice.
+"""
+
+from node.app.admin.doctor.finding import Finding, Severity
+from node.app.admin.doctor.findings import examine
+from node.app.admin.doctor.gather import daemon_reading, gather
+from node.app.admin.doctor.snapshot import Snapshot
+from node.app.common.units import counted
+
+__all__ = ["Finding", "Severity", "Snapshot", "counted", "daemon_reading", "examine", "gather"]

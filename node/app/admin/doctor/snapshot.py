@@ -1,0 +1,187 @@
+"""The facts that the doctor examines, all from one moment."""
+
+from dataclasses import dataclass, field
+
+from node.app.daemon.queries.grants import Exposure
+from node.ledger.protocol import LATEST
+
+
+@dataclass(frozen=True, slots=True)
+class FolderReading:
+    """The member's files."""
+
+    missing: tuple[str, ...] = ()
+    """Required files that are missing, relative to the folder."""
+    exposed: tuple[str, ...] = ()
+    """Secret files that other users of the machine can read."""
+    damaged: tuple[str, ...] = ()
+    """One sentence for each damaged file."""
+    vote_log: bool = True
+    """Whether the vote log exists."""
+
+
+@dataclass(frozen=True, slots=True)
+class DiskReading:
+    """The disk under the folder."""
+
+    free_bytes: int
+    write_ms: float | None
+    """Median time to write and sync 4 KiB; None if writing failed."""
+    failure: str | None
+    database_bytes: int
+    blocks: int
+    """The number of blocks in the database."""
+    blocks_per_day: float
+    """0 if there are too few blocks to tell."""
+
+
+@dataclass(frozen=True, slots=True)
+class LedgerReading:
+    """What this member's database says about it and the network."""
+
+    height: int
+    head_time_ms: int
+    heartbeat_ms: int
+    time_tolerance_ms: int
+    standing: str | None
+    """candidate, member, suspended or removed, even if accepted but not in force yet; None if not on the ledger."""
+    votes: bool
+    """Whether this member votes on the next block."""
+    card_sequence: int | None
+    """The number of the newest card on the ledger."""
+    node_key: str | None
+    """The node key in force, hexadecimal."""
+    certificates: tuple[str, ...]
+    """SHA-256 of this member's valid TLS certificates, newest first."""
+    tls_until_ms: dict[str, int]
+    """For each organisation that may connect, when its TLS certificate's term ends."""
+    queue: tuple[str, ...]
+    """Accepted changes of the members that are not in force yet, in words."""
+    motions: int
+    """The number of open motions."""
+    exposures: tuple[Exposure, ...] = ()
+    """Keys that this member released or received under grants that do not allow fetching."""
+    revoked: tuple[str, ...] = ()
+    """Keys of the newest card that the members revoked: organisation, node, tls, data."""
+    contradiction: tuple[int, int] | None = None
+    """The last proof that this member signed contradicting messages: their height, and the block's time in ms."""
+    cel_coming: tuple[tuple[int, str], ...] = ()
+    """Versions of CEL that are needed from a future height on and are not installed here."""
+    protocol: int = LATEST
+    """The ledger's protocol version."""
+    upgrade_votes: dict[int, tuple[str, ...]] = field(default_factory=dict)
+    """The supporters of each open motion to upgrade it, by version."""
+
+
+@dataclass(frozen=True, slots=True)
+class CardReading:
+    """The member's signed card, from `card.json`: its public keys, certificate and addresses."""
+
+    sequence: int
+    node_key: str
+    certificate: str
+    """SHA-256 of the TLS certificate."""
+    addresses: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class PortReading:
+    """An address, and whether this machine can connect to it."""
+
+    address: str
+    open: bool
+    says: str
+
+
+@dataclass(frozen=True, slots=True)
+class PeerReading:
+    """One peer, as the running daemon sees it."""
+
+    org: str
+    connected: bool
+    height: int | None
+    dialled: bool | None = None
+    since_s: float | None = None
+    heard_s: float | None = None
+    clock_ahead_ms: int | None = None
+    version: int | None = None
+    software: str | None = None
+    failure: str | None = None
+    refused: dict[str, int] = field(default_factory=dict)
+    faults: int = 0
+    dropped: int = 0
+    cuts: int = 0
+    last_reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class AgreementReading:
+    """The state of consensus on the next block, as the running daemon sees it."""
+
+    height: int
+    round: int
+    proposer: str
+    quorum: int
+    members: tuple[str, ...]
+    wanted: bool
+    """Whether a block is due."""
+    proposed: bool
+    executed: bool
+    prepared: tuple[str, ...]
+    committed: tuple[str, ...]
+    rounds: dict[str, int]
+    """The highest round in which each member has sent a message for this height."""
+
+
+@dataclass(frozen=True, slots=True)
+class DaemonReading:
+    """The part of the daemon's status that the doctor examines."""
+
+    height: int
+    pending: int
+    agreement: AgreementReading | None
+    peers: tuple[PeerReading, ...]
+    refused: dict[str, int]
+    listening: int
+    held: dict[str, tuple[str, ...]]
+    """Public keys whose private keys the daemon has opened, newest first; for tls the certificates' SHA-256."""
+    version: str
+    memory_mb: float
+    silent_until: int | None = None
+    silent_because: str | None = None
+    halt_at: int | None = None
+    halted: bool = False
+    unfit_because: str | None = None
+    reached_by: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    """At which of this member's addresses each peer that tried found it."""
+    failures: dict[str, str] = field(default_factory=dict)
+    """The last unexpected error of each part of the daemon."""
+    failing_jobs: dict[str, str] = field(default_factory=dict)
+    """By job id, why this member cannot train in a running job."""
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """All facts about a member."""
+
+    now_ms: int
+    org: str
+    listen: str
+    folder: FolderReading
+    card: CardReading | None
+    disk: DiskReading
+    ledger: LedgerReading | None
+    """None before the first start, or if it cannot be read (then `folder.damaged` contains the reason)."""
+    daemon: DaemonReading | None
+    daemon_failure: str | None
+    """Why a running daemon does not answer; None if it answers or does not run."""
+    own_ports: tuple[PortReading, ...]
+    """The addresses on the card."""
+    listen_port: PortReading
+    """The address in `listen`; open if something answers there."""
+    unconfined_because: str | None = None
+    """Why this machine can't confine other people's programs; None if it can."""
+    allows_unconfined: bool = False
+    """Whether `unconfined = true` lets them run without the sandbox in that case."""
+    lepton: str = "lepton"
+    """The beginning of a command for this member, for use in advice."""

@@ -1,0 +1,1 @@
+"""Small helpers that all of `node.app` uses: units, timestamps and package versions."""

@@ -1,0 +1,450 @@
+"""Creates all parts of a member and connects them, for the daemon and for tests with many members in one process.
+
+Only this module names the concrete classes, except for the transport, which is passed in.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+from typing import Protocol
+
+import structlog
+
+from node.app.common.versions import installed_cel_version
+from node.app.daemon.applicants import Applicants, Reception
+from node.app.daemon.fault_log import FaultLog
+from node.app.daemon.handlers import Backend
+from node.app.daemon.job_approval import Approvals
+from node.app.daemon.key_reload import Holders, Renewable, Renewal
+from node.app.daemon.members import LedgerMembers
+from node.app.daemon.monitor import Monitor
+from node.app.daemon.status import Linked, StatusReader
+from node.app.folder.approved_data import ApprovedRows, split_key
+from node.app.folder.creation import kept_peers
+from node.app.folder.halt import read_halt
+from node.app.folder.settings import Folder, Settings
+from node.app.folder.vaults import vault_of, write_private
+from node.app.tasks.allowlist import learner_of
+from node.app.tasks.engines import engine_of
+from node.app.tasks.policy import OwnDataSets, program_rule
+from node.base.crypto import verify
+from node.base.ports import BulkServer, Clock, OnLink, OnMessage, Transport, Writes
+from node.base.types import Card, Digest, Genesis, Height, OrgId, Statement, TrainingProgress, chain_id
+from node.edge.storage import (
+    FileSealer,
+    FileVoteLog,
+    KeyName,
+    LastNonce,
+    MemberKeys,
+    SnapshotFiles,
+    SqliteStore,
+    make_private_folder,
+)
+from node.edge.telemetry import SystemEntropy
+from node.edge.transport import proves
+from node.edge.vault import Vault
+from node.engine.capability import Capability
+from node.engine.duties import Duties
+from node.engine.exchange import Fetcher, Server
+from node.engine.loop import Engine
+from node.engine.reachability import Reaching
+from node.engine.replica import Replica
+from node.engine.submitter import Submitter
+from node.engine.supervisor import Supervisor
+from node.engine.sync import SnapshotSync, Terms
+from node.engine.tasks import Leaving, TaskEngine, TaskParts
+from node.engine.training import EgressPolicy, TrainingEngine
+from node.engine.transfer import Parts, TransferEngine
+from node.ledger.apply import members_at_head
+from node.ledger.contracts import evidence, membership
+from node.ledger.contracts.contract import touches
+from node.ledger.contracts.evidence import Report
+from node.ledger.contracts.membership import Present
+from node.ledger.genesis import genesis_writes
+from node.ledger.signers import key_in_force
+from node.ledger.system import nonce_window
+from node.operator import OperatorRefusal
+
+log = structlog.get_logger()
+
+SUBMIT_WAIT_S = 60.0
+"""How long tasks wait for a transaction's block before they look at the ledger again."""
+
+OnBroke = Callable[[OrgId, str], None]
+"""(peer, reason): the peer's stream ended because it broke the protocol."""
+
+
+class RunningTransport(Transport, Linked, Renewable, Protocol):
+    """A transport that can be started and closed, and reports the state of its links."""
+
+    async def start(self) -> None:
+        """Listen, and connect to the other members."""
+        ...
+
+    def recheck(self) -> None:
+        """Apply changed members, certificates or addresses, also to open connections."""
+        ...
+
+    async def close(self) -> None:
+        """Close all connections and wait until they are gone."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Wiring:
+    """The member's parts that a transport calls."""
+
+    members: LedgerMembers
+    on_message: OnMessage
+    on_link: OnLink
+    bulk_server: BulkServer
+    on_broke: OnBroke
+
+
+MakeTransport = Callable[[Wiring], RunningTransport]
+
+
+class MemberNode:
+    """One member. `open`, then `run`, then `close`, which closes the parts in reverse order."""
+
+    engine: Engine
+    exchange: Server
+    """Register here what peers may ask for."""
+    fetcher: Fetcher
+    backend: Backend
+    training: TrainingEngine
+    transport: RunningTransport
+    store: SqliteStore
+    submitter: Submitter
+    duties: Duties
+    renewal: Renewal
+    reception: Reception
+    sync: SnapshotSync
+    transfers: TransferEngine
+    tasks: TaskEngine
+    capabilities: list[Capability]
+    """Everything that runs beside consensus."""
+
+    def __init__(
+        self,
+        folder: Folder,
+        settings: Settings,
+        keys: MemberKeys,
+        genesis: Genesis,
+        make_transport: MakeTransport,
+        clock: Clock,
+    ) -> None:
+        self.org = settings.org_id
+        self.chain = chain_id(genesis.body)
+        self._folder = folder
+        self._keys = keys
+        self._genesis = genesis
+        self._make_transport = make_transport
+        self._settings = settings
+        self._clock = clock
+        self._unfit: str | None = None
+        self._log = log.bind(org=self.org)
+        self._stack = AsyncExitStack()
+        self.supervisor = Supervisor(lambda part, error: self._log.error("unexpected error", part=part, exc_info=error))
+
+    async def open(self) -> None:
+        """Open the files, create all parts and start the transport. On an error, closes everything and raises it."""
+        try:
+            await self._open()
+        except BaseException:
+            await self._stack.aclose()
+            raise
+
+    async def run(self) -> None:
+        """Run all parts until cancelled. Raises `OSError` if the disk fails."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.engine.run())
+            for capability in self.capabilities:
+                group.create_task(self.supervisor.run(capability))
+
+    async def close(self) -> None:
+        """Close all parts."""
+        await self._stack.aclose()
+
+    async def _open(self) -> None:
+        for place in (self._folder.models, self._folder.inputs, self._folder.approvals):
+            make_private_folder(place)
+        vote_log = FileVoteLog.open(self._folder.votes, self.chain)
+        self._stack.push_async_callback(vote_log.close)
+        self.store = await SqliteStore.open(self._folder.ledger, self.chain, genesis_writes(self._genesis))
+        self._stack.push_async_callback(self.store.close)
+        self._assemble(vote_log)
+        await self.renewal.keep_card()
+        self.renewal.warn()
+        self._say_if_unfit()
+        await self.transport.start()
+        self._stack.push_async_callback(self.transport.close)
+
+    def _assemble(self, vote_log: FileVoteLog) -> None:
+        clock, entropy = self._clock, SystemEntropy()
+        members = LedgerMembers(self.store.state, kept_peers(self._folder.root))
+        replica = Replica(
+            org=self.org,
+            genesis=self._genesis,
+            keyring=self._keys,
+            verify=verify,
+            state=self.store.state,
+            chain=self.store.chain,
+            vote_log=vote_log.entries(),
+            silence=vote_log.silence,
+            nonce=Digest(entropy.bytes(32)),
+            halt_at=read_halt(self._folder.halt),
+            cel_version=installed_cel_version(),
+        )
+        self.transport = self._make_transport(
+            Wiring(
+                members,
+                on_message=lambda peer, message: self.engine.peer_sent(peer, message),
+                on_link=self._link_changed,
+                bulk_server=lambda peer, request: self.exchange.serve(peer, request),
+                on_broke=lambda peer, reason: self.engine.peer_broke(peer, reason),
+            )
+        )
+        self.exchange = Server(self.org, self.transport, members.data_key)
+        self.fetcher = Fetcher(
+            self.org,
+            self.transport,
+            clock,
+            data_private_keys=lambda: self._keys.data,
+            on_fault=lambda peer, reason: self.engine.blame(peer, reason),
+        )
+        self.engine = Engine(
+            replica,
+            self.store,
+            vote_log,
+            self.transport,
+            clock,
+            on_commit=self._committed,
+            on_heard=self._heard,
+            on_fault=FaultLog(self._log_fault, time.monotonic).note,
+            on_cut=lambda cut: self._log.warning("peer cut off", peer=cut.peer, seconds=cut.seconds, reason=cut.reason),
+            on_evidence=self._caught,
+        )
+        last_nonce = LastNonce(self._folder.nonce)
+        self._stack.callback(last_nonce.close)
+        self.submitter = Submitter(
+            self.org,
+            self.chain,
+            replica.keyring,
+            clock,
+            key_in_force=lambda: key_in_force(replica.state, self.org),
+            highest_nonce=lambda: nonce_window(replica.state, self.org).highest,
+            head_time_ms=lambda: replica.head_time_ms,
+            hand_in=self.engine.submit,
+            find=self.store.chain.transaction,
+            is_waiting=replica.is_waiting,
+            log=lambda text: self._log.warning("submitting", note=text),
+            last=last_nonce.value,
+            keep=last_nonce.keep,
+        )
+        self.duties = Duties(
+            self.org,
+            self.store.state,
+            self.submitter.tell,
+            silence=lambda: replica.silence,
+            head=lambda: (replica.height, replica.state_root),
+            is_behind=lambda: not replica.tips or self._is_behind(),
+        )
+        self._members, self._epoch = members, members.epoch
+        self._assemble_sync(clock)
+        self._assemble_transfers(clock, members)
+        self._assemble_training(clock, entropy, members)
+
+    def _assemble_sync(self, clock: Clock) -> None:
+        shelf, wanted = SnapshotFiles(self._folder.snapshots), self._settings.snapshots
+
+        def make(cancelled: Callable[[], bool]) -> Callable[[], Height | None]:
+            return partial(shelf.make, self.store.frozen(), cancelled)
+
+        self.sync = SnapshotSync(
+            genesis=self._genesis,
+            verify=verify,
+            engine=self.engine,
+            fetcher=self.fetcher,
+            shelf=shelf,
+            make=make,
+            prune=self.store.prune,
+            clock=clock,
+            terms=Terms(wanted.every, wanted.behind, wanted.keep_blocks),
+            log=lambda text: self._log.info("snapshot", note=text),
+            on_fault=self.engine.blame,
+        )
+
+    def _assemble_transfers(self, clock: Clock, members: LedgerMembers) -> None:
+        self.transfers = TransferEngine(
+            Parts(
+                org=self.org,
+                chain=self.chain,
+                state=self.store.state,
+                clock=clock,
+                fetcher=self.fetcher,
+                folder=self._folder.vault,
+                write=write_private,
+                vault=self._vault,
+                data_key_of=members.data_key,
+                data_private_keys=lambda: self._keys.data,
+                submit=self.submitter.tell,
+                log=lambda text: self._log.info("transfer", note=text),
+                replica_bytes=self._settings.vault.replica_bytes,
+                is_behind=self._is_behind,
+            )
+        )
+
+    def _assemble_training(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
+        key = split_key(self._folder.split_key, entropy)
+        learner = learner_of(self._folder, self._settings, key)
+        sealer = FileSealer(*self._keys.data)
+        rows = ApprovedRows(self.org, self._folder, self.store.state, clock, self._vault)
+        self._stack.push_async_callback(rows.close)
+        self._stack.push_async_callback(learner.close_all)
+        self.training = TrainingEngine(
+            org=self.org,
+            learner=learner,
+            transport=self.transport,
+            state=self.store.state,
+            clock=clock,
+            entropy=entropy,
+            submit=self.submitter.tell,
+            rows=rows,
+            sealer=sealer,
+            fetcher=self.fetcher,
+            on_work_done=self.exchange.changed,
+            members=lambda: members_at_head(self.store.state).keys,
+            models=self._folder.models,
+            inputs=self._folder.inputs,
+            log=lambda text: self._log.info("training", note=text),
+            behind=self._is_behind,
+            egress=EgressPolicy(self._settings.egress.norm_max, self._settings.egress.values_max),
+            models_kept=self._settings.models.keep,
+        )
+        self.renewal = Renewal(
+            self.org,
+            self._folder.root,
+            self._folder.card,
+            Holders(self._keys, sealer, [self.transport]),
+            self.store.state,
+            submit=lambda contract, method, payload, wait_s: self.backend.submit(contract, method, payload, wait_s),
+        )
+        self.reception = Reception(Applicants(self._folder.applicants), self.store.state, self._pass_on)
+        self._assemble_tasks(clock, rows)
+        self.capabilities = [
+            self.renewal,
+            self.duties,
+            Reaching(self.store.state, clock, self.fetcher, self.transport.connected, proves),
+            self.sync,
+            self.transfers,
+            self.training,
+            self.tasks,
+            self.monitor,
+        ]
+        for capability in self.capabilities:
+            self.exchange.register(capability.served())
+        status = StatusReader(
+            self.org,
+            self._genesis.body.name,
+            self.chain,
+            self._keys,
+            engine=self.engine,
+            transport=self.transport,
+            capabilities=self.capabilities,
+            members=members.orgs,
+            failures=self.supervisor.failures,
+        )
+        self.backend = Backend(
+            self._folder,
+            status,
+            org=self.org,
+            engine=self.engine,
+            store=self.store,
+            submitter=self.submitter,
+            approvals=Approvals(self.org, self._folder, self.store.state, learner, rows, self._vault, entropy),
+            training=self.training,
+            transfers=self.transfers,
+            renewal=self.renewal,
+        )
+
+    def _assemble_tasks(self, clock: Clock, rows: ApprovedRows) -> None:
+        work, limits = engine_of(self._settings, self._folder.root), self._settings.tasks
+        self._stack.push_async_callback(work.close)
+        self.monitor = Monitor(work)
+
+        async def submit(contract: str, method: str, payload: bytes) -> str:
+            try:
+                outcome = await self.backend.submit(contract, method, payload, SUBMIT_WAIT_S)
+            except OperatorRefusal as refused:
+                return str(refused)
+            return outcome.reason
+
+        self.tasks = TaskEngine(
+            TaskParts(
+                org=self.org,
+                state=self.store.state,
+                clock=clock,
+                fetcher=self.fetcher,
+                work=work,
+                folder=self._folder.tasks,
+                submit=submit,
+                why_not_allowed=program_rule(self._folder, self.store.state),
+                data=OwnDataSets(rows, self.store.state),
+                leaving=Leaving(limits.result_bytes, limits.review),
+                log=lambda text: self._log.info("tasks", note=text),
+            )
+        )
+
+    def _link_changed(self, peer: OrgId, up: bool) -> None:
+        self.engine.link_changed(peer, up)
+
+    def _heard(self, peer: OrgId, heard: TrainingProgress) -> None:
+        with self.supervisor.containing(self.training):
+            self.training.on_heard(peer, heard)
+
+    def _log_fault(self, peer: OrgId, reason: str, left_out: int) -> None:
+        self._log.warning("peer fault", peer=peer, reason=reason, left_out=left_out)
+
+    def _caught(self, first: Statement, second: Statement) -> None:
+        self._log.warning("contradiction", org=first.org, kind=first.kind.name, height=first.height, round=first.round)
+        self.duties.owe(evidence.NAME, "report", Report(first, second))
+
+    def _pass_on(self, card: Card) -> None:
+        """Publish the newer card of a member that cannot connect to do so itself."""
+        self.duties.owe(membership.NAME, "present", Present(card, None))
+
+    def _say_if_unfit(self) -> None:
+        replica = self.engine.replica
+        unfit = replica.why_unfit or replica.why_silent
+        if unfit is not None and unfit != self._unfit:
+            # Silence after a lost vote log usually ends by itself; a wrong version of CEL needs the operator.
+            say = self._log.warning if replica.why_unfit is None else self._log.error
+            say("does not vote", reason=unfit)
+        self._unfit = unfit
+
+    def _committed(self, height: Height, writes: Writes | None) -> None:
+        self._log.debug("block", height=height)
+        self.backend.committed(height)
+        if touches(writes, membership.NAME):
+            self._recheck()
+        self._say_if_unfit()
+        for capability in self.capabilities:
+            with self.supervisor.containing(capability):
+                capability.on_block(height, writes)
+        self.exchange.changed()
+
+    def _recheck(self) -> None:
+        if (epoch := self._members.epoch) != self._epoch:
+            self._epoch = epoch
+            self.transport.recheck()
+
+    def _is_behind(self) -> bool:
+        return self.engine.replica.is_behind(1)
+
+    def _vault(self) -> Vault:
+        """With the data keys of now."""
+        return vault_of(self._folder, self.org, [key for key in self._keys.held if key.name is KeyName.DATA])

@@ -1,0 +1,306 @@
+"""Answers the operator's calls in the daemon: reads the ledger and submits transactions."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from dataclasses import replace
+from typing import Any
+
+import structlog
+
+from node.app.daemon.job_approval import Approvals
+from node.app.daemon.key_reload import Renewal
+from node.app.daemon.queries import read
+from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, read_versions
+from node.app.daemon.status import StatusReader
+from node.app.daemon.transaction_log import subject
+from node.app.daemon.transfers import Transfers
+from node.app.folder.halt import write_halt
+from node.app.folder.settings import Folder
+from node.app.formats.jobfile import shown_recipe
+from node.base.codec import DecodeError, decode, encode
+from node.base.ports import LearnerError, Store
+from node.base.types import Card, Digest, Height, OrgId, Signature
+from node.engine.loop import Engine, SubmissionRefused
+from node.engine.replica import EndSilence, HaltAt
+from node.engine.submitter import Submitter
+from node.engine.training import TrainingEngine
+from node.engine.transfer import TransferEngine
+from node.ledger.contracts.contract import View, view
+from node.ledger.contracts.training import JobState, JobView, awaited, job, newest_jobs, training_round, upgrade_helps
+from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome
+
+log = structlog.get_logger()
+
+APPROVAL_WAIT_S = 60.0
+FOLLOW_QUEUE_MAX = 4_096
+
+
+class Backend:
+    """Implements `OperatorBackend`."""
+
+    def __init__(
+        self,
+        folder: Folder,
+        status: StatusReader,
+        *,
+        org: OrgId,
+        engine: Engine,
+        store: Store,
+        submitter: Submitter,
+        approvals: Approvals,
+        training: TrainingEngine,
+        transfers: TransferEngine,
+        renewal: Renewal,
+    ) -> None:
+        self._folder = folder
+        self._org = org
+        self._status = status
+        self._engine = engine
+        self._store = store
+        self._submitter = submitter
+        self._approvals = approvals
+        self._training = training
+        self._transfers = transfers
+        self._fetching = Transfers(org, store.state, transfers, self.submit)
+        self._renewal = renewal
+        self._followers: set[asyncio.Queue[Height]] = set()
+
+    def committed(self, height: Height) -> None:
+        """Tell followers of a new block. A follower whose queue is full is dropped."""
+        for queue in list(self._followers):
+            try:
+                queue.put_nowait(height)
+            except asyncio.QueueFull:
+                self._followers.discard(queue)
+
+    def status(self) -> dict[str, Any]:
+        """What `lepton status --json` prints."""
+        return self._status.read()
+
+    def jobs(self, job_id: bytes | None) -> list[dict[str, Any]]:
+        """The newest jobs, or the one with this id, then also with recipe, figures, and notes on this member's rows.
+
+        Raises `OperatorRefusal` for an unknown id.
+        """
+        training = view(self._store.state, "training")
+        if job_id is None:
+            # Without recipes: any member may propose large ones, and a few hundred would not fit into the answer.
+            return [self._job_json(found) for found in newest_jobs(training, LISTED_MAX)]
+        found = self._job(training, job_id)
+        more = {
+            "notes": list(self._approvals.notes(found)),
+            "figures": read_figures(training, found, self._training.figures(found.id)),
+            "unused_rounds": read_unused_rounds(training, found, self._org),
+            "recipe": shown_recipe(found.terms.recipe),
+        }
+        return [self._job_json(found) | more]
+
+    def models(self, job_id: bytes) -> list[dict[str, Any]]:
+        """The models of a job's newest training rounds, the oldest first. Raises `OperatorRefusal`."""
+        training = view(self._store.state, "training")
+        found = self._job(training, job_id)
+        versions = read_versions(training, found, self._training.figures(found.id))
+        for version in versions:
+            path = self._training.path_of(found.id, version["training_round"])
+            version["path"] = None if path is None else str(path)
+        return versions
+
+    async def restore_model(self, job_id: bytes, number: int) -> str:
+        """Fetch a training round's model from others if it is not here. Returns its path. Raises `OperatorRefusal`."""
+        found, model = self._version(job_id, number)
+        try:
+            return str(await self._training.restore_model(found, number, model))
+        except (LearnerError, OSError) as error:
+            raise OperatorRefusal(str(error)) from error
+
+    async def remove_model(self, job_id: bytes, number: int) -> str:
+        """Delete a training round's model from this member's folder. Raises `OperatorRefusal`."""
+        found, _ = self._version(job_id, number)
+        if found.active:
+            raise OperatorRefusal("the job still trains, and needs its models; remove them when it has ended")
+        try:
+            return str(await self._training.remove_model(found.id, number))
+        except OSError as error:
+            raise OperatorRefusal(f"the model cannot be deleted: {error}") from error
+
+    def _version(self, job_id: bytes, number: int) -> tuple[JobView, Digest]:
+        training = view(self._store.state, "training")
+        found = self._job(training, job_id)
+        record = training_round(training, found.id, number) if number >= 0 else None
+        if record is None or record.model is None:
+            raise OperatorRefusal(
+                f"the job has no model of training round {number}; to list them: lepton model list JOB"
+            )
+        return found, record.model
+
+    def read(self, topic: str, arguments: dict[str, Any]) -> Any:
+        """Read a topic from the ledger. Raises `OperatorRefusal` for an unknown topic or wrong arguments."""
+        return read(topic, self._store.state, arguments)
+
+    async def submit(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
+        """Sign and send a transaction; with `wait_s`, wait for its block. Raises `OperatorRefusal`."""
+        try:
+            id_ = await self._submitter.submit(contract, method, payload)
+        except SubmissionRefused as refused:
+            raise OperatorRefusal(f"{refused} ({refused.code})") from refused
+        called = log.bind(transaction=id_.hex(), call=f"{contract}.{method}", **subject(contract, method, payload))
+        called.info("transaction submitted")
+        if wait_s is not None:
+            try:
+                async with asyncio.timeout(wait_s):
+                    record = await self._engine.final(id_)
+            except TimeoutError:
+                pass
+            except SubmissionRefused as refused:
+                raise OperatorRefusal(f"{refused} ({refused.code})") from refused
+            else:
+                receipt = record.receipt
+                called.info("transaction final", height=record.height, accepted=receipt.accepted, code=receipt.code)
+                return Outcome(id_, True, record.height, receipt.accepted, receipt.code, receipt.reason)
+        return Outcome(id_, False, 0, False, "", "")
+
+    async def submit_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Outcome]:
+        """Sign and send transactions without waiting for a block. Raises `OperatorRefusal` if none can be signed."""
+        try:
+            found = await self._submitter.submit_many(calls)
+        except SubmissionRefused as refused:
+            raise OperatorRefusal(f"{refused} ({refused.code})") from refused
+        return [
+            Outcome(b"", False, 0, False, one.code, str(one))
+            if isinstance(one, SubmissionRefused)
+            else Outcome(one, False, 0, False, "", "")
+            for one in found
+        ]
+
+    def card(self) -> bytes:
+        """This organisation's newest card on the ledger, in its byte form; empty before its admission."""
+        card = self._renewal.card()
+        return b"" if card is None else encode(card)
+
+    async def take_keys(self, passphrase: str) -> list[str]:
+        """Open new key files in the member's folder and return their names. Raises `OperatorRefusal`."""
+        return await self._renewal.take_keys(passphrase)
+
+    async def present(self, card: bytes, endorsement: bytes) -> Outcome:
+        """Publish a newer card, and wait until its node key is in force. Raises `OperatorRefusal`."""
+        try:
+            decoded = decode(Card, card)
+        except DecodeError as error:
+            raise OperatorRefusal(f"these bytes are not a card: {error}") from error
+        return await self._renewal.present(decoded, Signature(endorsement) if endorsement else None)
+
+    async def approve(
+        self, job_id: bytes, data: str, data_set: str, basis: bytes, accept_range: Sequence[str] = ()
+    ) -> Outcome:
+        """Check the rows against the job, record that it may use them, and approve it. Raises `OperatorRefusal`.
+
+        The rows come from `data`, a file in the member's folder, or from `data_set`, a registered data set
+        (`owner/name`) that `basis` permits to use.
+        """
+        found = self._job(view(self._store.state, "training"), job_id)
+        if found.state is not JobState.PROPOSED:
+            raise OperatorRefusal(f"the job is {found.state.name.lower()}; only a proposed job can be approved")
+        if data_set:
+            prepared = await self._approvals.with_data_set(found, data_set, basis, accept_range)
+        else:
+            prepared = await self._approvals.with_file(found, data, accept_range)
+        outcome = await self.submit("training", "approve", encode(prepared.approve), APPROVAL_WAIT_S)
+        return replace(outcome, notes=prepared.notes)
+
+    async def recover(self) -> dict[str, Any]:
+        """Let a member that lost its vote log vote again, at the operator's risk. Raises `OperatorRefusal`."""
+        replica = self._engine.replica
+        if refusal := replica.recovery_refusal:
+            raise OperatorRefusal(refusal)
+        await self._engine.tell(EndSilence())
+        silence = replica.silence
+        if silence is None or silence.recovered_at is None:
+            raise OperatorRefusal("the chain has moved on meanwhile; check with: lepton status")
+        return {"recovered_at": silence.recovered_at, "votes_from": silence.until}
+
+    async def halt(self, height: int | None) -> dict[str, Any]:
+        """Halt after the block of this height; None ends the halt. Raises `OperatorRefusal`."""
+        replica = self._engine.replica
+        wanted = None if height is None else Height(height)
+        await self._engine.tell(HaltAt(wanted))
+        if replica.halt_at != wanted:
+            raise OperatorRefusal(f"this member is already at height {replica.height}: give a later one than {height}")
+        await asyncio.to_thread(write_halt, self._folder.halt, wanted)
+        return self.halting()
+
+    def halting(self) -> dict[str, Any]:
+        """The height at which this member halts, if any, and whether it has halted."""
+        replica = self._engine.replica
+        return {"halt_at": replica.halt_at, "halted": replica.is_halted, "height": replica.height}
+
+    async def fetch_data(self, data: str, basis: bytes, version: int) -> dict[str, Any]:
+        """Start or continue to fetch a version of another member's data set. Raises `OperatorRefusal`."""
+        return await self._fetching.fetch(data, basis, version)
+
+    async def arrivals(self) -> list[dict[str, Any]]:
+        """Other members' data sets that were fetched, are being fetched, or were stopped."""
+        return await self._transfers.arrivals()
+
+    def restore_data(self, name: str, version: int) -> AsyncGenerator[dict[str, Any], None]:
+        """Restore a version of an own data set from copies; yields the progress. Raises `OperatorRefusal`."""
+        return self._fetching.restore(name, version)
+
+    async def follow(self) -> AsyncIterator[BlockOutcome]:
+        """The receipts of each block from now on."""
+        queue: asyncio.Queue[Height] = asyncio.Queue(FOLLOW_QUEUE_MAX)
+        self._followers.add(queue)
+        try:
+            while queue in self._followers:
+                height = await queue.get()
+                receipts = self._store.chain.receipts(height)
+                assert receipts is not None, "a committed block has receipts"
+                accepted = tuple(receipt.transaction for receipt in receipts if receipt.accepted)
+                yield BlockOutcome(height, accepted, len(receipts) - len(accepted))
+        finally:
+            self._followers.discard(queue)
+
+    def _job(self, training: View, job_id: bytes) -> JobView:
+        found = job(training, Digest(job_id)) if len(job_id) == 32 else None
+        if found is None:
+            raise OperatorRefusal(f"there is no job {job_id.hex()}; to list them: lepton job list")
+        return found
+
+    def _job_json(self, found: JobView) -> dict[str, Any]:
+        current, result, path = found.current, found.result, self._training.result_path(found)
+        return {
+            "id": found.id.hex(),
+            "name": found.name,
+            "purpose": found.terms.purpose,
+            "state": found.state.name.lower(),
+            "reason": found.reason,
+            "proposer": found.proposer,
+            "rounds": found.terms.rounds,
+            "patience": found.patience,
+            "minimum": found.terms.minimum,
+            "deadline_ms": found.terms.progress_deadline_ms,
+            "weight_cap": found.terms.weight_cap_permille / 1000,
+            "participants": list(found.terms.participants),
+            "approved": [approval.org for approval in found.approvals],
+            "rows": {approval.org: approval.rows for approval in found.approvals},
+            "weights": dict(zip(found.terms.participants, found.weights, strict=False)),
+            "training_round": min(found.training_round, found.terms.rounds),
+            "phase": current.phase.name.lower() if current is not None else None,
+            "cohort": list(current.cohort) if current is not None else [],
+            "awaited": list(awaited(current)) if current is not None and found.active else [],
+            "upgrade_helps": current is not None
+            and found.active
+            and upgrade_helps(current, found.terms, found.protocol),
+            "contributors": list(current.candidates) if current is not None else [],
+            "absent": list(found.absent),
+            "left_out": {left.org: left.why for left in found.left_out},
+            "used": {
+                approval.org: [
+                    {"data": used.data, "version": used.version, "basis": used.basis.hex() if used.basis else None}
+                    for used in approval.used
+                ]
+                for approval in found.approvals
+            },
+            "model": None if result is None else result.model.hex(),
+            "model_round": None if result is None else result.training_round,
+            "model_path": None if path is None else str(path),
+        }

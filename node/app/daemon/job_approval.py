@@ -1,0 +1,180 @@
+"""Approvals of training jobs: which rows this member takes part with, checked against the job before it says so."""
+
+import asyncio
+import shlex
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from node.app.daemon.transfers import bases_of
+from node.app.folder.approved_data import ApprovedRows, Chosen, chosen_for, put_by
+from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
+from node.app.folder.settings import Folder
+from node.app.tasks.allowlist import ProgramRefused, Programs
+from node.base.ports import Entropy, Learner, LearnerError, StateReader, Statistics
+from node.base.types import Digest, OrgId, data_owner
+from node.edge.vault import Vault, VaultError, Version
+from node.learning.data.range_errors import require_ranges
+from node.ledger.contracts import sharing
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import Approve, JobView, Used, why_not_used
+from node.ledger.system import head
+from node.operator import OperatorRefusal
+
+_TRAINS = (Operation.TRAIN, None)
+"""An authorisation names no operation: it is for all."""
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedApproval:
+    """An approval to hand in."""
+
+    approve: Approve
+    notes: tuple[str, ...]
+    """What the owner of the rows should hear."""
+
+
+class Approvals:
+    """One member's. Methods raise `OperatorRefusal`."""
+
+    def __init__(
+        self,
+        org: OrgId,
+        folder: Folder,
+        state: StateReader,
+        learner: Learner,
+        rows: ApprovedRows,
+        vault: Callable[[], Vault],
+        entropy: Entropy,
+    ) -> None:
+        self._org = org
+        self._folder = folder
+        self._state = state
+        self._learner = learner
+        self._rows = rows
+        self._vault = vault
+        self._entropy = entropy
+        self._programs = Programs(folder)
+
+    async def with_file(self, job: JobView, data: str, accept_range: Collection[str] = ()) -> PreparedApproval:
+        """Take part with a file of the member's folder."""
+        self._require_first(job)
+        path = self._inside(data)
+        statistics = await self._statistics(job, path, data, accept_range)
+        try:
+            known = await asyncio.to_thread(chosen_for, self._folder.approvals, job.id)
+        except LearnerError as error:
+            raise OperatorRefusal(str(error)) from error
+        # An approval that waits for its block may be given again: both are then the same, and either counts.
+        if isinstance(known, FileCommitment) and known.path == data:
+            salt = known.salt
+        else:
+            salt = self._entropy.bytes(SALT_BYTES)
+        committed = replace(await asyncio.to_thread(commit_file, path, data, salt), notes=statistics.notes)
+        await asyncio.to_thread(put_by, self._folder.approvals, job.id)
+        await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
+        return PreparedApproval(
+            Approve(job.id, committed.commitment, statistics.rows), (*statistics.reading, *statistics.notes)
+        )
+
+    async def with_data_set(
+        self, job: JobView, data: str, basis: bytes, accept_range: Collection[str] = ()
+    ) -> PreparedApproval:
+        """Take part with the newest version of a data set that lies in this member's vault.
+
+        `basis` may be empty: then one is looked for that lets this member train on another's data. Of an own data set
+        that the ledger does not know, it gets the fingerprint alone.
+        """
+        self._require_first(job)
+        registered = {
+            found.commitment: found.number for found in sharing.versions(view(self._state, sharing.NAME), data)
+        }
+        own = data_owner(data) == self._org
+        if not registered and not own:
+            raise OperatorRefusal(f"the ledger has no data set {data}; look with: lepton data list")
+        version = await asyncio.to_thread(self._newest_here, data, registered)
+        asked = Digest(basis) if basis else None
+        used: tuple[Used, ...] = ()
+        if registered:
+            allowed = None if own else self._basis(data, version, asked, job.terms.purpose)
+            used = (Used(data, registered[version.root], allowed),)
+        chosen = Chosen(data, version.number, version.root)
+        try:
+            path = await self._rows.choose(job.id, chosen)
+            statistics = await self._statistics(job, path, data, accept_range)
+            await self._rows.keep(job.id, replace(chosen, notes=statistics.notes))
+        except LearnerError as error:
+            raise OperatorRefusal(str(error)) from error
+        finally:
+            # Others may take long to approve, or never do: until the job starts the rows lie sealed again.
+            await self._rows.release(job.id)
+        return PreparedApproval(
+            Approve(job.id, version.root, statistics.rows, used), (*statistics.reading, *statistics.notes)
+        )
+
+    def notes(self, job: JobView) -> tuple[str, ...]:
+        """What was told of this member's rows when it approved the job; it may matter to whoever uses the model."""
+        approved = next((approval.data for approval in job.approvals if approval.org == self._org), None)
+        if approved is None:
+            return ()
+        try:
+            chosen = chosen_for(self._folder.approvals, job.id, approved)
+        except LearnerError as error:
+            return (str(error),)
+        return () if chosen is None else chosen.notes
+
+    def _require_first(self, job: JobView) -> None:
+        """The ledger refuses a second approval, but what was noted here for it would take the place of the first."""
+        if any(approval.org == self._org for approval in job.approvals):
+            raise OperatorRefusal("you have approved this job already; it starts when all participants have")
+
+    async def _statistics(self, job: JobView, path: Path, shown: str, accept_range: Collection[str]) -> Statistics:
+        try:
+            self._programs.require_allowed(job.terms.recipe, job.id.hex()[:16])
+            found = await self._learner.statistics(job.id, job.terms.recipe, path)
+            require_ranges(found.outside, accept_range)
+        except ProgramRefused as error:
+            raise OperatorRefusal(str(error)) from error
+        except LearnerError as error:
+            raise OperatorRefusal(f"{shown} does not fit the job: {error}") from error
+        return found
+
+    def _newest_here(self, data: str, registered: Mapping[Digest, int]) -> Version:
+        """The vault's record of the newest version that is here and registered, if any is; blocking."""
+        try:
+            records, name = self._vault().records_of(data)
+            here = [version for version in records.versions(name) if not registered or version.root in registered]
+        except VaultError as error:
+            raise OperatorRefusal(str(error)) from error
+        if not here:
+            how = "lepton data add" if data_owner(data) == self._org else f"lepton data fetch {data}"
+            raise OperatorRefusal(f"no version of {data} that the ledger knows lies in this member's vault: {how}")
+        return max(here, key=lambda version: registered.get(version.root, version.number))
+
+    def _basis(self, data: str, version: Version, asked: Digest | None, purpose: str) -> Digest:
+        """What lets this member train on another's data set for this purpose."""
+        received = () if version.received is None else (version.received.basis,)
+        given = (basis.id for basis in bases_of(self._state, self._org, data) if basis.operation in _TRAINS)
+        candidates: list[Digest] = [asked] if asked is not None else [*received, *given]
+        reasons = [self._why_not(Used(data, 1, basis), purpose) for basis in candidates]
+        for basis, why in zip(candidates, reasons, strict=True):
+            if why is None:
+                return basis
+        why = reasons[0] if reasons else "nothing lets this member use it"
+        raise OperatorRefusal(
+            f"{why} Ask its owner: lepton data request {data} --operation train --purpose {shlex.quote(purpose)}"
+        )
+
+    def _why_not(self, used: Used, purpose: str) -> str | None:
+        refusal = why_not_used(self._state, (used,), self._org, purpose, time_ms=head(self._state).time_ms)
+        return None if refusal is None else refusal.reason
+
+    def _inside(self, data: str) -> Path:
+        root = self._folder.root.resolve()
+        path = (root / data).resolve()
+        if not path.is_relative_to(root):
+            raise OperatorRefusal(f"{data} is outside the member's folder; the daemon opens nothing else. Copy it in")
+        if not path.is_file():
+            raise OperatorRefusal(f"there is no file {data} in the member's folder")
+        return path

@@ -1,0 +1,198 @@
+"""Loads new keys into the running member and publishes new cards, without a restart.
+
+The daemon opens the new key files with the passphrase that the operator sends over the member's socket, and does not
+store the passphrase. It loads a key before the card with that key is published, because the key may be needed in the
+same block in which it comes into force.
+"""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Protocol
+
+import structlog
+
+from node.app.common.timestamps import DAY_MS
+from node.base.codec import encode
+from node.base.ports import StateReader, Writes
+from node.base.types import Card, Height, OrgId, PublicKey, Signature
+from node.edge.storage import (
+    FileError,
+    FileSealer,
+    KeyName,
+    MemberKeys,
+    load_member_keys,
+    read_card,
+    write_card,
+)
+from node.edge.transport import TlsKey
+from node.engine.capability import Capability
+from node.ledger.contracts import membership
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.membership import Present
+from node.ledger.signers import key_in_force
+from node.ledger.system import head
+from node.operator import OperatorRefusal, Outcome
+
+TERM_WARNING_MS = 30 * DAY_MS
+"""Status and log warn this long before the TLS certificate's term ends. The card sets the term."""
+WARNING_INTERVAL_S = 24 * 3_600.0
+IN_FORCE_WAIT_S = 60.0
+SUBMIT_WAIT_S = 60.0
+
+log = structlog.get_logger()
+
+Submit = Callable[[str, str, bytes, float | None], Awaitable[Outcome]]
+
+
+class Renewable(Protocol):
+    """A server that uses this member's TLS keys and can switch to new ones."""
+
+    def renew(self, tls: Sequence[TlsKey]) -> None:
+        """Use these keys, newest first, for new connections."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Holders:
+    """The parts that must be given new keys."""
+
+    keys: MemberKeys
+    sealer: FileSealer
+    tls_servers: list[Renewable]
+
+
+class Renewal(Capability):
+    """Renews one member's keys and card."""
+
+    def __init__(
+        self, org: OrgId, root: Path, card_file: Path, holders: Holders, state: StateReader, submit: Submit
+    ) -> None:
+        self._org = org
+        self._root = root
+        self._card_file = card_file
+        self._holders = holders
+        self._state = state
+        self._submit = submit
+        self._membership = view(state, membership.NAME)
+        self._block = asyncio.Event()
+        self._log = log.bind(org=org)
+        self._warned_s: float | None = None
+        self._organisation_key: PublicKey | None = None
+        """The organisation key on the folder's card at the start, or on a card that was published here since."""
+
+    def add_server(self, server: Renewable) -> None:
+        """Also give new TLS keys to this server."""
+        self._holders.tls_servers.append(server)
+
+    def card(self) -> Card | None:
+        """This organisation's newest card on the ledger; None before its admission."""
+        return membership.card_of(self._membership, self._org)
+
+    def on_block(self, height: Height, writes: Writes | None) -> None:
+        """Wake whoever waits for a key, and warn when it is time."""
+        self._block.set()
+        self.warn()
+
+    def warn(self) -> None:
+        """Log the warnings about keys, at most once a day."""
+        now_s = time.monotonic()
+        if self._warned_s is None or now_s - self._warned_s >= WARNING_INTERVAL_S:
+            self._warned_s = now_s
+            for warning in self.warnings():
+                self._log.warning("keys", note=warning)
+
+    def status(self) -> Mapping[str, Any]:
+        """What the operator should do about keys."""
+        return {"warnings": self.warnings()}
+
+    def warnings(self) -> list[str]:
+        """What the operator should do about keys, one sentence each."""
+        card = self.card()
+        if card is None:
+            return []
+        found = [
+            f"the {name} key on the ledger is missing here: restore its file, or run lepton keys rotate {name}"
+            for name in self._holders.keys.lacking(card.body)
+        ]
+        if self._organisation_key not in (None, card.body.organisation_key):
+            found.append(
+                "the organisation key on the ledger has changed: if you did not renew it, the old one was stolen; ask "
+                "the members to suspend this organisation, and then to admit its card with a new key"
+            )
+        left_ms = card.body.tls_until_ms - head(self._state).time_ms
+        if left_ms < 0:
+            found.append(
+                "the TLS certificate's term is over, so only transactions about membership are accepted: "
+                "run lepton keys rotate tls"
+            )
+        elif left_ms < TERM_WARNING_MS:
+            found.append(f"the TLS certificate's term ends in {left_ms // DAY_MS} days: run lepton keys rotate tls")
+        return found
+
+    @property
+    def tls_keys(self) -> list[TlsKey]:
+        """The TLS keys, newest first."""
+        return [TlsKey(secret.key_pem, secret.certificate) for secret in self._holders.keys.tls]
+
+    async def take_keys(self, passphrase: str) -> list[str]:
+        """Open new key files in the member's folder and return their names. Raises `OperatorRefusal`."""
+        holders = self._holders
+        try:
+            more = await asyncio.to_thread(load_member_keys, self._root, passphrase, holders.keys.held)
+        except FileError as error:
+            raise OperatorRefusal(str(error)) from error
+        data_before = holders.keys.data[0]
+        holders.keys.take(more)
+        if holders.keys.data[0] != data_before:
+            holders.sealer.renew(holders.keys.data[0])
+        if any(key.name is KeyName.TLS for key in more):
+            for server in holders.tls_servers:
+                server.renew(self.tls_keys)
+        taken = [f"{key.name.name.lower()} {key.generation}" for key in more]
+        self._log.info("keys taken", keys=taken)
+        return taken
+
+    async def present(self, card: Card, endorsement: Signature | None) -> Outcome:
+        """Publish a card. For this member's own card, wait until its node key is in force. Raises `OperatorRefusal`."""
+        own = card.body.org == self._org
+        if own and (lacking := self._holders.keys.lacking(card.body)):
+            raise OperatorRefusal(
+                f"the daemon has not opened the card's {' and '.join(lacking)} key: run lepton keys take first"
+            )
+        call = encode(Present(card, endorsement))
+        outcome = await self._submit(membership.NAME, "present", call, SUBMIT_WAIT_S)
+        if own and outcome.final and outcome.accepted:
+            try:
+                async with asyncio.timeout(IN_FORCE_WAIT_S):
+                    await self._in_force(card)
+            except TimeoutError as error:
+                raise OperatorRefusal(
+                    "the card is on the ledger, but its node key is not in force yet: check with lepton keys show"
+                ) from error
+            self._organisation_key = card.body.organisation_key
+            await self.keep_card()
+        return outcome
+
+    async def keep_card(self) -> None:
+        """Write the ledger's newest card to `card.json`. Raises `OSError`."""
+        card = self.card()
+        if card is not None:
+            await asyncio.to_thread(self._keep, card)
+
+    def _keep(self, card: Card) -> None:
+        kept = None
+        try:
+            kept = read_card(self._card_file)
+        except FileError as error:
+            self._log.warning("card file", note=f"{error}; it is written again from the ledger")
+        self._organisation_key = self._organisation_key or (kept or card).body.organisation_key
+        if kept is None or kept.body.sequence < card.body.sequence:
+            write_card(self._card_file, card)
+
+    async def _in_force(self, card: Card) -> None:
+        while key_in_force(self._state, self._org) not in (card.body.node_key, None):
+            self._block.clear()
+            await self._block.wait()

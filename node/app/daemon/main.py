@@ -1,0 +1,148 @@
+"""The daemon: the process that runs one member, with signals, logs and the operator's socket."""
+
+import asyncio
+import gc
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+import structlog
+import uvloop
+
+from node.app.daemon.allocator import settle_allocator
+from node.app.daemon.assembly import MemberNode, Wiring
+from node.app.daemon.file_limits import settle_descriptors
+from node.app.daemon.join_port import join_port
+from node.app.daemon.metrics import Metrics
+from node.app.daemon.transaction_log import Journal, overhearing
+from node.app.folder.lock import only_daemon
+from node.app.folder.settings import Folder, Settings, SettingsError
+from node.base.types import Genesis, OrgId, chain_id
+from node.edge.storage import MemberKeys, load_member_keys, read_genesis
+from node.edge.telemetry import SystemClock, configure_logs
+from node.edge.transport import GrpcTransport, Refusal, RefusalKind, TlsKey
+from node.engine.capability import Capability
+from node.ledger.genesis import verify_genesis
+from node.operator import OperatorBackend, OperatorServer
+
+log = structlog.get_logger()
+
+
+SWITCH_INTERVAL_S = 0.001
+"""How long a thread may hold the interpreter's lock. Short, so that hashing in a worker thread does not delay votes."""
+COLLECT_AFTER = (20_000, 20, 20)
+"""Thresholds of the garbage collector. With Python's default of 700 it took more than half of a busy member's time, and
+found little, because nearly all objects are freed by reference counting."""
+
+
+MakeDashboard = Callable[[Folder, Settings, OperatorBackend], Capability]
+
+
+def run_daemon(
+    root: Path, settings: Settings, ask_passphrase: Callable[[], str], dashboard: MakeDashboard, *, log_json: bool
+) -> None:
+    """Run until SIGINT or SIGTERM. Raises `SettingsError`, `FileError`, `OSError`.
+
+    The passphrase is never assigned to a variable, so that it does not stay in memory: it also opens the organisation
+    key, which the daemon must not have.
+    """
+    settle_allocator()
+    settle_descriptors()
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    configure_logs(json=log_json, level=settings.log_level)
+    folder = Folder(root)
+    if not folder.genesis.exists():
+        raise SettingsError(
+            f"{root} belongs to no network yet. Install the network's genesis file: "
+            f"lepton --dir {root} network install GENESIS"
+        )
+    with only_daemon(folder):
+        keys = MemberKeys(load_member_keys(root, ask_passphrase()))
+        genesis = read_genesis(folder.genesis)
+        verify_genesis(genesis)
+        uvloop.run(_run(folder, settings, keys, genesis, dashboard))
+
+
+def grpc_transport(org: OrgId, genesis: Genesis, keys: MemberKeys, listen: str, wiring: Wiring) -> GrpcTransport:
+    """The transport of a member that listens on `listen`."""
+
+    def refused(refusal: Refusal) -> None:
+        if refusal.kind is RefusalKind.BROKE_PROTOCOL and refusal.holder is not None:
+            wiring.on_broke(refusal.holder, refusal.reason)
+
+    return GrpcTransport(
+        org=org,
+        chain=chain_id(genesis.body),
+        tls=[TlsKey(secret.key_pem, secret.certificate) for secret in keys.tls],
+        members=wiring.members,
+        on_message=wiring.on_message,
+        on_link=wiring.on_link,
+        bulk_server=wiring.bulk_server,
+        on_refused=refused,
+        listen=listen,
+    )
+
+
+async def _run(
+    folder: Folder, settings: Settings, keys: MemberKeys, genesis: Genesis, dashboard: MakeDashboard
+) -> None:
+    org = settings.org_id
+
+    def transport(wiring: Wiring) -> GrpcTransport:
+        if settings.log_level == "debug":
+            wiring = replace(wiring, on_message=overhearing(org, wiring.on_message))
+        return grpc_transport(org, genesis, keys, settings.listen, wiring)
+
+    node = MemberNode(
+        folder,
+        settings,
+        keys,
+        genesis,
+        transport,
+        SystemClock(),
+    )
+    await node.open()
+    if settings.log_level == "debug":
+        node.capabilities.append(Journal(org, node.store.chain))
+    if settings.metrics.listen is not None:
+        node.capabilities.append(Metrics(settings.metrics.listen, folder, node.store.chain, node.backend))
+    node.capabilities.append(dashboard(folder, settings, node.backend))
+    # These objects live as long as the daemon, so the garbage collector can skip them.
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(*COLLECT_AFTER)
+    try:
+        operator = OperatorServer(node.backend, folder.root)
+        await operator.start()
+        try:
+            height = node.engine.replica.height
+            log.info("running", org=org, chain=node.chain.hex(), height=height, listen=settings.listen)
+            async with join_port(node, folder, settings, genesis.body):
+                await _until_told(node)
+        finally:
+            await operator.close()
+    finally:
+        await node.close()
+    log.info("stopped", org=org)
+
+
+async def _until_told(node: MemberNode) -> None:
+    """Run the member until a signal arrives or its disk fails."""
+    work = asyncio.ensure_future(node.run())
+    for number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(number, work.cancel)
+    try:
+        with suppress(asyncio.CancelledError):
+            await work
+    except ExceptionGroup as group:
+        # Not `except*`: before Python 3.11.4, as in Debian 12, it puts what is raised here into a group again.
+        if group.split(OSError)[1] is not None:
+            raise
+        error: BaseException = group
+        while isinstance(error, BaseExceptionGroup):
+            # Parts with their own task groups raise nested groups.
+            error = error.exceptions[0]
+        raise error from group

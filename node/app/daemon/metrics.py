@@ -1,0 +1,155 @@
+"""Serves `/metrics` for Prometheus: the member's status, and counts of what came to the ledger since its start.
+
+Every metric exists from the start: a peer that is not connected is 0, and not missing. docs/monitoring.md explains
+each metric.
+"""
+
+import asyncio
+import shutil
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from prometheus_client import CollectorRegistry, ProcessCollector, start_http_server
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from node.app.daemon.handlers import Backend
+from node.app.folder.settings import Folder
+from node.base.codec import decode
+from node.base.ports import ChainReader, Writes
+from node.base.types import Card, Height, final_votes
+from node.engine.capability import Capability
+from node.ledger.contracts.training import JobEvent
+
+READ_TIMEOUT_S = 10.0
+
+Samples = Iterable[tuple[tuple[str, ...], float]]
+"""(the labels' values, the metric's value)."""
+
+
+class Metrics(Capability):
+    """Counts what blocks bring, and answers Prometheus on an address of its own."""
+
+    def __init__(self, listen: str, folder: Folder, chain: ChainReader, backend: Backend) -> None:
+        """`listen` is `host:port`."""
+        self._listen = listen
+        self._folder = folder
+        self._chain = chain
+        self._backend = backend
+        self._counts: Counter[str] = Counter()
+
+    async def run(self) -> None:
+        """Answer until cancelled. Raises `OSError` if the address cannot be listened on."""
+        loop = asyncio.get_running_loop()
+        registry = CollectorRegistry()
+        registry.register(_Reader(lambda: asyncio.run_coroutine_threadsafe(self._read(), loop).result(READ_TIMEOUT_S)))
+        ProcessCollector(registry=registry)
+        host, _, port = self._listen.rpartition(":")
+        try:
+            server, _ = start_http_server(int(port), host.strip("[]"), registry)
+        except OSError as error:
+            raise OSError(f"cannot serve metrics on {self._listen}, as node.toml says: {error}") from error
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.to_thread(server.shutdown)
+            server.server_close()
+
+    def on_block(self, height: Height, writes: Writes | None) -> None:
+        """Count the rounds that the block took, its transactions and events."""
+        header, receipts = self._chain.certified_header(height), self._chain.receipts(height)
+        if header is None or receipts is None:
+            return
+        self._counts["round_changes"] += final_votes(header.certificate)[1]
+        for receipt in receipts:
+            self._counts["accepted" if receipt.accepted else "refused"] += 1
+            for event in receipt.events:
+                match event.contract, event.name:
+                    case "training", "closed":
+                        # Round 0 prepares the job.
+                        self._counts["training_rounds"] += decode(JobEvent, event.body).training_round > 0
+                    case "access", "fetched":
+                        self._counts["fetches"] += 1
+
+    async def _read(self) -> list[Metric]:
+        """All metrics of the member. Runs on the daemon's loop, because the status is read there."""
+        status = self._backend.status()
+        job, card = status["job"], self._backend.card()
+        awaited = [] if job is None else self._backend.jobs(bytes.fromhex(job))[0]["awaited"]
+        certificate_until_ms = decode(Card, card).body.tls_until_ms if card else 0
+        return [
+            *_ledger(status, self._counts),
+            *_peers(status["peers"]),
+            *_training(status, self._counts, awaited),
+            _gauge("certificate_expiry_timestamp_seconds", "End of the TLS certificate", certificate_until_ms / 1000),
+            _gauge("disk_free_bytes", "Free space in the member's folder", shutil.disk_usage(self._folder.root).free),
+            _gauge("ledger_bytes", "Size of the ledger's database", self._folder.ledger.stat().st_size),
+        ]
+
+
+class _Reader(Collector):
+    """Reads the metrics anew for each scrape."""
+
+    def __init__(self, read: Callable[[], list[Metric]]) -> None:
+        self._read = read
+
+    def describe(self) -> list[Metric]:
+        """Nothing; otherwise the registry would read the metrics when this is registered."""
+        return []
+
+    def collect(self) -> list[Metric]:
+        """All metrics of the member."""
+        return self._read()
+
+
+def _ledger(status: dict[str, Any], counts: Counter[str]) -> Iterator[Metric]:
+    votes = not (status["silent_because"] or status["unfit_because"] or status["halted"])
+    outcomes = [((outcome,), counts[outcome]) for outcome in ("accepted", "refused")]
+    yield _gauge("height", "Height of the newest block", status["height"])
+    yield _gauge("last_block_timestamp_seconds", "When the newest block was made", status["head_time_ms"] / 1000)
+    yield _gauge("votes", "1 while this member votes on blocks", votes)
+    yield _gauge("quorum", "How many members must agree on a block", (status["agreement"] or {}).get("quorum", 0))
+    yield _counter("round_changes", "Rounds that ended without a block", [((), counts["round_changes"])])
+    yield _gauge("transactions_waiting", "Transactions that wait for a block", status["pending"])
+    yield _counter("transactions", "Transactions in blocks, by outcome", outcomes, "outcome")
+
+
+def _peers(peers: list[dict[str, Any]]) -> Iterator[Metric]:
+    linked = [((peer["org"],), peer["connected"]) for peer in peers]
+    heights = [((peer["org"],), peer["height"] or 0) for peer in peers]
+    faults = [((peer["org"],), (peer["conduct"] or {}).get("faults", 0)) for peer in peers]
+    traffic = [
+        ((peer["org"], purpose, direction), peer.get("traffic", {}).get(f"{purpose}_{direction}", 0))
+        for peer in peers
+        for purpose in ("control", "bulk")
+        for direction in ("sent", "received")
+    ]
+    yield _gauge("peer_linked", "1 while the peer is connected", linked, "peer")
+    yield _gauge("peer_height", "Height that the peer last told; 0 for none", heights, "peer")
+    yield _counter("peer_faults", "Faults of the peer", faults, "peer")
+    yield _counter("peer_bytes", "Bytes exchanged with the peer", traffic, "peer", "purpose", "direction")
+
+
+def _training(status: dict[str, Any], counts: Counter[str], awaited: list[str]) -> Iterator[Metric]:
+    orgs = [status["org"], *(peer["org"] for peer in status["peers"])]
+    waits = [((org,), org in awaited) for org in orgs]
+    yield _gauge("training", "1 while this member takes part in a job that trains", status["job"] is not None)
+    yield _gauge("training_awaited", "1 while the training round waits for this organisation", waits, "org")
+    yield _counter("training_rounds", "Finished training rounds of all jobs", [((), counts["training_rounds"])])
+    yield _counter("fetches", "Data sets that members fetched from each other", [((), counts["fetches"])])
+
+
+def _gauge(name: str, meaning: str, value: float | Samples, *labels: str) -> Metric:
+    family = GaugeMetricFamily(f"lepton_{name}", meaning, labels=labels)
+    for values, number in [((), value)] if isinstance(value, int | float) else value:
+        family.add_metric(values, number)
+    return family
+
+
+def _counter(name: str, meaning: str, samples: Samples, *labels: str) -> Metric:
+    """Its name gets the ending `_total`."""
+    family = CounterMetricFamily(f"lepton_{name}", meaning, labels=labels)
+    for values, number in samples:
+        family.add_metric(values, number)
+    return family

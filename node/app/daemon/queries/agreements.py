@@ -1,0 +1,51 @@
+"""Reads agreements: their terms, who signed them, and whether they are in force now."""
+
+from typing import Any
+
+from node.app.common.timestamps import iso, now_ms
+from node.app.daemon.queries.ids import only_one
+from node.base.ports import StateReader
+from node.base.types import Digest
+from node.ledger.contracts import agreements
+from node.ledger.contracts.agreements import Agreement, why_not_in_force
+from node.ledger.contracts.contract import view
+from node.operator import LISTED_MAX
+
+IN_FORCE = "in force"
+
+
+def read_agreements(state: StateReader, agreement: str = "") -> list[dict[str, Any]]:
+    """The newest `LISTED_MAX` agreements, newest first, or the only one whose id begins with `agreement`.
+
+    Raises `OperatorRefusal` if there is none or several.
+    """
+    now, entries = now_ms(state), view(state, agreements.NAME)
+    if agreement:
+        ids = [only_one(state, "agreement", agreement, "lepton agreement list")]
+    else:
+        ids = [Digest(bytes.fromhex(id_)) for id_ in entries.listed("all", LISTED_MAX)]
+    found = ((id_, agreements.agreement(entries, id_)) for id_ in ids)
+    return [_agreement(id_, one, now) for id_, one in found if one is not None]
+
+
+def _agreement(id_: Digest, found: Agreement, now: int) -> dict[str, Any]:
+    terms, withdrawn = found.terms, found.withdrawn
+    refusal = why_not_in_force(found, time_ms=now)
+    return {
+        "id": id_.hex(),
+        "title": terms.title,
+        "state": IN_FORCE if refusal is None else refusal.code.replace("-", " "),
+        "parties": list(terms.parties),
+        "drafter": found.drafter,
+        "signed": [{"org": signature.org, "at": iso(signature.time_ms)} for signature in found.signed],
+        "missing": list(found.missing),
+        "data": list(terms.data),
+        "purposes": list(terms.purposes),
+        "operations": [operation.name.lower() for operation in terms.operations],
+        "expires": iso(terms.expires_ms),
+        "expires_ms": terms.expires_ms,
+        "conditions": terms.conditions,
+        "withdrawn": None
+        if withdrawn is None
+        else {"org": withdrawn.org, "why": withdrawn.why, "at": iso(withdrawn.time_ms)},
+    }

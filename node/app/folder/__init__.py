@@ -1,0 +1,1 @@
+"""A member's folder: its settings, creation, lock, vault and approved data."""

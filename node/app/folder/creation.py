@@ -1,0 +1,212 @@
+"""Creates members' folders and the genesis file of a network."""
+
+import tempfile
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from node.app.common.timestamps import DAY_MS
+from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, write_settings
+from node.base.types import Card, Digest, Genesis, OrgId, Parameters, chain_id, is_org_id
+from node.edge.storage import (
+    PRIVATE_MODE,
+    PUBLIC_MODE,
+    FileVoteLog,
+    GenesisDraft,
+    SqliteReader,
+    create_keys,
+    draft_genesis,
+    load_organisation_key,
+    make_private_folder,
+    read_card,
+    read_genesis,
+    read_passphrase,
+    sign_genesis,
+    write_atomically,
+    write_card,
+    write_genesis_draft,
+)
+from node.ledger.genesis import verify_genesis
+
+PEERS_MAX = 1_024
+"""The most cards of peers that are read from a member's folder."""
+
+TLS_DAYS = 730
+"""How long a new TLS certificate is valid, by block time."""
+
+
+def create_member(
+    root: Path,
+    org: str,
+    *,
+    listen: str,
+    addresses: Sequence[str],
+    passphrase_file: Path | None,
+    prompt: Callable[[], str] | None,
+    tls_days: int = TLS_DAYS,
+) -> Card:
+    """Create a member's folder with settings, keys and card. Raises `SettingsError`, `FileError`, `OSError`.
+
+    If the port in `listen` is 0, the system chooses one, which is then written to the settings. Without `addresses`,
+    the card names `listen`. An empty vote log is created, which records that these keys have signed nothing yet.
+    """
+    if not is_org_id(org):
+        raise SettingsError(f"{org!r} cannot name an organisation: use 1 to 63 characters of a-z, 0-9, '-' and '_'")
+    folder = Folder(root)
+    if folder.settings.exists():
+        raise SettingsError(f"{root} is already a member's folder; choose another, or delete it to start over")
+    host, _, port = listen.rpartition(":")
+    if not host or not port.isdigit():
+        raise SettingsError(f"{listen!r} is not host:port, as in 0.0.0.0:7400")
+    if port == "0":
+        # Imported here because it loads gRPC, which would slow down every command.
+        from node.edge.transport import free_port
+
+        listen = f"{host}:{free_port()}"
+    passphrase = read_passphrase(passphrase_file, prompt)
+    make_private_folder(root)
+    try:
+        until_ms = time.time_ns() // 1_000_000 + tls_days * DAY_MS
+        card = create_keys(root, OrgId(org), tuple(addresses) or (listen,), passphrase, until_ms)
+    except ValueError as error:
+        raise SettingsError(str(error)) from error
+    write_card(folder.card, card)
+    write_atomically(folder.votes, b"", mode=PRIVATE_MODE)
+    write_settings(root, Settings(org=org, listen=listen, passphrase_file=_kept(root, passphrase_file)))
+    return card
+
+
+def _kept(root: Path, passphrase_file: Path | None) -> str | None:
+    if passphrase_file is None:
+        return None
+    resolved = passphrase_file.resolve()
+    return str(resolved.relative_to(root.resolve())) if resolved.is_relative_to(root.resolve()) else str(resolved)
+
+
+def member_passphrase(root: Path, settings: Settings, prompt: Callable[[], str] | None) -> str:
+    """The passphrase of the member's keys, from the file in the settings, a systemd credential, or the prompt."""
+    file = root / settings.passphrase_file if settings.passphrase_file else None
+    return read_passphrase(file, prompt)
+
+
+def draft_network(name: str, cards: Sequence[Path], out: Path, parameters: Parameters) -> GenesisDraft:
+    """Write an unsigned genesis file for the founders with these cards. Raises `FileError`, `SettingsError`."""
+    if out.exists():
+        raise SettingsError(f"{out} already exists, and signatures in it would be lost; name another file with --out")
+    body = draft_genesis(name, time.time_ns() // 1_000_000, [read_card(card) for card in cards], parameters)
+    write_genesis_draft(out, body)
+    return GenesisDraft(body, {})
+
+
+def sign_network(root: Path, genesis: Path, prompt: Callable[[], str] | None) -> GenesisDraft:
+    """Add this organisation's signature to the genesis file. Raises `FileError`, `SettingsError`."""
+    settings = read_settings(root)
+    card = read_card(Folder(root).card)
+    passphrase = member_passphrase(root, settings, prompt)
+    organisation = load_organisation_key(root, passphrase, card.body.organisation_key)
+    return sign_genesis(genesis, settings.org_id, organisation)
+
+
+def install_network(root: Path, genesis_file: Path) -> tuple[Genesis, Digest, bool]:
+    """Copy the signed genesis into the member's folder and start its vote log.
+
+    Returns the genesis, the chain's id, and whether this organisation is a founder. The daemon of any other
+    organisation connects to the founders until they admit its card.
+
+    If the vote log that was created with the keys is missing, the keys come from a backup and may have signed votes
+    that nobody remembers. Then no log is started, so that the daemon does not vote until it cannot contradict them. If
+    the folder already has this network's chain, only the missing genesis file is restored.
+    Raises `FileError`, `SettingsError`.
+    """
+    settings = read_settings(root)
+    folder = Folder(root)
+    genesis = read_genesis(genesis_file)
+    verify_genesis(genesis)
+    mine = next((card for card in genesis.body.cards if card.body.org == settings.org_id), None)
+    card = read_card(folder.card)
+    # A later card may have a new organisation key. The members decide whether it is valid, not the genesis file.
+    is_later = mine is not None and card.body.sequence > mine.body.sequence
+    if mine is not None and mine.body.organisation_key != card.body.organisation_key and not is_later:
+        raise SettingsError(
+            f"{genesis_file} has another organisation with the name {settings.org}: ask the founders to draft it again "
+            f"with {folder.card}, or join under another name"
+        )
+    has_votes = folder.votes.exists() and folder.votes.stat().st_size > 0
+    chain = chain_id(genesis.body)
+    has_lost_it = folder.ledger.exists() and not folder.genesis.exists() and _chain_of(folder.ledger) == chain
+    if (has_votes or folder.genesis.exists() or folder.ledger.exists()) and not has_lost_it:
+        raise SettingsError(f"{root} already belongs to a network; use another folder for another network")
+    begun = folder.votes.with_name("votes.begun")
+    begun.unlink(missing_ok=True)
+    if folder.votes.exists() and not has_lost_it:
+        FileVoteLog.create(begun, chain)
+    # If the disk is full, this or an earlier write fails, and the command can be repeated.
+    write_atomically(folder.genesis, genesis_file.read_bytes(), mode=PUBLIC_MODE)
+    if begun.exists():
+        begun.rename(folder.votes)
+    return genesis, chain, mine is not None
+
+
+def found_alone(root: Path, name: str, parameters: Parameters, prompt: Callable[[], str] | None) -> Genesis:
+    """Found a network of this organisation alone.
+
+    Raises the same errors as `sign_network` and `install_network`.
+    """
+    with tempfile.TemporaryDirectory(dir=root) as place:
+        draft = Path(place, "genesis.json")
+        draft_network(name, [Folder(root).card], draft, parameters)
+        sign_network(root, draft, prompt)
+        return install_network(root, draft)[0]
+
+
+def open_join_port(root: Path) -> str:
+    """Where others can ask to join, host:port. If the settings name no such port, one is written into them.
+
+    The daemon opens it within seconds, or when it starts. Raises `SettingsError`, `OSError`.
+    """
+    settings, file = read_settings(root), Folder(root).settings
+    if settings.join_listen is not None:
+        return settings.join_listen
+    # Imported here because it loads gRPC, which would slow down every command.
+    from node.edge.transport import free_port
+
+    listen = f"{settings.listen.rpartition(':')[0]}:{free_port()}"
+    # At the top, because a line after the first table would belong to that.
+    write_atomically(file, f'join_listen = "{listen}"\n'.encode() + file.read_bytes(), mode=PUBLIC_MODE)
+    return listen
+
+
+def _chain_of(ledger: Path) -> bytes:
+    reader = SqliteReader(ledger)
+    try:
+        return reader.chain_id()
+    finally:
+        reader.close()
+
+
+def keep_peers(root: Path, files: Sequence[Path]) -> None:
+    """Store newer cards of peers after checking them. Raises `FileError`, `OSError`."""
+    keep_cards(root, [read_card(file) for file in files])
+
+
+def keep_cards(root: Path, cards: Sequence[Card]) -> None:
+    """Store newer cards of peers that were checked. Raises `FileError`, `OSError`.
+
+    A stored card with another organisation key is always replaced, because it may be from somebody who used the name.
+    """
+    place = Folder(root).peers
+    if cards:
+        make_private_folder(place)
+    for card in cards:
+        path = place / f"{card.body.org}.json"
+        kept = read_card(path).body if path.exists() else None
+        is_same = kept is not None and kept.organisation_key == card.body.organisation_key
+        if kept is None or not is_same or kept.sequence < card.body.sequence:
+            write_card(path, card)
+
+
+def kept_peers(root: Path) -> dict[OrgId, Card]:
+    """The peers' cards that the operator has stored. Raises `FileError`."""
+    place = Folder(root).peers
+    found = sorted(place.glob("*.json"))[:PEERS_MAX] if place.exists() else []
+    return {card.body.org: card for card in map(read_card, found)}

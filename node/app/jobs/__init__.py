@@ -1,0 +1,1 @@
+"""Drafts, proposes and continues training jobs."""

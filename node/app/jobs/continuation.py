@@ -1,0 +1,56 @@
+"""Makes a new job out of one that ended: it begins with that one's model, its scaling and its schedule."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from node.app.folder.settings import Folder
+from node.base.errors import ExplainedError
+from node.base.types import Digest, OrgId
+from node.edge.storage import PUBLIC_MODE, make_private_folder, write_atomically
+from node.engine.training.files import start_path
+from node.learning.spec.modelfile import start_of
+from node.learning.spec.recipe import Program, Recipe, Start, canonical_json, parse_recipe
+from node.ledger.contracts.training import JobTerms
+
+
+class NotToContinue(ExplainedError):
+    """A job that no other one can go on from; the text says why."""
+
+
+def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> JobTerms:
+    """The terms of a job that goes on from the result of `job`, which is described as `lepton job show` does.
+
+    The others fetch the model from this member. Raises `NotToContinue`, `LearnerError`, `OSError`.
+    """
+    if job["model"] is None:
+        raise NotToContinue("the job has no model yet")
+    if job["model_path"] is None:
+        raise NotToContinue(f"its model is not here: lepton model restore {job['id'][:16]}")
+    file = Path(job["model_path"]).read_bytes()
+    start = start_of(file)
+    path = start_path(folder.models, Digest(bytes.fromhex(start.sha256)))
+    make_private_folder(path.parent)
+    write_atomically(path, file, mode=PUBLIC_MODE)
+    recipe = parse_recipe(canonical_json(job["recipe"]))
+    start = _start_after(recipe, start, job["model_round"])
+    return JobTerms(
+        name=job["name"],
+        purpose=job["purpose"],
+        participants=tuple(OrgId(org) for org in job["participants"]),
+        rounds=rounds or job["rounds"],
+        minimum=job["minimum"],
+        recipe=canonical_json(recipe.model_copy(update={"start": start}).model_dump()),
+        progress_deadline_ms=job["deadline_ms"],
+        weight_cap_permille=round(1000 * job["weight_cap"]),
+    )
+
+
+def _start_after(recipe: Recipe, model: Start, model_round: int) -> Start:
+    """The start of a job that continues `recipe` from its model of this round."""
+    if not isinstance(recipe.model, Program) and recipe.training.learning_rate_decay == 1:
+        # Without a schedule or a program, members on an earlier release can take part too.
+        return Start(sha256=model.sha256, values=model.values)
+    if recipe.start is None:
+        return model.model_copy(update={"rounds": model_round})
+    return model.model_copy(update={"frozen": recipe.start.frozen, "rounds": recipe.start.rounds + model_round})

@@ -1,0 +1,35 @@
+"""What a proposer adds to a job that carries a program: the parameters that training begins with. Loads torch."""
+
+from dataclasses import replace
+from pathlib import Path
+
+from node.app.folder.settings import Folder
+from node.app.tasks.allowlist import Programs, own_learner
+from node.base.types import Digest
+from node.edge.storage import PUBLIC_MODE, make_private_folder, write_atomically
+from node.engine.training.files import start_path
+from node.learning.spec.modelfile import start_of
+from node.learning.spec.recipe import canonical_json, parse_recipe, program_in
+from node.learning.worker import one_shot
+from node.ledger.contracts.training import JobTerms
+
+
+def ready_to_propose(terms: JobTerms, folder: Folder, beside: Path | None = None) -> JobTerms:
+    """The terms with a program's first parameters, drawn here; whoever proposes a program also allows it.
+
+    `beside` is where its further files may lie. Blocking. Raises `LearnerError`, `OSError`.
+    """
+    program = program_in(terms.recipe)
+    if program is None:
+        return terms
+    if not Programs(folder).is_allowed(program):
+        Programs(folder).allow(program)
+    recipe = parse_recipe(terms.recipe)
+    if recipe.start is not None:
+        return terms
+    file = one_shot.first_parameters(own_learner(folder.root, beside), terms.recipe)
+    start = start_of(file)
+    path = start_path(folder.models, Digest(bytes.fromhex(start.sha256)))
+    make_private_folder(path.parent)
+    write_atomically(path, file, mode=PUBLIC_MODE)
+    return replace(terms, recipe=canonical_json(recipe.model_copy(update={"start": start}).model_dump()))

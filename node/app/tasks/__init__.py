@@ -1,0 +1,1 @@
+"""Task files, built-in task programs, and the policy for which programs a member runs."""

@@ -1,0 +1,114 @@
+"""Programs that jobs carry: which ones this member runs, and how."""
+
+import hashlib
+import os
+from collections.abc import Sequence
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+from node.app.folder.settings import Folder, Settings, read_settings
+from node.app.tasks.builtin import TASK_PROGRAMS
+from node.base.errors import ExplainedError
+from node.base.machine import usable_cores
+from node.base.types import OrgId
+from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
+from node.learning.program.catalog import is_shipped
+from node.learning.spec.recipe import Program, program_in
+from node.learning.worker.learner import ProcessLearner
+
+
+class ProgramRefused(ExplainedError):
+    """A program that this member's operator has not allowed; the text says how."""
+
+
+class Programs:
+    """Those of one member. Methods raise `OSError`."""
+
+    def __init__(self, folder: Folder) -> None:
+        self._folder = folder.programs
+
+    def allow(self, program: Program) -> None:
+        """Let this member run the program from now on, in any job."""
+        make_private_folder(self._folder)
+        write_atomically(self._path(program.digest), program.source.encode(), mode=PRIVATE_MODE)
+
+    def allowed(self) -> list[Path]:
+        """The sources of all allowed programs, the newest first."""
+        return sorted(self._folder.glob("*.py"), key=lambda path: path.stat().st_mtime, reverse=True)
+
+    def forbid(self, digest: str) -> None:
+        """Withdraw an approval; for a built-in program, that of every version."""
+        if self._path(digest).exists():
+            digest = _lf_digest(self._path(digest))
+        for path in [*map(self._path, _versions(digest)), *self._with_other_line_endings(digest)]:
+            path.unlink(missing_ok=True)
+
+    def is_allowed(self, program: Program) -> bool:
+        """Whether this member runs it: the operator allowed it, or it came with Lepton."""
+        return is_shipped(program) or self.is_digest_allowed(program.digest)
+
+    def is_digest_allowed(self, digest: str) -> bool:
+        """Whether the operator allowed the program with this SHA-256; for a built-in program, any version."""
+        is_stored = any(self._path(version).exists() for version in _versions(digest))
+        return is_stored or bool(self._with_other_line_endings(digest))
+
+    def require_allowed(self, recipe: bytes, job: str) -> None:
+        """Raises `ProgramRefused` for a recipe with a program that its operator has not allowed."""
+        program = program_in(recipe)
+        if program is None or self.is_allowed(program):
+            return
+        raise ProgramRefused(
+            f"the job brings a program that this member does not run yet; read it with lepton program show {job}, then "
+            f"allow it with lepton program allow {job}"
+        )
+
+    def _with_other_line_endings(self, digest: str) -> list[Path]:
+        """Earlier releases stored a task's program under the digest of its CRLF form."""
+        return [path for path in self._folder.glob("*.py") if path.stem != digest == _lf_digest(path)]
+
+    def _path(self, digest: str) -> Path:
+        return self._folder / f"{digest}.py"
+
+
+@lru_cache(maxsize=1024)
+def _lf_digest(path: Path) -> str:
+    """The SHA-256 of a stored source with LF line endings. Files are named by their content, so it never changes."""
+    return hashlib.sha256(path.read_text("utf-8").encode()).hexdigest()
+
+
+def _versions(digest: str) -> Sequence[str]:
+    """The digests that stand for the same program."""
+    name = TASK_PROGRAMS.name_of(digest)
+    return [digest] if name is None else TASK_PROGRAMS.digests[name]
+
+
+def learner_of(folder: Folder, settings: Settings, split_key: bytes) -> ProcessLearner:
+    """What trains for a member, as its settings say; it runs only programs that the operator allowed."""
+    return _learner(folder, settings, settings.learning.files, split_key=split_key, allows=Programs(folder).is_allowed)
+
+
+def _learner(folder: Folder, settings: Settings, files: str | None, **options: Any) -> ProcessLearner:
+    wanted = settings.learning
+    return ProcessLearner(
+        settings.org_id,
+        **options,
+        memory_mb=wanted.memory_mb,
+        files=None if files is None else folder.root / files,
+        unconfined=wanted.unconfined,
+        device=wanted.device,
+        threads=wanted.threads or int(os.environ.get("OMP_NUM_THREADS") or usable_cores()),
+    )
+
+
+def own_learner(root: Path, beside: Path | None = None) -> ProcessLearner:
+    """What runs programs for a command: as the member's settings say, if `root` is a member's folder.
+
+    `beside` is where a program's further files lie if the settings name no folder. Raises `SettingsError`.
+    """
+    folder = Folder(root)
+    if not folder.settings.exists():
+        return ProcessLearner(OrgId("here"), files=beside)
+    settings = read_settings(root)
+    files = settings.learning.files
+    return _learner(folder, settings, str(beside.resolve()) if files is None and beside is not None else files)

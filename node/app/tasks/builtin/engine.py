@@ -1,0 +1,34 @@
+"""Replaces earlier versions of built-in task programs with the current ones, before any engine sees them."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from node.app.tasks.builtin import program_to_run
+from node.base.work import ItemResult, Resources, WorkEngine, WorkRange
+
+
+class CurrentBuiltins:
+    """Implements `WorkEngine` around a local or Dask engine."""
+
+    def __init__(self, engine: WorkEngine) -> None:
+        self._engine = engine
+
+    async def run(self, work: WorkRange, on_result: Callable[[ItemResult], None]) -> None:
+        """See `WorkEngine`."""
+        await self._engine.run(replace(work, program=program_to_run(work.program)), on_result)
+
+    async def capacity(self) -> Resources:
+        """See `WorkEngine`."""
+        return await self._engine.capacity()
+
+    def processes(self) -> Sequence[tuple[str, int]]:
+        """See `WorkEngine`."""
+        return self._engine.processes()
+
+    async def vacate(self, pool: str) -> None:
+        """See `WorkEngine`."""
+        await self._engine.vacate(pool)
+
+    async def close(self) -> None:
+        """See `WorkEngine`."""
+        await self._engine.close()

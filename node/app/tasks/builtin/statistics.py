@@ -1,0 +1,155 @@
+"""Statistics over several organisations' data: counts, means, quantiles, histograms and missing values.
+
+    program = "statistics"
+    data = ["cleveland/patients", "budapest/patients"]
+    config = { columns = ["age", "sex"] }       # default: all
+
+Rows stay where they are. A member tells how many rows lie in each bin of a column, in steps of five, and no bin has
+fewer. Means and quantiles are computed from the bins of all members; infinities are counted apart.
+"""
+
+import math
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from node.app.tasks.builtin.inputs import COUNT_STEP, table_in, told
+from node.tables import file_source, open_rows, plain, with_types
+
+FINEST = 256
+"""No bin is narrower than this part of the range in which nine tenths of a member's rows lie."""
+HISTOGRAM_BINS = 20
+CATEGORIES_MAX = 100
+QUANTILES = (0.05, 0.25, 0.5, 0.75, 0.95)
+VALUE_MAX = 1e290
+"""Larger magnitudes count as this, so that sums over all rows don't overflow."""
+NUMBER = r"^[+-]?(inf|infinity|(0|[1-9][0-9]*)([.][0-9]*)?(e[+-]?[0-9]+)?)$"
+
+
+def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
+    """What one member tells of its rows."""
+    rows = open_rows(file_source(table_in(data, config)), columns=config.get("columns", ()), only="columns" in config)
+    table = with_types(pa.Table.from_batches([batch.cells for batch in rows.batches]), rows.types)
+    return {"rows": told(len(table)), "columns": {name: _column(table[name]) for name in table.column_names}}
+
+
+def combine(results: list[dict[str, Any]], config: dict[str, Any]) -> dict[str, Any]:
+    """The same of all members together."""
+    names = dict.fromkeys(name for result in results for name in result["columns"])
+    columns = {
+        name: _together([_scaled(result["columns"].get(name, {}), result["rows"]) for result in results])
+        for name in names
+    }
+    for name, column in columns.items():
+        rows = sum(result["rows"] for result in results if name in result["columns"])
+        column["missing_rate"] = column["missing"] / rows if rows else None
+    return {"members": len(results), "rows": sum(result["rows"] for result in results), "columns": columns}
+
+
+def _column(cells: Any) -> dict[str, Any]:
+    cells = plain(cells.combine_chunks())
+    summary: dict[str, Any] = {"missing": told(cells.null_count)}
+    cells = cells.drop_null()
+    if pa.types.is_string(cells.type) or pa.types.is_boolean(cells.type):
+        summary["categories"] = _categories(cells)
+    if _is_numeric(cells):
+        values = cells.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
+        finite = np.sort(values[np.isfinite(values)])
+        summary["infinite"] = told(len(values) - len(finite))
+        summary["bins"] = _bins(finite, is_whole=pa.types.is_integer(cells.type))
+    return summary
+
+
+def _is_numeric(cells: Any) -> bool:
+    if pa.types.is_string(cells.type):
+        # The reader keeps a column as text if it has an infinity, or an integer of 19 digits.
+        return bool(pc.all(pc.match_substring_regex(cells, NUMBER, ignore_case=True)).as_py())
+    return bool(pa.types.is_floating(cells.type) or pa.types.is_integer(cells.type) or pa.types.is_decimal(cells.type))
+
+
+def _categories(cells: Any) -> dict[str, int]:
+    """Sorted by rounded count and name, so that the order reveals neither exact counts nor which row comes first."""
+    counts = {one["values"]: told(one["counts"]) for one in pc.value_counts(cells.cast(pa.string())).to_pylist()}
+    common = sorted((name for name in counts if counts[name]), key=lambda name: (-counts[name], name))
+    return {name: counts[name] for name in common[:CATEGORIES_MAX]}
+
+
+def _bins(values: Any, *, is_whole: bool) -> list[list[float]]:
+    """(from, to, count) for each bin of these sorted, finite values. A whole number lies in the middle of its bin."""
+    if len(values) < COUNT_STEP:
+        return []
+    values = np.clip(values, -VALUE_MAX, VALUE_MAX)
+    narrowest = 1.0 if is_whole else 2.0**-30
+    # The outermost rows must not affect any edge, or the bins would reveal the size of an outlier.
+    outer = max(COUNT_STEP - 1, len(values) // 20)
+    inner = values[outer:-outer]
+    if len(inner) < COUNT_STEP:
+        # Too few rows for a spread: report only the median's order of magnitude.
+        median = float(np.median(values))
+        width = max(_power_of_two(max(abs(median), narrowest)) / 2, narrowest)
+        start = math.floor(median / width) * width
+        bins = [[start, start + width, told(len(values))]]
+    else:
+        low, high = float(inner[0]), float(inner[-1])
+        # Narrower bins would have the same float as both edges.
+        resolution = 4 * math.ulp(max(abs(low), abs(high)))
+        width = _power_of_two(max(high - low, narrowest, resolution))
+        start = math.floor(low / width) * width
+        bins = _halved(values, start, start + 2 * width, max(1.0 if is_whole else width / FINEST, resolution))
+    return [[first - 0.5, end - 0.5, count] for first, end, count in bins] if is_whole else bins
+
+
+def _power_of_two(least: float) -> float:
+    return 2.0 ** math.ceil(math.log2(least))
+
+
+def _halved(values: Any, low: float, high: float, finest: float) -> list[list[float]]:
+    """Halve the bin while both halves have enough rows. Where one has too few, they count in the other."""
+    if high - low <= finest or len(values) < 2 * COUNT_STEP:
+        return [[low, high, told(len(values))]]
+    middle = (low + high) / 2
+    left, right = np.split(values, [np.searchsorted(values, middle)])
+    if len(left) < COUNT_STEP:
+        return _halved(np.maximum(values, middle), middle, high, finest)
+    if len(right) < COUNT_STEP:
+        return _halved(np.minimum(values, np.nextafter(middle, low)), low, middle, finest)
+    return _halved(left, low, middle, finest) + _halved(right, middle, high, finest)
+
+
+def _scaled(column: dict[str, Any], rows: int) -> dict[str, Any]:
+    """One member's column with bins that add up to its values: the rounding of many small bins does not even out."""
+    if not (bins := column.get("bins")):
+        return column
+    factor = max(COUNT_STEP, rows - column["missing"] - column.get("infinite", 0)) / sum(count for _, _, count in bins)
+    return {**column, "bins": [[low, high, count * factor] for low, high, count in bins]}
+
+
+def _together(parts: list[dict[str, Any]]) -> dict[str, Any]:
+    """One column of all members."""
+    found: dict[str, Any] = {"missing": sum(part.get("missing", 0) for part in parts)}
+    if any("infinite" in part for part in parts):
+        found["infinite"] = sum(part.get("infinite", 0) for part in parts)
+    categories: dict[str, int] = {}
+    for part in parts:
+        for name, count in part.get("categories", {}).items():
+            categories[name] = categories.get(name, 0) + count
+    if categories:
+        found["categories"] = dict(sorted(categories.items(), key=lambda one: -one[1]))
+    bins = [one for part in parts for one in part.get("bins", [])]
+    if not bins:
+        return found
+    count = sum(one[2] for one in bins)
+    edges = sorted({edge for low, high, _ in bins for edge in (low, high)})
+    # Within a bin, rows count as spread evenly.
+    below = [sum(rows * min(1.0, max(0.0, (edge - low) / (high - low))) for low, high, rows in bins) for edge in edges]
+    marks = np.linspace(edges[0], edges[-1], HISTOGRAM_BINS + 1)
+    counts = np.diff(np.interp(marks, edges, below))
+    return {
+        **found,
+        "values": round(count),
+        "mean": sum((low + high) / 2 * rows for low, high, rows in bins) / count,
+        "quantiles": {str(part): float(np.interp(part * count, below, edges)) for part in QUANTILES},
+        "histogram": {"edges": marks.round(6).tolist(), "counts": counts.round(1).tolist()},
+    }

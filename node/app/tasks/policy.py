@@ -1,0 +1,59 @@
+"""Connects tasks to the member's folder: which programs it runs, and its data sets for them."""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from node.app.folder.approved_data import ApprovedRows, Chosen
+from node.app.folder.settings import Folder
+from node.app.tasks.allowlist import Programs
+from node.app.tasks.builtin import TASK_PROGRAMS, UNAPPROVED_ON_DATA
+from node.base.ports import LearnerError, StateReader
+from node.base.types import Digest
+from node.ledger.contracts import access, sharing
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.tasks import Task
+
+
+class OwnDataSets:
+    """Implements `DataSets`: the rows are decrypted to memory alone."""
+
+    def __init__(self, rows: ApprovedRows, state: StateReader) -> None:
+        self._rows = rows
+        self._state = state
+
+    @asynccontextmanager
+    async def opened(self, key: Digest, data: str) -> AsyncIterator[Path]:
+        """See `DataSets`."""
+        found = sharing.data_set(view(self._state, sharing.NAME), data)
+        if found is None:
+            raise LearnerError(f"{data} is not on the ledger")
+        try:
+            yield await self._rows.choose(key, Chosen(data, found.number, found.commitment))
+        finally:
+            await self._rows.release(key)
+
+
+def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task], str | None]:
+    """Why this member doesn't run a task's program; None if it does."""
+    programs = Programs(folder)
+
+    def why_not(id_: Digest, task: Task) -> str | None:
+        digest = task.terms.program.hex()
+        builtin = TASK_PROGRAMS.name_of(digest)
+        bases = [access.basis(state, source.basis) for source in task.terms.sources if source.basis is not None]
+        if builtin != "statistics" and any(
+            basis is not None and basis.operation is Operation.STATISTICS for basis in bases
+        ):
+            return "The data may be used for statistics alone: run the program statistics, or request compute."
+        is_exempt = builtin in UNAPPROVED_ON_DATA if task.terms.sources else builtin is not None
+        if is_exempt or programs.is_digest_allowed(digest):
+            return None
+        short = id_.hex()[:12]
+        return (
+            f"The program is not allowed here yet: the operator reads it with lepton program show {short}, and allows "
+            f"it with lepton program allow {short}."
+        )
+
+    return why_not

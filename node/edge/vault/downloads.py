@@ -1,0 +1,263 @@
+"""On-disk state of data exchange: downloads in progress, replicas held for others, and key envelopes.
+
+An envelope holds a data set's key, encrypted for one recipient. Everything here is a small file that is replaced
+atomically. The daemon uses this module on worker threads.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from threading import Lock
+
+from node.base.codec import DecodeError, decode, encode
+from node.base.types import Digest, data_owner
+from node.edge.vault.backends import ChunkPlace
+from node.edge.vault.chunks import split_digests
+from node.edge.vault.errors import VaultError, VersionDamaged
+from node.edge.vault.records import CHUNKS_MAX, RECORD_BYTES_MAX, WriteFile
+from node.edge.vault.vault import CHUNKS, RECEIVED
+
+ARRIVALS_MAX = 256
+"""Maximum number of downloads, including stopped ones."""
+ARRIVAL_BYTES_MAX = 1 << 20
+ENVELOPES_MAX = 1_024
+"""Without a limit, a member could fill the disk by repeatedly making and cancelling auto-granted requests."""
+
+
+@dataclass(frozen=True, slots=True)
+class Arrival:
+    """A download in progress, persisted so that it resumes after a restart."""
+
+    fetch: Digest
+    basis: Digest
+    data: str
+    version: int
+    operation: str
+    """The permitted use of the data; empty if unrestricted."""
+    envelope: bytes = b""
+    """The encoded envelope from the owner; empty until it arrives."""
+    stopped: str = ""
+    """Why the fetch was stopped; empty if it was not."""
+
+
+class Arrivals:
+    """A vault's downloads in progress. Create only one instance per vault at a time.
+
+    The list is cached in memory because it is read after every block. Every method except `all` accesses the disk.
+    """
+
+    def __init__(self, vault: Path, write: WriteFile) -> None:
+        """Raises `OSError`."""
+        self._folder = vault / RECEIVED / "under-way"
+        self._write = write
+        paths = sorted(self._folder.glob("*.arrival"), key=lambda path: path.stat().st_mtime_ns)
+        self._known = {path.stem: download for path in paths if (download := _arrival(path)) is not None}
+
+    def all(self) -> list[Arrival]:
+        """All fetches, sorted by id."""
+        return [download for _, download in sorted(self._known.items())]
+
+    def keep(self, arrival: Arrival) -> None:
+        """Write or replace a fetch. Raises `OSError`, and `VaultError` if there are too many."""
+        path = self._path(arrival.fetch)
+        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if path.stem not in self._known and len(self._known) >= ARRIVALS_MAX:
+            # Evict a stopped download that has no chunks. Its record only holds the reason it stopped.
+            evictable = (known for known in self._known.values() if known.stopped and not self.digests(known.fetch))
+            if (oldest := next(evictable, None)) is None:
+                raise VaultError(f"{ARRIVALS_MAX} downloads are already in progress: wait for one to finish")
+            self.forget(oldest.fetch)
+        self._write(path, encode(arrival))
+        self._known[path.stem] = arrival
+
+    def keep_digests(self, fetch: Digest, digests: Sequence[Digest]) -> None:
+        """Store the digests of the chunks, which the caller has checked against the ledger. Raises `OSError`."""
+        self._write(self._path(fetch).with_suffix(".chunks"), b"".join(digests))
+
+    def digests(self, fetch: Digest) -> tuple[Digest, ...]:
+        """The digests of the chunks; empty if they are not known yet. Raises `OSError`."""
+        path = self._path(fetch).with_suffix(".chunks")
+        raw = path.read_bytes() if path.exists() else b""
+        return split_digests(raw) if len(raw) % 32 == 0 else ()
+
+    def forget_digests(self, fetch: Digest) -> None:
+        """Delete the digests, after all chunks were deleted. Raises `OSError`."""
+        self._path(fetch).with_suffix(".chunks").unlink(missing_ok=True)
+
+    def forget(self, fetch: Digest) -> None:
+        """Delete a fetch that is complete or no longer needed. Raises `OSError`."""
+        for suffix in (".chunks", ".arrival"):
+            self._path(fetch).with_suffix(suffix).unlink(missing_ok=True)
+        self._known.pop(fetch.hex(), None)
+
+    def _path(self, fetch: Digest) -> Path:
+        return self._folder / f"{fetch.hex()}.arrival"
+
+
+def _arrival(path: Path) -> Arrival | None:
+    try:
+        raw = path.read_bytes()
+        return decode(Arrival, raw) if len(raw) <= ARRIVAL_BYTES_MAX else None
+    except DecodeError:
+        # Ignore a damaged file. The operator can fetch the data set again.
+        return None
+
+
+@dataclass(frozen=True, slots=True)
+class Copy:
+    """A replica of another member's data set."""
+
+    data: str
+    version: int
+    digests: tuple[Digest, ...]
+    record: bytes
+    """The version's record, encrypted for the owner."""
+
+
+class Copies:
+    """The replicas that a member holds for others. Create only one instance per vault at a time.
+
+    The list is cached in memory because it is read after every block. Every method except `all`, `files_bytes` and
+    `all_in_part` accesses the disk.
+    """
+
+    def __init__(self, vault: Path, write: WriteFile) -> None:
+        """Raises `OSError`."""
+        self._folder = vault / "replicas"
+        self._write = write
+        self._known = {_copy_at(path): self._files_bytes(path) for path in self._folder.glob("sets/*/*/*.chunks")}
+        self._in_part = {_copy_at(path) for path in self._folder.glob("sets/*/*/*.part")}
+        self._lists = Lock()
+        """Guards the chunk lists, because deleting one replica reads the lists of all the others."""
+
+    @property
+    def place(self) -> str:
+        """The folder with the chunks of all copies."""
+        return str((self._folder / CHUNKS).absolute())
+
+    def begin(self, data: str, version: int, digests: Sequence[Digest]) -> None:
+        """Write the list of chunks before any is stored, so that all can be deleted later. Raises `OSError`."""
+        base = self._base(data, version)
+        base.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with self._lists:
+            self._write(base.with_suffix(".part"), b"".join(digests))
+        self._in_part.add((data, version))
+
+    def keep(self, copy: Copy) -> None:
+        """Record a complete copy, after all chunks were stored. Raises `OSError`."""
+        base = self._base(copy.data, copy.version)
+        base.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._write(base.with_suffix(".record"), copy.record)
+        with self._lists:
+            self._write(base.with_suffix(".chunks"), b"".join(copy.digests))
+            self._known[copy.data, copy.version] = self._files_bytes(base.with_suffix(".chunks"))
+            base.with_suffix(".part").unlink(missing_ok=True)
+        self._in_part.discard((copy.data, copy.version))
+
+    def get(self, data: str, version: int) -> Copy | None:
+        """The copy; None if there is none. Raises `OSError`, `VersionDamaged`."""
+        base = self._base(data, version)
+        try:
+            digests = base.with_suffix(".chunks").read_bytes()
+            record = base.with_suffix(".record").read_bytes()
+        except FileNotFoundError:
+            return None
+        if len(digests) % 32 or len(digests) > 32 * CHUNKS_MAX or len(record) > RECORD_BYTES_MAX:
+            raise VersionDamaged(f"the copy of version {version} of {data} is damaged: delete {base}.*")
+        return Copy(data, version, split_digests(digests), record)
+
+    def all(self) -> list[tuple[str, int]]:
+        """All complete copies as (data set, version), sorted."""
+        return sorted(self._known)
+
+    def files_bytes(self, data: str, version: int) -> int:
+        """The size of the manifest chunk, which the data set's description on the ledger does not include."""
+        return self._known[data, version]
+
+    def all_in_part(self) -> list[tuple[str, int]]:
+        """All incomplete copies as (data set, version), sorted."""
+        return sorted(self._in_part)
+
+    def let_go(self, data: str, version: int, sweep: Callable[[Digest], None]) -> None:
+        """Delete a copy. Calls `sweep` to delete each chunk that no other copy contains. Raises `OSError`."""
+        base = self._base(data, version)
+        with self._lists:
+            if (data, version) in self._known:
+                # From now on this is an incomplete copy, until all its chunks are deleted.
+                base.with_suffix(".chunks").replace(base.with_suffix(".part"))
+                del self._known[data, version]
+                self._in_part.add((data, version))
+            # Two data sets can have the same chunks, because a member can register data that it received as its own.
+            paths = [path for path in self._folder.glob("sets/*/*/*") if path.suffix in (".chunks", ".part")]
+            others = (path for path in paths if _copy_at(path) != (data, version))
+            for digest in _read_chunk_list(base.with_suffix(".part")).difference(*map(_read_chunk_list, others)):
+                sweep(digest)
+        self.forget(data, version)
+
+    def forget(self, data: str, version: int) -> None:
+        """Delete the files that describe a copy, after its chunks were deleted. Raises `OSError`."""
+        base = self._base(data, version)
+        for suffix in (".chunks", ".record", ".part"):
+            base.with_suffix(suffix).unlink(missing_ok=True)
+        self._known.pop((data, version), None)
+        self._in_part.discard((data, version))
+
+    def _files_bytes(self, chunks: Path) -> int:
+        """The size of the first chunk in the list; 0 if it is missing."""
+        with chunks.open("rb") as file:
+            first = file.read(32)
+        try:
+            return ChunkPlace(self.place).size(split_digests(first))
+        except FileNotFoundError:
+            return 0
+
+    def _base(self, data: str, version: int) -> Path:
+        owner = data_owner(data)
+        assert owner is not None, "data set names on the ledger always have an owner"
+        return self._folder / "sets" / owner / data.partition("/")[2] / f"{version:08}"
+
+
+def _copy_at(path: Path) -> tuple[str, int]:
+    return f"{path.parent.parent.name}/{path.parent.name}", int(path.stem)
+
+
+def _read_chunk_list(path: Path) -> set[Digest]:
+    """Read the digests in a chunk list, ignoring a truncated last entry."""
+    raw = path.read_bytes()
+    return set(split_digests(raw[: len(raw) // 32 * 32]))
+
+
+class Envelopes:
+    """Envelopes by basis and version: those made by this member, or those `received` from others.
+
+    Keeps the newest `ENVELOPES_MAX`. A missing one can be made again, or requested again.
+    """
+
+    def __init__(self, vault: Path, write: WriteFile, *, received: bool = False) -> None:
+        self._folder = (vault / RECEIVED if received else vault) / "envelopes"
+        self._write = write
+        self._files = Lock()
+
+    def keep(self, basis: Digest, version: int, envelope: bytes) -> None:
+        """Write or replace an envelope. Raises `OSError`."""
+        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with self._files:
+            self._write(self._path(basis, version), envelope)
+            paths = list(self._folder.iterdir())
+            if len(paths) > ENVELOPES_MAX:
+                paths.sort(key=lambda path: path.stat().st_mtime_ns)
+                for path in paths[:-ENVELOPES_MAX]:
+                    path.unlink()
+
+    def get(self, basis: Digest, version: int) -> bytes | None:
+        """The envelope; None if there is none. Raises `OSError`."""
+        path = self._path(basis, version)
+        return path.read_bytes() if path.exists() else None
+
+    def forget(self, basis: Digest, version: int) -> None:
+        """Delete an envelope. Raises `OSError`."""
+        with self._files:
+            self._path(basis, version).unlink(missing_ok=True)
+
+    def _path(self, basis: Digest, version: int) -> Path:
+        return self._folder / f"{basis.hex()}-{version:08}"

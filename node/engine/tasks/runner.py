@@ -1,0 +1,275 @@
+"""Runs ranges of items on this organisation's engine, and keeps what they gave until it has been collected."""
+
+import asyncio
+import hashlib
+import shutil
+import tempfile
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Protocol
+
+from node.base.crypto import digest
+from node.base.ports import LearnerError
+from node.base.types import Digest, OrgId
+from node.base.work import FILES_BYTES_MAX, ItemResult, Resources, WorkEngine, WorkError, WorkRange, without_details
+from node.engine.exchange import Liars
+from node.engine.tasks.documents import (
+    DOCUMENT_BYTES_MAX,
+    FAILURE_CHARACTERS_MAX,
+    DocumentError,
+    Inputs,
+    Outcome,
+    Results,
+    outcome,
+    read_results,
+)
+from node.engine.tasks.errors import contained, internal_error
+from node.engine.tasks.inputs import InputStore
+from node.engine.tasks.store import Shelf
+from node.ledger.contracts.resources import Amount
+from node.ledger.contracts.tasks import RangeId, Task
+from node.ledger.contracts.tasks.ranges import is_within
+
+HELD_LOOK_S = 1.0
+ITEMS_BYTES_MAX = 4 << 20
+"""The items of a range are parsed together up to this size, and otherwise one by one."""
+FAILURES_CHARACTERS_MAX = 1 << 20
+"""Of the reason for which a whole range failed, summed over its items."""
+
+
+class DataSets(Protocol):
+    """This organisation's data sets, for programs to read."""
+
+    def opened(self, key: Digest, data: str) -> AbstractAsyncContextManager[Path]:
+        """The newest version of `owner/name` as a file, as long as the context is open. Raises `LearnerError`.
+
+        `key` is another one for each file that is open at the same time.
+        """
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Leaving:
+    """What may leave of tasks on this organisation's data."""
+
+    bytes_max: int
+    is_reviewed: bool
+    """Whether the operator looks at every result first."""
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """Where a range runs."""
+
+    pool: str
+    amount: Amount
+
+
+class RangeRunner:
+    """Runs ranges for one member."""
+
+    def __init__(
+        self,
+        org: OrgId,
+        engine: WorkEngine,
+        inputs: InputStore,
+        shelf: Shelf,
+        data: DataSets,
+        leaving: Leaving,
+        log: Callable[[str], None],
+    ) -> None:
+        self._org = org
+        self._engine = engine
+        self._inputs = inputs
+        self._shelf = shelf
+        self._data = data
+        self._leaving = leaving
+        self._log = log
+
+    async def run(
+        self, range_: RangeId, count: int, task: Task, where: Place, on_item: Callable[[int], None]
+    ) -> Digest:
+        """Run a range, or find what it gave before a restart. `on_item` hears how many milliseconds each item took.
+
+        Returns the digest of the results, which then lie on the shelf. Raises `OSError`.
+        """
+        result, held = self._shelf.run_result(range_), self._shelf.held_result(range_)
+        if not result.exists() and not held.exists():
+            with contained(range_.task, self._log) as attempt:
+                outcomes = await self._outcomes(range_, count, task, where, on_item)
+                await asyncio.to_thread(self._keep, range_, task, outcomes)
+            if attempt.has_failed:
+                await asyncio.to_thread(self._shelf.drop_files, range_)
+                await asyncio.to_thread(self._keep, range_, task, _all_failed(count, internal_error(self._org)))
+        while not result.exists():  # noqa: ASYNC110 the operator's command renames it
+            await asyncio.sleep(HELD_LOOK_S)
+        return Digest(hashlib.sha256(await asyncio.to_thread(result.read_bytes)).digest())
+
+    async def again(self, id_: Digest, task: Task, item: int, where: Place, *, repeats: int = 0) -> list[ItemResult]:
+        """Run one item to compare its result: once, or `repeats` times in a new process. Raises `WorkError`."""
+        try:
+            _require_items(task, item, 1)
+            inputs = await self._inputs.get(id_, task)
+            files = await self._inputs.files(id_, task, inputs.files_of(item, 1))
+        except (DocumentError, Liars) as error:
+            raise WorkError(str(error)) from error
+        with tempfile.TemporaryDirectory(prefix="lepton-again-") as folder:
+            values = [inputs.item(item)] * max(1, repeats)
+            work = WorkRange(
+                inputs.program,
+                values,
+                inputs.config,
+                files=files,
+                out=Path(folder),
+                # A whole range waits for the judgement, and would soon be given to somebody else.
+                is_urgent=True,
+                seed=_seed(id_, task, item),
+                is_repeat=repeats > 0,
+            )
+            return await self._work(work, task, where)
+
+    async def combined(self, id_: Digest, task: Task, values: Path, where: Place) -> ItemResult:
+        """What the program makes of the values in this JSON file. Raises `WorkError`, `OSError`."""
+        try:
+            inputs = await self._inputs.get(id_, task)
+            files = await self._inputs.files(id_, task, inputs.files_of(0, 0))
+        except (DocumentError, Liars) as error:
+            raise WorkError(str(error)) from error
+        out = self._shelf.results(id_) / "combined"
+        # A restart may have interrupted an earlier attempt.
+        await asyncio.to_thread(shutil.rmtree, out, ignore_errors=True)
+        work = WorkRange(inputs.program, [None], inputs.config, "combine", data=values, files=files, out=out)
+        (found,) = await self._work(work, task, where)
+        return found
+
+    async def _work(
+        self, work: WorkRange, task: Task, where: Place, on_item: Callable[[int], None] = lambda _ms: None
+    ) -> list[ItemResult]:
+        """Run items, in their order. Raises `WorkError`."""
+        found: dict[int, ItemResult] = {}
+
+        def ended(result: ItemResult) -> None:
+            found[result.index] = result
+            on_item(round(result.seconds * 1000))
+
+        limited = replace(
+            work,
+            needs=_resources(task.terms.needs),
+            item_timeout_s=task.terms.run_at_most_ms / 1000,
+            pool=where.pool,
+            pool_size=_resources(where.amount),
+        )
+        await self._engine.run(limited, ended)
+        return [found[index] for index in range(len(work.items))]
+
+    async def _outcomes(
+        self, range_: RangeId, count: int, task: Task, where: Place, on_item: Callable[[int], None]
+    ) -> list[Outcome]:
+        """What became of the items. What prevents them from running at all is a failure of each."""
+        out = await asyncio.to_thread(self._shelf.run_folder, range_) / "out"
+        numbers = range(range_.start, range_.start + count)
+        try:
+            async with AsyncExitStack() as stack:
+                _require_items(task, range_.start, count)
+                inputs = await self._inputs.get(range_.task, task)
+                if inputs.parts or (count > 1 and inputs.size_of(range_.start, count) > ITEMS_BYTES_MAX):
+                    return await self._one_by_one(range_, numbers, task, inputs, where, on_item)
+                files = await self._inputs.files(range_.task, task, inputs.files)
+                data = None
+                if task.terms.sources:
+                    key = Digest(digest("lepton/task-data", range_.task, str(range_.start).encode()))
+                    opened = self._data.opened(key, task.terms.sources[range_.start].data)
+                    data = await stack.enter_async_context(opened)
+                items = await asyncio.to_thread(lambda: [inputs.item(number) for number in numbers])
+                seed = _seed(range_.task, task, range_.start)
+                work = WorkRange(inputs.program, items, inputs.config, data=data, files=files, out=out, seed=seed)
+                results = await self._work(work, task, where, on_item)
+        except (DocumentError, LearnerError, Liars, WorkError) as error:
+            await asyncio.to_thread(self._shelf.drop_files, range_)
+            return _all_failed(count, str(error))
+        return await asyncio.to_thread(lambda: [self._outcome(range_, result) for result in results])
+
+    async def _one_by_one(
+        self,
+        range_: RangeId,
+        numbers: Sequence[int],
+        task: Task,
+        inputs: Inputs,
+        where: Place,
+        on_item: Callable[[int], None],
+    ) -> list[Outcome]:
+        """Run items that are large or have their own files. Raises what `_outcomes` handles, and `OSError`."""
+        outcomes = []
+        for index, number in enumerate(numbers):
+            files = await self._inputs.files(range_.task, task, inputs.files_of(number, 1))
+            with tempfile.TemporaryDirectory(prefix="lepton-item-") as folder:
+                items, seed = [await asyncio.to_thread(inputs.item, number)], _seed(range_.task, task, number)
+                work = WorkRange(inputs.program, items, inputs.config, files=files, out=Path(folder), seed=seed)
+                (result,) = await self._work(work, task, where, on_item)
+                if result.files:
+                    target = self._shelf.run_file(range_, index, "")
+                    await asyncio.to_thread(shutil.copytree, Path(folder, "0"), target)
+            outcomes.append(await asyncio.to_thread(self._outcome, range_, replace(result, index=index)))
+        return outcomes
+
+    def _outcome(self, range_: RangeId, result: ItemResult) -> Outcome:
+        files = {}
+        for name in result.files:
+            with self._shelf.run_file(range_, result.index, name).open("rb") as file:
+                files[name] = hashlib.file_digest(file, "sha256").hexdigest()
+        return outcome(result, files)
+
+    def _keep(self, range_: RangeId, task: Task, outcomes: list[Outcome]) -> None:
+        is_about_data = bool(task.terms.sources) and task.owner != self._org
+        if is_about_data:
+            outcomes = [self._without_rows(range_, one) for one in outcomes]
+        content = Results(items=outcomes).model_dump_json().encode()
+        size = len(content) + sum(
+            self._shelf.run_file(range_, index, name).stat().st_size
+            for index, one in enumerate(outcomes)
+            for name in one.files
+        )
+        most = self._leaving.bytes_max if is_about_data else DOCUMENT_BYTES_MAX + FILES_BYTES_MAX * len(outcomes)
+        why = None
+        if size > most or len(content) > DOCUMENT_BYTES_MAX:
+            why = f"The results have {size} bytes, and {most} may leave {self._org}."
+        else:
+            try:
+                # The owner would exclude this member for a document that it rejects.
+                read_results(content, len(outcomes))
+            except DocumentError as error:
+                why = "The results cannot be sent" + ("." if is_about_data else f": {error}")
+        if why is not None:
+            self._shelf.drop_files(range_)
+            content = Results(items=_all_failed(len(outcomes), why)).model_dump_json().encode()
+        self._shelf.keep_run(range_, content, is_held=is_about_data and self._leaving.is_reviewed)
+
+    def _without_rows(self, range_: RangeId, one: Outcome) -> Outcome:
+        """The outcome as it may leave. Errors quote cells, and whoever writes the task can bring such errors about."""
+        if one.failure is None or without_details(one.failure) == one.failure:
+            return one
+        self._log(f"the task {range_.task.hex()[:12]} failed on this member's data: {one.failure}")
+        why = f"{without_details(one.failure)}. The reason may quote rows, so it is only in the log of {self._org}."
+        return Outcome(seconds=one.seconds, failure=why[:FAILURE_CHARACTERS_MAX])
+
+
+def _require_items(task: Task, start: int, count: int) -> None:
+    if not is_within(task, start, count):
+        raise DocumentError(f"The task has no items {start} to {start + count - 1}.")
+
+
+def _all_failed(count: int, why: str) -> list[Outcome]:
+    length = min(FAILURE_CHARACTERS_MAX, max(40, FAILURES_CHARACTERS_MAX // count))
+    return [Outcome(seconds=0, failure=why[:length])] * count
+
+
+def _seed(id_: Digest, task: Task, item: int) -> int | None:
+    """Work on data is never run again, and is not seeded: the task's owner could subtract noise that it can predict."""
+    return None if task.terms.sources else int.from_bytes(id_[:4]) + item
+
+
+def _resources(amount: Amount) -> Resources:
+    # A member's own pool is negative when it has leased out more than its machines have now.
+    return Resources(max(0, amount.cpu), max(0, amount.memory_mb) << 20, max(0, amount.gpu))

@@ -1,0 +1,1 @@
+"""Turns a member's data into validated, preprocessed batches."""

@@ -1,0 +1,1 @@
+"""Predictions, metrics, cross-validation, and local-only and centralized baselines."""

@@ -1,0 +1,49 @@
+"""The built-in training programs: examples to start from, which every member runs without approval.
+
+Model files and running jobs are executed with the current source. So an edit must keep the tensors' names and shapes,
+and the outputs for the same tensors and inputs. A different model needs a new name.
+"""
+
+from pathlib import Path
+from typing import Final
+
+from node.base.catalog import Catalog
+from node.learning.spec.recipe import Program
+
+FOLDER = Path(__file__).parent / "builtin"
+
+TRAINING_PROGRAMS: Final = Catalog(
+    FOLDER,
+    # After an edit, append the new digest and keep the others.
+    {
+        "adapters": [
+            "79461ed96a2828b52a876ef3b8b4d24f9cafb385de7f5c0929e94655fc3521a6",
+        ],
+        "digits": [
+            "3b69add93679f97f50ea9f45b787b0310bc427481c79e0440cb43be8e3d87f2f",
+            "a8c21cfa28315c52d3a23e2de1a00692c2eb5f675f5f5a58b001470d068ea3ba",
+        ],
+        "perceptron": [
+            "7459f775d58796a4119b4c4175964f999a0e0e219ecacf92c7a931ff811be828",
+        ],
+        "resnet": [
+            "08e29a88bf61b86c3df1c7c656f6b914008f2fd977422ff42f675fe318136f29",
+            "509dd9de2dd4c03aac987479394d4f3b4b99fcd249d21ce2d7df372e675aeac3",
+        ],
+    },
+)
+
+
+def shipped() -> dict[str, str]:
+    """Their sources by name, such as `digits`."""
+    return TRAINING_PROGRAMS.sources
+
+
+def is_shipped(program: Program) -> bool:
+    """Whether the program is a version of one of them."""
+    return TRAINING_PROGRAMS.name_of(program.digest) is not None
+
+
+def source_to_run(program: Program) -> str:
+    """The program's source; for a built-in program, the current one."""
+    return TRAINING_PROGRAMS.source_for(program.digest) or program.source

@@ -1,0 +1,1 @@
+"""Local training: models, optimizers and initial parameters."""

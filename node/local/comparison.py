@@ -1,0 +1,97 @@
+"""Compares the federated model with local-only and centralized baselines.
+
+Only `lepton spawn` can do this, because it has every member's data. A daemon has only its own.
+"""
+
+import json
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from statistics import mean
+
+from node.base.ports import LearnerError
+from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.metrics import Evaluation
+from node.learning.evaluation.predict import judge
+from node.learning.spec.recipe import FILES_VARIABLE
+from node.local.plan import Scenario, Share
+
+
+@dataclass(frozen=True, slots=True)
+class MemberFigures:
+    """One member's test metrics. The local-only ones are None if that model could not be trained."""
+
+    org: str
+    alone: Evaluation | None
+    """The local-only model on the member's test set."""
+    together: Evaluation
+    """The federated model on the member's test set."""
+    alone_everywhere: Evaluation | None
+    """The local-only model on the combined test set."""
+
+
+@dataclass(frozen=True, slots=True)
+class Figures:
+    """The test metrics of a run."""
+
+    members: tuple[MemberFigures, ...]
+    together: Evaluation
+    """The federated model on the combined test set."""
+    pooled: Evaluation
+    """The centralized model on the combined test set."""
+
+    @property
+    def alone_aucs(self) -> list[float]:
+        """The AUC of each local-only model on the combined test set, where defined."""
+        results = [member.alone_everywhere for member in self.members]
+        return [result.auc for result in results if result is not None and result.auc is not None]
+
+    @property
+    def auc_macro(self) -> float | None:
+        """The federated model's AUC, macro-averaged over the members' test sets, where defined."""
+        aucs = [member.together.auc for member in self.members if member.together.auc is not None]
+        return mean(aucs) if aucs else None
+
+
+def measure(
+    scenario: Scenario,
+    shares: Sequence[Share],
+    rounds: int,
+    federated_model: bytes,
+    progress: Callable[[str, int, int], None],
+    say: Callable[[str], None],
+) -> Figures:
+    """Train the baselines and evaluate all models. Raises `LearnerError`.
+
+    `progress` receives a description, the number of finished baselines and their total. `say` prints a warning.
+    """
+    # The scenario's program is trusted, because the user supplied it.
+    os.environ.setdefault(FILES_VARIABLE, str(scenario.folder))
+    recipe = json.dumps(scenario.recipe, sort_keys=True, separators=(",", ":")).encode()
+    members = []
+    for index, share in enumerate(shares):
+        progress("Local-only baselines", index, len(shares) + 1)
+        model = _train_local_only(recipe, share, rounds, say)
+        members.append(
+            MemberFigures(
+                share.org,
+                alone=None if model is None else _evaluate(model, [share]),
+                together=_evaluate(federated_model, [share]),
+                alone_everywhere=None if model is None else _evaluate(model, shares),
+            )
+        )
+    progress("Centralized baseline", len(shares), len(shares) + 1)
+    pooled = train_alone(recipe, [share.train for share in shares], rounds)
+    return Figures(tuple(members), _evaluate(federated_model, shares), _evaluate(pooled, shares))
+
+
+def _train_local_only(recipe: bytes, share: Share, rounds: int, say: Callable[[str], None]) -> bytes | None:
+    try:
+        return train_alone(recipe, [share.train], rounds)
+    except LearnerError as error:
+        say(f"No local-only baseline for {share.org}: {error}")
+        return None
+
+
+def _evaluate(model: bytes, shares: Sequence[Share]) -> Evaluation:
+    return judge(model, [share.held_out for share in shares])

@@ -1,0 +1,57 @@
+"""The overview page: network health, items that need attention, active jobs and member connections."""
+
+from typing import Any
+
+from starlette.requests import Request
+
+from node.api import Member
+from node.api.shapes import Membership, Status
+from node.web.attention import needs
+from node.web.members import applicants
+from node.web.pages import Shown
+
+ACTIVE = ("proposed", "preparing", "training")
+
+
+async def now(member: Member, request: Request) -> Shown:
+    """The page `/`."""
+    # Sequential on purpose: these run in the daemon's process, where tasks would only queue behind other work.
+    status, jobs, network = await member.status(), await member.jobs.list(), await member.network.members()
+    requests, agreements = await member.requests.list(), await member.agreements.list()
+    return Shown(
+        "now.html",
+        status["org"],
+        {
+            "status": status,
+            "linked": _linked(status),
+            "needs": needs(status, jobs, network, requests, agreements, await applicants(member, network)),
+            "jobs": [job for job in jobs if job["state"] in ACTIVE],
+            "ended": [job for job in jobs if job["state"] not in ACTIVE][:3],
+            "members": _members(status, network),
+        },
+    )
+
+
+def _linked(status: Status) -> dict[str, int] | None:
+    """The number of members, the number online, and the quorum. None until consensus has started."""
+    agreement = status["agreement"]
+    if agreement is None:
+        return None
+    present = {peer["org"] for peer in status["peers"] if peer["connected"]} | {status["org"]}
+    members = set(agreement["members"])
+    return {"members": len(members), "present": len(present & members), "quorum": agreement["quorum"]}
+
+
+def _members(status: Status, network: Membership) -> list[dict[str, Any]]:
+    """Each organisation's membership status and its connection to this member."""
+    peers = {peer["org"]: peer for peer in status["peers"]}
+    return [
+        {
+            "org": member["org"],
+            "state": member["state"],
+            "is_self": member["org"] == status["org"],
+            "peer": peers.get(member["org"]),
+            "doing": status["progress"].get(member["org"], ""),
+        }
+        for member in network["members"]
+    ]

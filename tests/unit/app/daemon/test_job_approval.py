@@ -1,0 +1,198 @@
+"""By which right a member trains on another's data set, where the operator names none."""
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from node.app.daemon.job_approval import Approvals
+from node.app.folder.approved_data import ApprovedRows, chosen_for
+from node.app.folder.commitments import FileCommitment
+from node.app.folder.settings import Folder
+from node.base.codec import encode
+from node.base.ports import Statistics, Writes
+from node.base.types import Digest, Height, OrgId
+from node.ledger.contracts.access import ACCESS, Ask, Grant
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.sharing import SHARING, Authorize, Register
+from node.ledger.contracts.training import TRAINING, JobTerms, job
+from node.ledger.system import HEAD_KEY, Head
+from node.operator import OperatorRefusal
+from node.testing.contract_bench import ContractBench
+
+ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
+
+
+class Desk:
+    """bob's, with ada's rows in his vault, fetched on a grant to download."""
+
+    def __init__(self) -> None:
+        self.bench = ContractBench(ACCESS, ("ada", "bob"))
+        self.bench.call("ada", "register", Register("rows", ROOT), contract=SHARING)
+        asked, _ = self.bench.call("bob", "request", Ask("ada/rows", "p", Operation.DOWNLOAD, None, ""))
+        self.bench.call("ada", "grant", Grant(asked))
+        self.kept = SimpleNamespace(root=ROOT, number=1, received=SimpleNamespace(basis=asked))
+        self.open: set[Digest] = set()
+        """Jobs whose rows lie open."""
+        self.outside: dict[str, str] = {}
+        """What the learning process answers."""
+
+    def records_of(self, data: str) -> tuple[Any, str]:
+        return SimpleNamespace(versions=lambda name: [self.kept]), data
+
+    async def choose(self, job: Digest, chosen: Any) -> Path:
+        self.open.add(job)
+        return Path("rows.csv")
+
+    async def keep(self, job: Digest, chosen: Any) -> None:
+        """Nothing has to be there after a restart."""
+
+    async def release(self, job: Digest) -> None:
+        self.open.discard(job)
+
+    async def statistics(self, job: Digest, recipe: bytes, path: Path) -> Statistics:
+        return Statistics(b"", 7, ("all rows are 0",), ("read with decimal commas",), self.outside)
+
+    def end_block(self) -> None:
+        self.bench.state.apply(Writes(((HEAD_KEY, encode(Head(Height(9), self.bench.time_ms))),), ()))
+
+    async def used(self) -> Any:
+        self.end_block()
+        member: Any = self
+        approvals = Approvals(
+            OrgId("bob"), Folder(Path()), self.bench.state, member, member, lambda: member, SimpleNamespace()
+        )
+        job: Any = SimpleNamespace(id=JOB, terms=SimpleNamespace(recipe=b"", purpose="p"), approvals=())
+        (used,) = (await approvals.with_data_set(job, "ada/rows", b"")).approve.used
+        return used.basis
+
+
+async def test_a_grant_to_download_is_none_to_train():
+    with pytest.raises(OperatorRefusal, match="for the operation download"):
+        await Desk().used()
+
+
+async def test_the_rows_do_not_lie_open_until_the_others_have_approved():
+    desk = Desk()
+    desk.bench.call("ada", "authorize", Authorize("ada/rows", OrgId("bob")), contract=SHARING)
+    await desk.used()
+
+    assert desk.open == set()
+
+
+async def test_an_authorisation_lets_train_whatever_the_data_were_fetched_on():
+    desk = Desk()
+    given, _ = desk.bench.call("ada", "authorize", Authorize("ada/rows", OrgId("bob")), contract=SHARING)
+
+    assert await desk.used() == given
+
+
+async def test_the_grant_for_the_jobs_purpose_is_found_among_others():
+    desk = Desk()
+    asked = [
+        desk.bench.call("bob", "request", Ask("ada/rows", purpose, Operation.TRAIN, None, ""))[0]
+        for purpose in ("q", "p", "r")
+    ]
+    desk.bench.call("ada", "grant", Grant(asked[0]))
+    with pytest.raises(OperatorRefusal, match="for the operation download"):
+        await desk.used()
+    desk.kept.received.basis = asked[0]
+    with pytest.raises(OperatorRefusal, match=r"granted for the purpose q, .* --purpose p$"):
+        await desk.used()
+    for one in asked[1:]:
+        desk.bench.call("ada", "grant", Grant(one))
+
+    assert await desk.used() == asked[1]
+
+
+async def test_a_grant_to_train_lets_train():
+    desk = Desk()
+    asked, _ = desk.bench.call("bob", "request", Ask("ada/rows", "p", Operation.TRAIN, None, ""))
+    desk.bench.call("ada", "grant", Grant(asked))
+
+    assert await desk.used() == asked
+
+
+async def test_what_was_approved_stays_noted_whatever_is_approved_after_it(tmp_path: Path):
+    """Else the member trains on other rows than the ledger says, and the salt that shows on which is gone."""
+    desk: Any = Desk()
+    chances = (bytes([number]) * 32 for number in range(9))
+    entropy: Any = SimpleNamespace(bytes=lambda count: next(chances))
+    approvals = Approvals(OrgId("bob"), Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, entropy)
+    for name in ("a.csv", "b.csv"):
+        (tmp_path / name).write_text(name)
+    job: Any = SimpleNamespace(id=JOB, terms=SimpleNamespace(recipe=b"", purpose="p"), approvals=())
+
+    first = (await approvals.with_file(job, "a.csv")).approve
+    assert (await approvals.with_file(job, "a.csv")).approve == first, "it was not in a block yet"
+    job.approvals = (SimpleNamespace(org="bob"),)
+    for refused in (approvals.with_file(job, "b.csv"), approvals.with_data_set(job, "ada/rows", b"")):
+        with pytest.raises(OperatorRefusal, match="already"):
+            await refused
+
+    noted = chosen_for(tmp_path / "approvals", JOB)
+    assert isinstance(noted, FileCommitment)
+    assert (noted.path, noted.commitment) == ("a.csv", first.data)
+    job.approvals = (SimpleNamespace(org="bob", data=first.data),)
+    assert approvals.notes(job) == ("all rows are 0",)
+
+
+@pytest.mark.parametrize("data_set", [True, False])
+async def test_a_column_outside_the_jobs_range_is_approved_by_its_name_alone(tmp_path: Path, data_set: bool):
+    desk: Any = Desk()
+    desk.bench.call("ada", "authorize", Authorize("ada/rows", OrgId("bob")), contract=SHARING)
+    desk.end_block()
+    desk.outside = {"income": "most values are 2 to 9, and the job expects 1000 to 100000", "blood pressure": "low"}
+    (tmp_path / "rows.csv").write_text("income\n7.414\n")
+    entropy: Any = SimpleNamespace(bytes=bytes)
+    approvals = Approvals(OrgId("bob"), Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, entropy)
+    job: Any = SimpleNamespace(id=JOB, terms=SimpleNamespace(recipe=b"", purpose="p"), approvals=())
+
+    async def approve(*accepted: str) -> Any:
+        if data_set:
+            return await approvals.with_data_set(job, "ada/rows", b"", accepted)
+        return await approvals.with_file(job, "rows.csv", accepted)
+
+    with pytest.raises(OperatorRefusal, match=r"Column income: .* --accept-range income --accept-range 'blood pre"):
+        await approve()
+    with pytest.raises(OperatorRefusal, match=r"Column blood pressure: low\. .* --accept-range 'blood pressure'$"):
+        await approve("income")
+    assert not (tmp_path / "approvals").exists(), "nothing is noted of what was refused"
+
+    assert (await approve("income", "blood pressure")).approve.rows == 7
+
+
+async def test_how_a_file_was_read_is_told_once_and_what_matters_to_the_model_is_kept(tmp_path: Path):
+    desk: Any = Desk()
+    (tmp_path / "rows.csv").write_text("a")
+    entropy: Any = SimpleNamespace(bytes=bytes)
+    approvals = Approvals(OrgId("bob"), Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, entropy)
+    job: Any = SimpleNamespace(id=JOB, terms=SimpleNamespace(recipe=b"", purpose="p"), approvals=())
+
+    prepared = await approvals.with_file(job, "rows.csv")
+    job.approvals = (SimpleNamespace(org="bob", data=prepared.approve.data),)
+
+    assert prepared.notes == ("read with decimal commas", "all rows are 0")
+    assert approvals.notes(job) == ("all rows are 0",)
+
+
+async def test_of_two_approvals_that_wait_the_rows_of_the_one_that_the_ledger_takes_are_trained_on(tmp_path: Path):
+    """As where no block comes for a while, and the operator tries another file."""
+    bench = ContractBench(TRAINING, ("ada", "bob"))
+    terms = JobTerms("heart", "p", (OrgId("ada"), OrgId("bob")), recipe=b"", rounds=1, minimum=1)
+    id_, _ = bench.call("ada", "propose", terms)
+    desk: Any = Desk()
+    chances = (bytes([number]) * 32 for number in range(9))
+    entropy: Any = SimpleNamespace(bytes=lambda count: next(chances))
+    rows = ApprovedRows(OrgId("bob"), Folder(tmp_path), bench.state, desk, lambda: desk)
+    approvals = Approvals(OrgId("bob"), Folder(tmp_path), bench.state, desk, rows, lambda: desk, entropy)
+    for name in ("a.csv", "b.csv"):
+        (tmp_path / name).write_text(name)
+    waiting = job(bench.view, id_)
+    assert waiting is not None
+
+    first, _ = [(await approvals.with_file(waiting, name)).approve for name in ("a.csv", "b.csv")]
+    bench.call("bob", "approve", first)
+
+    assert await rows.path(id_) == tmp_path / "a.csv"

@@ -1,0 +1,111 @@
+"""Data may lie anywhere: the daemon reads them from the member's vault or folder, where no more stays than it needs."""
+
+import secrets
+import zipfile
+
+import pytest
+
+from node.app.folder.data_import import Readable, readable_rows
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import vault_of
+from node.base.types import OrgId
+from node.edge.storage import KeyName, held_key
+from node.operator import DaemonRefused
+
+ROWS = "age,ill\n61,1\n"
+
+
+class Keeper:
+    """A member's folder with a data file, beside the folder in which the command is typed."""
+
+    def __init__(self, root):
+        self.folder = root / "member"
+        self.desk = root / "desk"
+        (self.folder / "data").mkdir(parents=True)
+        (self.folder / "data" / "own.csv").write_text(ROWS)
+        self.desk.mkdir()
+        (self.desk / "rows.csv").write_text(ROWS)
+        keys = [held_key(KeyName.DATA, 1, secrets.token_bytes(32))]
+        self.vault = vault_of(Folder(self.folder), OrgId("member"), keys)
+        self.said = []
+
+    def readable(self, data):
+        return readable_rows(self.folder, data, self.said.append, lambda: self.vault)
+
+    @property
+    def kept(self):
+        """What the data folder has beside the member's own file, and what the vault has."""
+        copies = [path.name for path in (self.folder / "data").iterdir() if path.name != "own.csv"]
+        return copies, [version.data for version in self.vault.look()[0]]
+
+
+@pytest.fixture
+def member(tmp_path, monkeypatch):
+    keeper = Keeper(tmp_path)
+    monkeypatch.chdir(keeper.desk)
+    return keeper
+
+
+@pytest.mark.parametrize("data", ["data/own.csv", "nowhere.csv", "", "../member"])
+def test_what_lies_in_the_members_folder_or_nowhere_is_left_to_the_daemon(member, data):
+    with member.readable(data) as found:
+        assert found == Readable(data)
+
+    assert (member.said, member.kept) == ([], ([], []))
+
+
+def test_a_file_of_the_folder_is_also_found_from_where_the_command_is_typed(member, monkeypatch):
+    monkeypatch.chdir(member.folder / "data")
+
+    with member.readable("own.csv") as found:
+        assert found == Readable("data/own.csv")
+
+
+@pytest.mark.parametrize("is_absolute", [True, False])
+def test_a_table_that_lies_elsewhere_is_encrypted_into_the_vault_once(member, is_absolute):
+    data = str(member.desk / "rows.csv") if is_absolute else "rows.csv"
+
+    with member.readable(data) as first, member.readable(data) as second:
+        assert first == second
+
+    assert member.kept == ([], [first.data_set])
+    (version,) = member.vault.look()[0]
+    with member.vault.open(version) as rows:
+        assert rows.read().decode() == ROWS
+    assert ["lepton data remove rows-" in line for line in member.said] == [True]
+
+
+def test_what_the_vault_does_not_take_is_copied_for_its_owner_alone(member):
+    (member.desk / "signals.bin").write_bytes(b"x")
+
+    with member.readable("signals.bin") as first, member.readable("signals.bin") as second:
+        copy = member.folder / first.file
+
+    assert (copy.read_bytes(), copy.stat().st_mode & 0o777) == (b"x", 0o600)
+    assert (second, member.kept) == (first, ([copy.name], []))
+    assert [str(copy) in line for line in member.said] == [True]
+
+
+@pytest.mark.parametrize("data", ["rows.csv", "signals.bin"])
+def test_of_data_that_the_daemon_refuses_nothing_stays(member, data):
+    (member.desk / "signals.bin").write_bytes(b"x")
+
+    with pytest.raises(DaemonRefused), member.readable(data):
+        raise DaemonRefused("they do not fit the job")
+
+    assert member.kept == ([], [])
+
+
+def test_a_folder_of_images_becomes_one_file_with_the_same_fingerprint_each_time(member):
+    photos = member.desk / "photos"
+    for name in ("cat/1.png", "dog/1.png", ".cache"):
+        (photos / name).parent.mkdir(parents=True, exist_ok=True)
+        (photos / name).write_text(name)
+
+    with member.readable("photos") as first:
+        (photos / "cat" / "1.png").touch()
+        with member.readable("photos") as second:
+            assert first == second
+
+    with zipfile.ZipFile(member.folder / first.file) as packed:
+        assert packed.namelist() == ["cat/1.png", "dog/1.png"]

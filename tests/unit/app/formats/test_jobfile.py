@@ -1,0 +1,136 @@
+"""The job file that an operator proposes, and what it sees of a recipe that another member wrote."""
+
+import json
+
+import pytest
+
+from node.app.formats.jobfile import DEADLINE_MS, JobFileError, shown_recipe, terms_from_file
+
+
+def test_a_recipe_is_shown_as_it_is():
+    assert shown_recipe(b'{"label": "ill"}') == {"label": "ill"}
+
+
+@pytest.mark.parametrize("recipe", [b"", b"\xff", b"{", b"[" * 30_000, b"9" * 5_000, b"[NaN]", b'"\\ud800"'])
+def test_a_recipe_that_is_no_json_hides_no_list(recipe):
+    assert json.dumps(shown_recipe(recipe)) == "null"
+
+
+def test_a_job_file_of_terabytes_is_refused_unread(tmp_path):
+    file = tmp_path / "job.json"
+    with file.open("wb") as sparse:
+        sparse.truncate(1 << 43)
+
+    with pytest.raises(JobFileError, match="no job"):
+        terms_from_file(file, rounds=None, participants=[], minimum=None, count=3, deadline_ms=5_000)
+
+
+@pytest.mark.parametrize("rounds", ["three", None, [3], "3", 2.5, True, 0, 1 << 64, float("inf")])
+def test_rounds_that_no_job_can_have_are_named(tmp_path, rounds):
+    file = tmp_path / "job.json"
+    file.write_text(json.dumps({"name": "illness", "purpose": "tests", "rounds": rounds, "recipe": {}}))
+
+    with pytest.raises(JobFileError, match="`rounds` is a whole number, not"):
+        terms_from_file(file, rounds=None, participants=[], minimum=None, count=3, deadline_ms=5_000)
+
+
+RECIPE = {
+    "label": "ill",
+    "columns": [{"kind": "numeric", "name": "age"}],
+    "model": {"kind": "logistic"},
+    "training": {"epochs": 1, "batch_rows": 16, "optimiser": "sgd", "learning_rate": 0.1},
+    "seed": 0,
+}
+
+
+def proposed(folder, said, *, participants=(), minimum=None, deadline_ms=None):
+    """The terms of a job file that says this too, and the warnings; with these options on the command line."""
+    file, warnings = folder / "job.json", []
+    file.write_text(json.dumps({"name": "illness", "purpose": "tests", "rounds": 1, "recipe": RECIPE} | said))
+    options = {"participants": participants, "minimum": minimum, "deadline_ms": deadline_ms}
+    return terms_from_file(file, rounds=None, count=6, warn=warnings.append, **options), warnings
+
+
+def test_the_file_says_who_takes_part_and_an_option_wins_over_it(tmp_path):
+    said = {"participants": ["bob", "ada", "cid", "dot"], "minimum": 3, "deadline_ms": 60_000}
+
+    of_file, warnings = proposed(tmp_path, said)
+    of_options, _ = proposed(tmp_path, said, participants=["eve"], minimum=1, deadline_ms=400)
+    of_neither, _ = proposed(tmp_path, {})
+
+    assert (of_file.participants, of_file.minimum, of_file.progress_deadline_ms) == (
+        ("ada", "bob", "cid", "dot"),
+        3,
+        60_000,
+    )
+    assert (of_options.participants, of_options.minimum, of_options.progress_deadline_ms) == (("eve",), 1, 400)
+    assert (of_neither.participants, of_neither.minimum, of_neither.progress_deadline_ms) == ((), 3, DEADLINE_MS)
+    assert warnings == []
+
+
+TOML = """
+name = "illness"
+purpose = "tests"
+rounds = 1
+{top}
+
+[recipe]
+label = "ill"
+seed = 0
+model = {{ kind = "logistic" }}
+training = {{ epochs = 1, optimiser = "sgd", learning_rate = 0.1 {training} }}
+
+[[recipe.columns]]  # what all members have
+kind = "numeric"
+name = "age"
+{column}
+"""
+
+
+def from_toml(folder, *, top="", training="", column=""):
+    """The terms of a job file in TOML with these lines, and the warnings."""
+    file, warnings = folder / "job.toml", []
+    file.write_text(TOML.format(top=top, training=training, column=column))
+    options = {"rounds": None, "participants": [], "minimum": None, "deadline_ms": None, "count": 6}
+    return terms_from_file(file, warn=warnings.append, **options), warnings
+
+
+def test_toml_and_json_are_one_job(tmp_path):
+    of_json, _ = proposed(tmp_path, {"minimum": 2})
+    of_toml, warnings = from_toml(tmp_path, top="minimum = 2", training=", batch_rows = 16")
+
+    assert (of_toml, warnings) == (of_json, [])
+
+
+def test_toml_without_batch_rows_takes_all_rows_at_once(tmp_path):
+    terms, _ = from_toml(tmp_path)
+
+    assert json.loads(terms.recipe)["training"]["batch_rows"] is None
+
+
+def test_an_unknown_field_in_toml_is_named_with_the_closest_one(tmp_path):
+    _, (warning,) = from_toml(tmp_path, top="deadline = 9")
+
+    assert "`deadline` is no field of a job" in warning
+    assert "`deadline_ms`" in warning
+
+
+def test_a_day_in_toml_is_refused_with_what_to_do(tmp_path):
+    with pytest.raises(JobFileError, match="put 1900-01-01 between quotes"):
+        from_toml(tmp_path, column="missing = [1900-01-01]")
+
+
+def test_a_field_that_has_no_effect_is_named_with_the_closest_one(tmp_path):
+    _, warnings = proposed(tmp_path, {"deadline": 60_000, "members": {"ada": "ada.csv"}})
+
+    (warning,) = warnings
+    assert "`deadline` is no field of a job" in warning
+    assert "`deadline_ms`" in warning
+
+
+@pytest.mark.parametrize(
+    "said", [{"minimum": 0}, {"minimum": "2"}, {"deadline_ms": 1.5}, {"participants": "ada"}, {"participants": [5]}]
+)
+def test_a_field_with_what_it_cannot_say_is_refused(tmp_path, said):
+    with pytest.raises(JobFileError, match=r"a whole number|a list of organisations|no organisation's name"):
+        proposed(tmp_path, said)

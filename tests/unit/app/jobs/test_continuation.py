@@ -1,0 +1,85 @@
+"""`job continue` takes up the learning-rate schedule at the round of the model that it starts from."""
+
+import json
+
+import numpy as np
+import pytest
+
+from node.app.folder.settings import Folder
+from node.app.jobs.continuation import continued
+from node.learning.data.examples import read_rows
+from node.learning.data.features import to_train_on
+from node.learning.evaluation.baseline import train_alone, train_rounds
+from node.learning.spec.modelfile import open_model, write_model
+from node.learning.spec.preprocessing import read_preparation, write_preparation
+from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
+from node.learning.training.start_model import prepare_from
+
+RECORDING = """
+from torch import nn
+
+def build_model(config):
+    return nn.Linear(config["inputs"], 1)
+
+def train(model, batches, config):
+    model.weight.data[0, 0], model.weight.data[0, 1] = config["round"], config["learning_rate"]
+"""
+
+
+@pytest.fixture
+def data(tmp_path, monkeypatch):
+    monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
+    path = tmp_path / "rows.csv"
+    path.write_text("age,ill\n" + "".join(f"{age},{int(age > 20)}\n" for age in range(40)))
+    return path
+
+
+def recipe(model, decay=0.5):
+    training = {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.8, "learning_rate_decay": decay}
+    columns = [{"kind": "numeric", "name": "age"}]
+    return json.dumps({"label": "ill", "columns": columns, "model": model, "training": training, "seed": 0}).encode()
+
+
+def terms_after(model, model_round, data):
+    """The terms that continue a job of ten rounds, whose best model is from `model_round`."""
+    path = data.with_name("model.safetensors")
+    path.write_bytes(model)
+    job = {
+        **{"name": "Illness", "purpose": "tests", "participants": ["east"], "rounds": 10, "minimum": 1},
+        **{"deadline_ms": 5000, "weight_cap": 1, "model": "00", "model_path": path, "model_round": model_round},
+        "recipe": read_preparation(open_model(model)[0]).recipe.model_dump(),
+    }
+    return continued(job, Folder(data.parent), None)
+
+
+def train_on(model, model_round, data, rounds):
+    declared = parse_recipe(terms_after(model, model_round, data).recipe)
+    plan, parameters = prepare_from(declared, None, model)
+    features, labels, _ = to_train_on(plan, read_rows(declared, data, labelled=True))
+    *_, parameters = train_rounds(plan, parameters, features, labels, rounds)
+    return write_model(write_preparation(plan), parameters)
+
+
+def values(model):
+    return np.frombuffer(open_model(model)[1], "<f4")
+
+
+@pytest.mark.parametrize("model", [{"kind": "logistic"}, {"kind": "program", "source": RECORDING}])
+def test_a_job_continued_twice_gives_the_model_of_one_long_job(data, model):
+    first = train_alone(recipe(model), [data], 2)
+
+    third = train_on(train_on(first, 2, data, 3), 3, data, 1)
+
+    np.testing.assert_array_equal(values(third), values(train_alone(recipe(model), [data], 6)))
+
+
+def test_a_program_is_told_the_continued_round_and_rate(data):
+    first = train_alone(recipe({"kind": "program", "source": RECORDING}), [data], 4)
+
+    assert values(train_on(first, 4, data, 1))[1:].tolist() == pytest.approx([5, 0.025])
+
+
+def test_a_job_without_a_schedule_or_a_program_has_only_fields_that_earlier_releases_know(data):
+    first = train_alone(recipe({"kind": "logistic"}, decay=1), [data], 1)
+
+    assert json.loads(terms_after(first, 1, data).recipe)["start"].keys() == {"sha256", "values"}

@@ -1,0 +1,160 @@
+"""The draft of a job from rows is one that they can be trained on, and takes nothing of single persons along."""
+
+import json
+
+import pytest
+
+from node.app.formats.jobfile import terms_from_file
+from node.app.jobs.draft import JobDraftError, draft_from_rows, draft_from_schema
+from node.learning.data.table import read_rows
+from node.learning.spec.recipe import parse_recipe
+from node.ledger.contracts.schemas import SchemaColumn
+
+HEADER = "patient,age,cholesterol,income,sex,state,stage,smokes,seen,words,site,ill"
+
+
+def row(at):
+    """Numbers are written so that no column but the first two kinds has all values different."""
+    return ",".join(
+        str(cell)
+        for cell in (
+            1000 + at,
+            20 + at * 7 % 50,
+            0 if at % 9 == 0 else 150 + at * 13 % 120,
+            round(1.2 ** (at % 70)) * 100,
+            "Intersex" if at == 3 else "?" if at == 4 else ("Female", "Male")[at % 2],
+            ("ND", "TX")[at % 2],
+            "NA" if at % 40 == 7 else at % 3 + 1,
+            ("yes", "no")[at % 2],
+            f"2013-01-{1 + at % 28:02}",
+            f"seen by {at * 31 % 190}",
+            "north",
+            int(at % 5 == 0),
+        )
+    )
+
+
+@pytest.fixture
+def table(tmp_path):
+    path = tmp_path / "rows.csv"
+    path.write_text("\n".join([HEADER, *map(row, range(200))]) + "\n")
+    return path
+
+
+def proposed(folder, draft):
+    """The draft's text, and the recipe that all members would see."""
+    file = folder / "job.toml"
+    file.write_text(draft.text(source="rows.csv", out="job.toml", name="Illness", purpose="tests"))
+    terms = terms_from_file(file, rounds=None, participants=[], minimum=None, count=3, deadline_ms=None)
+    return file.read_text(), terms.recipe
+
+
+def test_each_column_is_taken_for_what_it_is_or_left_out_with_the_reason(table):
+    draft = draft_from_rows(table, "ill")
+
+    taken = {column.name: (column.kind, column.missing) for column in draft.inputs if column.is_taken}
+    assert taken == {
+        "age": ("numeric", ()),
+        "cholesterol": ("numeric", (0,)),
+        "income": ("numeric", ()),
+        "sex": ("categorical", ("?",)),
+        # ND is a state among words, and NA a gap among codes.
+        "state": ("categorical", ()),
+        "stage": ("categorical", ("NA",)),
+        "smokes": ("boolean", ()),
+    }
+    assert [column.transform for column in draft.inputs if column.name == "income"] == ["signed_log"]
+    left_out = {column.name: column.why_not for column in draft.inputs if not column.is_taken}
+    assert {name: why.split(",")[0] for name, why in left_out.items()} == {
+        "patient": "an identifier",
+        "seen": "a day is no input; an age in days would be one",
+        "words": "free text",
+        "site": "all rows have the same value here",
+    }
+
+
+def test_the_draft_can_be_trained_on_and_tells_the_others_nothing_of_single_rows(table, tmp_path):
+    text, recipe = proposed(tmp_path, draft_from_rows(table, "ill"))
+
+    rows = read_rows(parse_recipe(recipe), table, labelled=True)
+
+    assert rows.count == 200
+    assert rows.notes == ("column sex: 1 rows of categories that the recipe does not name",)
+    assert "Intersex" in text
+    assert "Intersex" not in recipe.decode()
+    assert "range" not in recipe.decode()
+
+
+def test_a_column_that_is_left_out_is_taken_in_by_removing_the_marks(table, tmp_path):
+    text, _ = proposed(tmp_path, draft_from_rows(table, "ill"))
+    _, entry = text.split("identifier, it seems, as all 200 values differ. To take it in, uncomment:\n")
+    entry = entry.split("\n\n")[0]
+
+    (tmp_path / "job.toml").write_text(text.replace(entry, entry.replace("# ", "", 3)))
+    terms = terms_from_file(
+        tmp_path / "job.toml", rounds=None, participants=[], minimum=None, count=3, deadline_ms=None
+    )
+
+    assert json.loads(terms.recipe)["columns"][0] == {"kind": "numeric", "name": "patient"}
+
+
+@pytest.mark.parametrize(
+    ("label", "declared"),
+    [
+        ("ill", "ill"),
+        ("smokes", {"kind": "categorical", "name": "smokes", "categories": ["no", "yes"]}),
+        ("state", {"kind": "categorical", "name": "state", "categories": ["ND", "TX"]}),
+        ("age", {"kind": "numeric", "name": "age"}),
+        ("income", {"kind": "numeric", "name": "income", "transform": "signed_log"}),
+    ],
+)
+def test_what_is_predicted_may_be_of_0_and_1_of_classes_or_of_numbers(table, tmp_path, label, declared):
+    _, recipe = proposed(tmp_path, draft_from_rows(table, label))
+
+    rows = read_rows(parse_recipe(recipe), table, labelled=True)
+
+    assert json.loads(recipe)["label"] == declared
+    assert rows.labels is not None
+
+
+@pytest.mark.parametrize(
+    ("label", "words"),
+    [
+        ("il", "the closest one is 'ill'"),
+        ("words", "words cannot be predicted: free text"),
+        ("site", "all rows have the same value"),
+        ("stage", "5 rows have no stage, which is to be predicted: take them out"),
+    ],
+)
+def test_what_cannot_be_predicted_is_refused_with_what_to_do(table, label, words):
+    with pytest.raises(JobDraftError, match=words):
+        draft_from_rows(table, label)
+
+
+def test_the_label_may_be_typed_in_another_case(table):
+    assert draft_from_rows(table, "ILL").label.name == "ill"
+
+
+def test_a_file_without_rows_is_refused(tmp_path):
+    (tmp_path / "empty.csv").write_text("age,ill\n")
+
+    with pytest.raises(JobDraftError, match="has no rows"):
+        draft_from_rows(tmp_path / "empty.csv", "ill")
+
+
+def test_a_schema_gives_units_ranges_and_categories(tmp_path):
+    columns = [
+        SchemaColumn("age", "integer", "years", "0", "120", (), "", True, False),
+        SchemaColumn("sex", "text", "", None, None, ("f", "m"), "", True, False),
+        SchemaColumn("note", "text", "", None, None, (), "", True, False),
+        SchemaColumn("ill", "integer", "", None, None, ("0", "1"), "", True, False),
+    ]
+
+    _, recipe = proposed(tmp_path, draft_from_schema("east/heart/1", columns, "ill"))
+
+    assert json.loads(recipe)["columns"] == [
+        {"kind": "numeric", "name": "age", "unit": "years", "range": [0, 120]},
+        {"kind": "categorical", "name": "sex", "categories": ["f", "m"]},
+    ]
+    with pytest.raises(JobDraftError, match="has it as text without categories"):
+        draft_from_schema("east/heart/1", columns, "note")

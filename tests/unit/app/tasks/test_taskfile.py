@@ -1,0 +1,130 @@
+"""Task files, times and sizes, as people write them."""
+
+import pytest
+
+from node.api import Member
+from node.app.common.units import AmountError, duration_ms, in_words_mb, in_words_ms, size_mb
+from node.app.folder.settings import Folder
+from node.app.tasks.allowlist import Programs
+from node.app.tasks.taskfile import TaskFileError, prepare, read_task_file
+from node.engine.tasks import Shelf
+from node.engine.tasks.documents import read_inputs
+from node.learning.spec.recipe import Program
+
+PROGRAM = "def run(item, data, config):\n    return item\n"
+
+
+def prepared(root, text):
+    """The terms and the inputs of a task file, beside which a program and a table lie."""
+    (root / "mine.py").write_text(PROGRAM)
+    (root / "rows.csv").write_text("age,ill\n" + "".join(f"{age},1\n" for age in range(50, 75)))
+    (root / "model.bin").write_bytes(b"model")
+    (root / "task.toml").write_text(f'program = "mine.py"\n{text}')
+    terms = prepare(root, root / "task.toml", read_task_file(root / "task.toml"), {})
+    return terms, read_inputs(Shelf(root / "tasks").input(terms.inputs.hex()).read_bytes())
+
+
+def test_items_are_a_number_or_a_list(tmp_path):
+    terms, inputs = prepared(tmp_path, 'split = 7\nneeds = { memory = "2 GB" }\nrun_at_most = "90 s"\n')
+    assert (terms.items, terms.needs.memory_mb, terms.run_at_most_ms, inputs.item(3)) == (7, 2_000, 90_000, 3)
+
+    terms, inputs = prepared(tmp_path, 'split = ["a", "b"]\n')
+    assert (terms.items, inputs.item(1)) == (2, "b")
+
+
+def test_files_may_have_any_plain_name_and_the_task_file_a_byte_order_mark(tmp_path):
+    for name in ("Köln 2024 (1).csv", ".hidden"):
+        (tmp_path / name).write_text("a\n1\n")
+
+    _, inputs = prepared(tmp_path, 'split = 1\nfiles = ["Köln 2024 (1).csv"]\n')
+    (tmp_path / "windows.toml").write_text('program = "search"\r\n', "utf-8-sig")
+
+    assert list(inputs.files) == ["Köln 2024 (1).csv"]
+    assert read_task_file(tmp_path / "windows.toml").program == "search"
+    with pytest.raises(TaskFileError, match=r"rename .*hidden"):
+        prepared(tmp_path, 'split = 1\nfiles = [".hidden"]\n')
+
+
+def test_a_table_is_cut_and_every_item_gets_its_piece(tmp_path):
+    terms, inputs = prepared(tmp_path, 'files = ["rows.csv", "model.bin"]\nsplit = "rows:10"\n')
+
+    assert terms.items == 3
+    assert set(inputs.files_of(2, 1)) == {"model.bin", "rows-00002.csv"}
+    piece = Shelf(tmp_path / "tasks").input(inputs.files["rows-00002.csv"]).read_text()
+    assert len(piece.splitlines()) == 1 + 5
+
+
+@pytest.mark.parametrize("text", ["split = 0", "split = []", 'split = "rows:10"\nfiles = ["empty.csv"]'])
+def test_a_task_may_have_no_items(tmp_path, text):
+    (tmp_path / "empty.csv").write_text("age,ill\n")
+
+    assert prepared(tmp_path, text)[0].items == 0
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("split = -1", "gives -1 items"),
+        ('split = "files"', "name them"),
+        ('split = "halves"', "`split` is a number"),
+        ('split = "rows:x"\nfiles = ["rows.csv"]', "pieces of so many rows"),
+        ('split = 5\nfiles = ["none.csv"]', "cannot read"),
+        ('data = ["rows.csv"]', "names no data set"),
+        ("splt = 5", "splt"),
+    ],
+)
+def test_what_a_task_file_lacks_is_said(tmp_path, text, said):
+    with pytest.raises(TaskFileError, match=said):
+        prepared(tmp_path, text)
+
+
+def test_times_and_sizes():
+    assert [duration_ms(text) for text in ("90 s", "30min", "1.5 h")] == [90_000, 1_800_000, 5_400_000]
+    assert [size_mb(text) for text in ("500 MB", "16GB", "2 TB")] == [500, 16_000, 2_000_000]
+    assert (in_words_ms(5_400_000), in_words_mb(16_000)) == ("1.5 h", "16 GB")
+    for text in ("", "5", "5 weeks", "-5 h", "GB"):
+        with pytest.raises(AmountError):
+            duration_ms(text)
+
+
+def test_pieces_of_a_table_keep_text_that_looks_like_a_formula(tmp_path):
+    (tmp_path / "posts.csv").write_text("who,n\n@user,1\n")
+
+    _, inputs = prepared(tmp_path, 'files = ["posts.csv"]\nsplit = "rows:10"\n')
+
+    piece = Shelf(tmp_path / "tasks").input(inputs.files["posts-00000.csv"]).read_text()
+    assert piece.splitlines()[1].replace('"', "") == "@user,1"
+
+
+def digest_in_task(root, source):
+    (root / "windows.py").write_text(source, "utf-8-sig", newline="")
+    (root / "task.toml").write_text('program = "windows.py"\nsplit = 1\n')
+    return prepare(root, root / "task.toml", read_task_file(root / "task.toml"), {}).program.hex()
+
+
+@pytest.mark.parametrize("ending", ["\r\n", "\r", "\n"])
+async def test_a_program_has_the_same_digest_in_a_task_and_when_it_is_allowed(tmp_path, ending):
+    digest = digest_in_task(tmp_path, PROGRAM.replace("\n", ending))
+
+    allowed = await Member(tmp_path).programs.allow(tmp_path / "windows.py")
+
+    assert allowed.digest == digest
+
+
+def test_an_item_that_runners_would_reject_is_reported_before_the_task_starts(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.base.jsonreader.SPARSE_BYTES_MAX", 1 << 16)
+    with pytest.raises(TaskFileError, match="put large values into `files`"):
+        prepared(tmp_path, f'split = ["{"a" * (1 << 17)}"]\n')
+
+
+def test_a_crlf_program_that_an_earlier_release_allowed_stays_allowed_until_it_is_forbidden(tmp_path):
+    programs, released = Programs(Folder(tmp_path)), Program(kind="program", source=PROGRAM.replace("\n", "\r\n"))
+    programs.allow(released)
+    digest = digest_in_task(tmp_path, released.source)
+    assert programs.is_digest_allowed(digest)
+    assert programs.is_digest_allowed(released.digest)
+    programs.allow(Program(kind="program", source=PROGRAM))
+
+    programs.forbid(digest)
+
+    assert programs.allowed() == []

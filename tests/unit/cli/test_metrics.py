@@ -1,0 +1,88 @@
+"""What people see of a job's figures."""
+
+from node.cli import common
+from node.cli.metrics import compared, curve, print_figures, round_line
+
+OWN = {
+    "auc": 0.8,
+    "accuracy": 0.75,
+    "positives": 50,
+    "negatives": 50,
+    "r_squared": None,
+    "mean_error": None,
+    "f1": 0.7,
+    "log_loss": 0.5,
+    "calibration_error": 0.05,
+    "fewest": 50,
+    "rows": 100,
+    "headline": 0.8,
+    "auc_error": 0.05,
+}
+
+
+def entry(number, together, *, here=None, **members):
+    return {"training_round": number, "is_complete": True, "together": together, "members": members, "here": here}
+
+
+JOB = {
+    "id": "3f9a" * 16,
+    "name": "heart",
+    "state": "done",
+    "training_round": 3,
+    "rounds": 3,
+    "model_round": 2,
+    "participants": ["ada", "bob", "cid"],
+    "rows": {"ada": 400, "bob": 1200, "cid": 60},
+    "recipe": {"label": "ill"},
+    "figures": [
+        entry(0, 0.5, ada=0.5, bob=0.5),
+        entry(1, 0.7, ada=0.7, bob=0.7),
+        entry(2, 0.84, here=OWN, ada=0.8, bob=0.86),
+        entry(3, 0.8, ada=0.8, bob=0.8),
+    ],
+}
+
+
+def printed(show, *values):
+    with common.console.capture() as found:
+        show(*values)
+    return found.get()
+
+
+def test_a_curve_goes_from_the_lowest_to_the_highest_value():
+    assert curve([0.5, None, 0.6, 0.7]) == "▁ ▅█"
+    assert curve([0.5, 0.5]) == "▁▁"
+    assert curve([None]) == ""
+
+
+def test_a_line_for_each_round_has_the_curve_up_to_it():
+    assert round_line(JOB, JOB["figures"][1]) == "model of training round   1: AUC 0.700  ▁█"
+    alone = JOB | {"figures": [entry(0, None, here=OWN)]}
+    assert "AUC 0.800, here alone" in round_line(alone, alone["figures"][0])
+
+
+def test_the_result_is_shown_by_member_and_together_with_counts():
+    lines = printed(print_figures, JOB).splitlines()
+
+    (bob,) = [line for line in lines if "bob" in line]
+    (together,) = [line for line in lines if "together" in line]
+    assert bob.replace("│", " ").split() == ["bob", "1,200", "0.500", "0.860", "0.800"]
+    assert together.replace("│", " ").split() == ["together", "1,600", "0.500", "0.840", "0.800"]
+    assert any("round 2 (the result)" in line for line in lines)
+    assert any("0.800 (95%: 0.70 to 0.90)" in line for line in lines)
+    assert not any("cid" in line for line in lines)
+
+
+def test_a_job_without_figures_shows_none():
+    assert printed(print_figures, JOB | {"figures": []}) == ""
+
+
+def test_two_jobs_stand_side_by_side_also_where_one_has_no_figures():
+    other = JOB | {"figures": [], "model_round": None, "recipe": {"label": {"kind": "numeric", "name": "cost"}}}
+
+    lines = {name: cells for name, *cells in compared([JOB, other])}
+
+    assert lines["together"] == ["0.840", ""]
+    assert lines["measure"] == ["AUC", "R²"]
+    assert lines["bob"] == ["0.860", ""]
+    assert lines["F1, here"] == ["0.700", ""]

@@ -1,0 +1,118 @@
+"""What is on its way into the vault and what is kept for others: remembered, and read from the disk by the next one."""
+
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import pytest
+
+from node.base.types import Digest
+from node.edge.storage import write_atomically
+from node.edge.vault import Arrival, Arrivals, Copies, Copy, Envelopes, VaultError
+from node.edge.vault.downloads import ARRIVALS_MAX, ENVELOPES_MAX
+
+WRITE = partial(write_atomically, mode=0o600)
+
+
+def arrival(number, **given):
+    return Arrival(Digest(number.to_bytes(2, "big") * 16), Digest(b"\x02" * 32), "bob/rows", number, "", **given)
+
+
+def test_arrivals_are_those_that_the_disk_has(tmp_path):
+    arrivals = Arrivals(tmp_path, WRITE)
+    for number in (3, 1, 2):
+        arrivals.keep(arrival(number))
+    arrivals.keep(arrival(2, stopped="revoked"))
+    arrivals.forget(arrival(3).fetch)
+
+    assert arrivals.all() == [arrival(1), arrival(2, stopped="revoked")]
+    assert Arrivals(tmp_path, WRITE).all() == arrivals.all()
+
+
+def test_an_arrival_that_cannot_be_read_is_left_out(tmp_path):
+    arrivals = Arrivals(tmp_path, WRITE)
+    arrivals.keep(arrival(1))
+    arrivals.keep(arrival(2))
+    next(tmp_path.rglob(f"{arrival(1).fetch.hex()}.arrival")).write_bytes(b"torn")
+
+    assert Arrivals(tmp_path, WRITE).all() == [arrival(2)]
+
+
+def test_what_the_disk_refuses_is_on_no_list(tmp_path):
+    def refuse(path, content):
+        raise OSError("full")
+
+    arrivals, copies = Arrivals(tmp_path, refuse), Copies(tmp_path, refuse)
+    with pytest.raises(OSError, match="full"):
+        arrivals.keep(arrival(1))
+    with pytest.raises(OSError, match="full"):
+        copies.keep(Copy("bob/rows", 1, (), b""))
+
+    assert arrivals.all() == []
+    assert copies.all() == []
+
+
+def test_a_new_one_takes_the_place_of_the_oldest_that_was_stopped_and_left_nothing(tmp_path):
+    arrivals = Arrivals(tmp_path, WRITE)
+    for number in range(ARRIVALS_MAX):
+        arrivals.keep(arrival(number, stopped="revoked"))
+    # Its chunks are still to be deleted.
+    arrivals.keep_digests(arrival(0).fetch, [Digest(bytes(32))])
+
+    arrivals.keep(arrival(ARRIVALS_MAX))
+
+    kept = [found.version for found in Arrivals(tmp_path, WRITE).all()]
+    assert sorted(kept) == [0, *range(2, ARRIVALS_MAX + 1)]
+
+
+def test_too_many_are_refused_and_one_may_still_change(tmp_path):
+    arrivals = Arrivals(tmp_path, lambda path, content: None)
+    for number in range(ARRIVALS_MAX):
+        arrivals.keep(arrival(number))
+    arrivals.keep(arrival(7, envelope=b"key"))
+
+    with pytest.raises(VaultError, match="wait"):
+        arrivals.keep(arrival(ARRIVALS_MAX))
+
+
+def test_copies_are_those_that_the_disk_has(tmp_path):
+    copies = Copies(tmp_path, WRITE)
+    for version in (2, 1, 3):
+        copies.keep(Copy("bob/rows", version, (Digest(b"\x01" * 32),), b"sealed"))
+    copies.forget("bob/rows", 3)
+
+    assert copies.all() == [("bob/rows", 1), ("bob/rows", 2)]
+    assert Copies(tmp_path, WRITE).all() == copies.all()
+
+
+def test_copies_come_while_others_go(tmp_path):
+    copies, shared, swept = Copies(tmp_path, lambda path, content: path.write_bytes(content)), Digest(b"\x01" * 32), []
+    own = {version: Digest(version.to_bytes(32, "big")) for version in range(1, 20)}
+    for version, digest in own.items():
+        copies.keep(Copy("bob/old", version, (shared, digest), b"sealed"))
+    copies.keep(Copy("bob/new", 1, (shared,), b"sealed"))
+
+    def come():
+        for version in range(2, 200):
+            copies.begin("bob/new", version, (shared,))
+            copies.keep(Copy("bob/new", version, (shared,), b"sealed"))
+
+    with ThreadPoolExecutor(1) as pool:
+        coming = pool.submit(come)
+        for version in own:
+            copies.let_go("bob/old", version, swept.append)
+        coming.result()
+
+    assert swept == list(own.values())
+    assert copies.all() == [("bob/new", version) for version in range(1, 200)]
+
+
+def test_envelopes_do_not_grow_without_end_and_the_newest_stay(tmp_path):
+    envelopes = Envelopes(tmp_path, lambda path, content: path.write_bytes(content) and None)
+    bases = [Digest(number.to_bytes(32, "big")) for number in range(ENVELOPES_MAX + 20)]
+
+    for basis in bases:
+        envelopes.keep(basis, 1, b"sealed")
+
+    assert len(list((tmp_path / "envelopes").iterdir())) == ENVELOPES_MAX
+    assert envelopes.get(bases[0], 1) is None
+    assert envelopes.get(bases[-1], 1) == b"sealed"

@@ -1,0 +1,90 @@
+"""What leaves a member when another one's program runs on its data."""
+
+import json
+from contextlib import nullcontext
+from pathlib import Path
+
+import pytest
+
+from node.base.types import Digest, OrgId
+from node.base.work import Resources
+from node.edge.compute.local import LocalEngine
+from node.engine.tasks.documents import Inputs
+from node.engine.tasks.inputs import InputStore
+from node.engine.tasks.runner import Leaving, Place, RangeRunner
+from node.engine.tasks.store import Shelf
+from node.ledger.contracts.resources import Amount
+from node.ledger.contracts.tasks import Propose, RangeId, Source, Task
+
+RANGE, MACHINE, BOB = RangeId(Digest(bytes(32)), 0), Amount(1, 500), OrgId("bob")
+COPY = "shutil.copy(data, config['out'])"
+
+
+class Hospital:
+    """The member bob, with one data set."""
+
+    def __init__(self, folder):
+        self.shelf, self.log, self._rows = Shelf(folder), [], folder / "rows.csv"
+        self._rows.write_text("Ann Smith\n" * 100)
+
+    def opened(self, key, data):
+        return nullcontext(self._rows)
+
+    async def run(self, body, bytes_max=1 << 20, pool=MACHINE):
+        """Run ada's program, and return the result that she can fetch."""
+        inputs = Inputs(name="p", source=f"import random, shutil\ndef run(item, data, config):\n    {body}")
+        digests = map(bytes.fromhex, (inputs.program.digest, self.shelf.keep_input(inputs.model_dump_json().encode())))
+        task = Task(OrgId("ada"), Propose("p", *digests, 1, (Source("bob/rows", None),), "", MACHINE, 1, 60_000), 0)
+        self.shelf.keep_received(RANGE.task, task.terms.inputs.hex(), inputs.model_dump_json().encode())
+        engine = LocalEngine(Resources(), confines=lambda _program: False)
+        store = InputStore(BOB, self.shelf, None, lambda _id: task)
+        runner = RangeRunner(BOB, engine, store, self.shelf, self, Leaving(bytes_max, False), self.log.append)
+        try:
+            await runner.run(RANGE, 1, task, Place("own", pool), lambda _ms: None)
+        finally:
+            await engine.close()
+        return self.shelf.run_result(RANGE).read_text()
+
+
+@pytest.fixture
+def hospital(tmp_path):
+    return Hospital(tmp_path)
+
+
+async def test_an_error_that_quotes_a_row_stays_with_the_data(hospital):
+    result = await hospital.run("return float(open(data).readline())")
+
+    assert "failed in run, line 3" in result
+    assert "Ann" not in result
+    assert "Ann Smith" in hospital.log[0]
+
+
+async def test_files_beyond_the_limit_cannot_be_fetched(hospital):
+    assert "500 may leave bob" in await hospital.run(COPY, bytes_max=500)
+    assert not hospital.shelf.run_file(RANGE, 0, "rows.csv").exists()
+
+
+async def test_the_operator_sees_files_and_withholds_them_with_the_result(hospital):
+    shelf, file = hospital.shelf, hospital.shelf.run_file(RANGE, 0, "rows.csv")
+    shelf.keep_run(RANGE, (await hospital.run(COPY)).encode(), is_held=True)
+    (shown,) = shelf.to_review(RANGE)
+    assert list(map(Path, shown["files"])) == [file]
+    assert file.exists()
+
+    shelf.withhold(RANGE)
+
+    assert not file.exists()
+
+
+async def test_noise_added_to_a_result_cannot_be_predicted_from_the_task(tmp_path):
+    values = set()
+    for name in ("first", "second"):
+        (tmp_path / name).mkdir()
+        values.add(json.loads(await Hospital(tmp_path / name).run("return random.random()"))["items"][0]["value"])
+
+    assert len(values) == 2
+
+
+async def test_a_member_that_leased_out_more_than_it_has_says_that_an_item_does_not_fit(hospital):
+    assert "An item needs 1 core" in await hospital.run("return 1", pool=Amount(-3, -500))
+    assert hospital.log == []

@@ -1,0 +1,203 @@
+"""Columns in another unit are found; other patients, few rows and single odd values are not taken for one."""
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from node.base.ports import LearnerError
+from node.base.types import OrgId
+from node.learning.data.ranges import NOTES_MAX, outside_model, outside_recipe, unlike_others
+from node.learning.data.table import Rows, transformed
+from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.predict import predict
+from node.learning.spec.preprocessing import Preparation, prepare
+from node.learning.spec.recipe import Recipe, canonical_json, parse_recipe
+from node.learning.spec.statistics import Scaling, write_blob
+from node.learning.worker.process import Child
+
+A, B, C, D = (OrgId(name) for name in "abcd")
+INCOMES = [2000.0, 4000.0, 5000.0, 7000.0, 9000.0] * 4
+"""Mean 5400, standard deviation 2417."""
+THOUSANDS = [income / 1000 for income in INCOMES]
+"""As 2.000, the German way to write 2000, is read where a point begins the decimals."""
+
+
+def recipe(**column: Any) -> Recipe:
+    declared = {
+        "label": "ill",
+        "columns": [{"kind": "numeric", "name": "income"} | column],
+        "model": {"kind": "logistic"},
+        "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
+        "seed": 0,
+    }
+    return parse_recipe(canonical_json(declared))
+
+
+def rows(declared: Recipe, values: list[float]) -> Rows:
+    return Rows(len(values), {"income": transformed(declared.columns[0], np.array(values))}, {}, None, ())
+
+
+def model(declared: Recipe, mean: float, scale: float) -> Preparation:
+    return prepare(declared, Scaling({"income": (mean, scale)}, {}))
+
+
+def told(declared: Recipe, **members: list[float]) -> list[str]:
+    scaled = {org: rows(declared, values).numeric["income"].tolist() for org, values in members.items()}
+    return unlike_others(declared, {OrgId(org): write_blob({"income": own}, {}) for org, own in scaled.items()})
+
+
+def write(path: Path, values: list[float]) -> Path:
+    path.write_text("income,ill\n" + "".join(f"{value},{index % 2}\n" for index, value in enumerate(values)))
+    return path
+
+
+@pytest.mark.parametrize("transform", ["none", "signed_log"])
+def test_a_column_of_which_most_is_outside_the_jobs_range_is_named_with_both(transform):
+    declared = recipe(range=[1000, 100000], unit="EUR", transform=transform)
+
+    assert outside_recipe(declared, rows(declared, INCOMES)) == {}
+    assert outside_recipe(declared, rows(declared, THOUSANDS)) == {
+        "income": "most values are 2 to 9, and the job expects 1000 to 100000 EUR"
+    }
+
+
+@pytest.mark.parametrize(
+    ("values", "is_outside"),
+    [
+        ([], False),
+        ([float("nan")] * 9, False),
+        ([50.0], True),
+        ([50.0, 150.0], False),
+        ([50.0, 50.0, 150.0], True),
+        ([50.0, 150.0, 150.0, float("nan"), float("nan")], False),
+        ([100.0, 200.0], False),
+        ([201.0, 201.0], True),
+    ],
+)
+def test_a_range_holds_for_more_than_half_of_the_values_that_there_are(values, is_outside):
+    declared = recipe(range=[100, 200])
+
+    assert bool(outside_recipe(declared, rows(declared, values))) == is_outside
+
+
+def test_a_label_of_numbers_has_a_range_too():
+    label = {"kind": "numeric", "name": "cost", "range": [100, 9000]}
+    declared = parse_recipe(canonical_json(recipe().model_dump() | {"label": label}))
+    labelled = replace(rows(declared, INCOMES), labels=np.array([2.0] * 20))
+
+    assert list(outside_recipe(declared, labelled)) == ["cost"]
+    assert outside_recipe(declared, replace(labelled, labels=None)) == {}, "as where rows are predicted"
+
+
+@pytest.mark.parametrize(
+    ("values", "is_outside"),
+    [
+        (INCOMES, False),
+        (THOUSANDS, True),
+        (THOUSANDS[:9], False),
+        ([*THOUSANDS[:10], *INCOMES], False),
+        # Who asks for patients of one age, or with one finding, has not mistaken the unit.
+        ([9000.0] * 20, False),
+        ([0.0] * 20, False),
+        ([14_000.0] * 20, True),
+    ],
+)
+def test_a_column_far_from_what_the_model_knows_is_found(values, is_outside):
+    declared = recipe()
+
+    found = outside_model(model(declared, 5400, 2417), rows(declared, values))
+
+    assert bool(found) == is_outside
+
+
+def test_the_models_range_is_said_in_the_files_own_numbers():
+    plain, logarithms = recipe(), recipe(transform="signed_log")
+    # log(1 + 5000) is 8.52.
+    known = [model(plain, 5400, 2417), model(logarithms, 8.52, 0.5)]
+
+    words = [outside_model(plan, rows(plan.recipe, THOUSANDS))["income"] for plan in known]
+
+    assert words == [
+        "most values are 2 to 9, and the model was trained on about 570 to 10000",
+        "most values are 2 to 9, and the model was trained on about 1800 to 14000",
+    ]
+
+
+@pytest.mark.parametrize("transform", ["none", "signed_log"])
+def test_a_member_with_thousands_read_as_decimals_is_told_from_three_others(transform):
+    (note,) = told(recipe(transform=transform), a=INCOMES, b=INCOMES, c=THOUSANDS, d=INCOMES)
+
+    assert note.startswith("column income: the values lie about ")
+    own, others = note.removeprefix("column income: the values lie about ").split(", about ")
+    assert own.endswith(" at c")
+    assert 4 < float(own.split()[0]) < 6
+    assert " at the others; is one of them in another unit?" in others
+    assert 4000 < float(others.split()[0]) < 6000
+
+
+def test_where_one_of_three_is_odd_the_other_two_are_not_called_odd():
+    (low,) = told(recipe(), a=INCOMES, b=INCOMES, c=THOUSANDS)
+    (high,) = told(recipe(), a=THOUSANDS, b=THOUSANDS, c=INCOMES)
+
+    assert [" at a" in note or " at b" in note for note in (low, high)] == [False, False]
+
+
+def test_of_two_members_both_are_named_in_one_note():
+    (note,) = told(recipe(), a=INCOMES, b=THOUSANDS)
+
+    assert " at a, about " in note
+    assert " at b; " in note
+
+
+def test_members_with_other_patients_or_with_hardly_any_values_are_left_in_peace():
+    doubled = [2 * income for income in INCOMES]
+
+    assert told(recipe(), a=INCOMES, b=doubled, c=INCOMES) == []
+    assert told(recipe(), a=INCOMES, b=THOUSANDS[:9], c=[5.0] * 20) == []
+    assert told(recipe(), a=THOUSANDS) == []
+
+
+def test_what_a_hostile_member_tells_neither_ends_the_job_nor_fills_the_screen():
+    names = [f"c{number}" for number in range(NOTES_MAX + 7)]
+    column = {"kind": "numeric", "transform": "signed_log"}
+    declared = recipe().model_copy(update={"columns": ()}).model_dump()
+    declared["columns"] = [column | {"name": name} for name in names]
+    blobs = {org: write_blob(dict.fromkeys(names, INCOMES), {}) for org in (A, B, C)}
+    nonsense = {name: {"mean": 2e30, "spread": 1e-30} for name in names}
+    blobs[D] = canonical_json({"version": 2, "numeric": nonsense, "categories": {}})
+
+    notes = unlike_others(parse_recipe(canonical_json(declared)), blobs)
+
+    assert len(notes) == NOTES_MAX + 1
+    assert notes[-1] == "7 more columns lie as far apart"
+
+
+def test_members_are_told_before_the_first_training_round(tmp_path: Path):
+    answers: list[tuple[dict[str, Any], list[bytes]]] = []
+    child = Child(lambda header, parts: answers.append((header, parts)))
+    declared = canonical_json(recipe(range=[1000, 100000]).model_dump())
+    members = {A: INCOMES, B: INCOMES, C: THOUSANDS, D: INCOMES}
+    for org, values in members.items():
+        child.serve({"do": "statistics", "data": str(write(tmp_path / f"{org}.csv", values))}, [declared])
+
+    child.serve({"do": "prepare", "orgs": list(members)}, [declared, b"", *(parts[0] for _, parts in answers)])
+
+    assert [list(header["outside"]) for header, _ in answers[:-1]] == [[], [], ["income"], []]
+    (note,) = answers[-1][0]["notes"]
+    assert " at c, about " in note
+
+
+def test_nothing_is_predicted_from_thousands_read_as_decimals_unless_the_column_is_accepted(tmp_path: Path):
+    declared = json.dumps(recipe().model_dump()).encode()
+    right, wrong = write(tmp_path / "right.csv", INCOMES), write(tmp_path / "wrong.csv", THOUSANDS)
+    file = train_alone(declared, [right], 1)
+
+    with pytest.raises(LearnerError, match=r"^Column income: .* add --accept-range income$"):
+        predict(file, wrong, accepted=["age"])
+
+    assert len(predict(file, right)) == 20
+    assert len(predict(file, wrong, accepted=["income"])) == 20
