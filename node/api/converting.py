@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Session, aside
+from node.api.session import Progress, Session, run_in_thread
 from node.api.tables import Checked, find_schema, open_table
 from node.ledger.contracts.schemas import SchemaColumn
 
@@ -61,7 +61,7 @@ async def convert(
     """Write the table in its new form to `out`, or only preview it."""
     name, columns = ("", ()) if schema is None else await find_schema(session, schema)
     source = await open_table(session, table, version)
-    return await aside(lambda: _converted(session, source, out, conversions, name, columns, read_as, progress))
+    return await run_in_thread(lambda: _converted(session, source, out, conversions, name, columns, read_as, progress))
 
 
 def _converted(

@@ -8,7 +8,7 @@ from typing import Any, cast
 
 from node.api.converting import Converted, convert
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Question, Session, aside, counted, unseen
+from node.api.session import Progress, Question, Session, counted, run_in_thread, unseen
 from node.api.shapes import DataSet, ListedDataSet
 from node.api.sharing import Sharing
 from node.api.tables import Checked, check, registered_schema
@@ -90,7 +90,7 @@ class Data:
         vault = await self._session.vault()
         records, own_name = vault.records_of(name)
         shown = records.version(own_name, version)
-        files = await aside(lambda: vault.files(shown))
+        files = await run_in_thread(lambda: vault.files(shown))
         return {
             **_public(shown),
             "versions": [known.number for known in records.versions(own_name)],
@@ -156,13 +156,13 @@ class Data:
         # Also asks whether the daemon runs: nothing is encrypted for one that does not.
         holders = await copies.choose_holders(replicas)
         vault = await session.vault()
-        source = await aside(lambda: open_source(Path(path)))
+        source = await run_in_thread(lambda: open_source(Path(path)))
         for note in source.notes:
             session.say(note)
         fitted = None if schema is None else await self._fitted(Path(path), schema, progress)
         session.confirm(Question(_shown_to_all(name, label, purpose, source, fitted)))
         advance = counted(progress, source.plain_bytes)
-        version = await aside(lambda: _add(vault, source, name, label, purpose, place, advance))
+        version = await run_in_thread(lambda: _add(vault, source, name, label, purpose, place, advance))
         outcome = await session.submit("sharing", "register", registration(version, fitted))
         vault.published(version, outcome.transaction)
         await copies.ask_for_copies(name, version.root, holders)
@@ -171,13 +171,13 @@ class Data:
     async def verify(self, name: str | None = None, *, progress: Progress = unseen) -> Verified:
         """Read and decrypt every chunk of one data set, or of all. Also deletes what interrupted commands left."""
         vault = await self._session.vault()
-        strays = await aside(lambda: _strays(vault))
+        strays = await run_in_thread(lambda: _strays(vault))
         versions, damages = _versions(vault, name)
         own = f"{self._session.settings.org}/"
         problems = [Problem(one.data.removeprefix(own), one.number, None, one.reason) for one in damages]
         advance = counted(progress, sum(version.plain_bytes for version in versions))
         for version in versions:
-            problems += await aside(lambda version=version: _problems(vault, version, advance))  # type: ignore[misc]
+            problems += await run_in_thread(lambda version=version: _problems(vault, version, advance))  # type: ignore[misc]
         return Verified(len(versions) + len(damages), tuple(problems), tuple(strays))
 
     async def extract(
@@ -187,7 +187,7 @@ class Data:
         vault = await self._session.vault()
         records, own_name = vault.records_of(name)
         chosen = records.version(own_name, version)
-        files = await aside(lambda: vault.extract(chosen, Path(to), counted(progress, chosen.plain_bytes)))
+        files = await run_in_thread(lambda: vault.extract(chosen, Path(to), counted(progress, chosen.plain_bytes)))
         return Extracted(chosen.number, tuple(files))
 
     async def remove(self, name: str, *, version: int | None = None) -> Removed:
@@ -196,13 +196,15 @@ class Data:
         if (damage := _damage(vault, name, version)) is not None:
             session.say(damage.reason)
             session.confirm(Question(words="Delete what is left? A backup of the record cannot mend it then."))
-            return Removed(damage.number, await aside(lambda: vault.remove_damaged(damage)), (), is_damaged=True)
+            return Removed(
+                damage.number, await run_in_thread(lambda: vault.remove_damaged(damage)), (), is_damaged=True
+            )
         records, own_name = vault.records_of(name)
         chosen = records.version(own_name, version)
         kept = tuple(copy for copy in self._copies(chosen) if copy["state"] != "dropped")
         back = "Only copies at other members can bring it back." if kept else "Nobody can bring it back."
         session.confirm(Question(words=f"Delete version {chosen.number} of {name}? {back}"))
-        return Removed(chosen.number, await aside(lambda: vault.remove(chosen)), kept)
+        return Removed(chosen.number, await run_in_thread(lambda: vault.remove(chosen)), kept)
 
     async def _fitted(self, path: Path, schema: str, progress: Progress) -> str:
         name, _ = await registered_schema(self._session, schema)

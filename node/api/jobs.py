@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, cast
 
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Session, accepted, aside, unseen
+from node.api.session import Progress, Session, accepted, run_in_thread, unseen
 from node.api.shapes import Job, JobSummary, Status
 from node.api.tables import find_schema
 from node.app.folder.settings import Folder
@@ -99,8 +99,8 @@ class Jobs:
             source, columns = await find_schema(self._session, schema)
             return Draft(source, draft_from_schema(source, columns, label))
         path = Path(table)
-        size = await aside(lambda: path.stat().st_size)
-        drafted = await aside(
+        size = await run_in_thread(lambda: path.stat().st_size)
+        drafted = await run_in_thread(
             lambda: draft_from_rows(path, label, read_as=read_as, progress=lambda done: progress(done, size))
         )
         progress(size, size)
@@ -124,9 +124,11 @@ class Jobs:
             progress(done, terms.rounds)
 
         if program_in(terms.recipe) is None:
-            return Tried(terms, await aside(lambda: try_job(terms.recipe, data, terms.rounds, show)))
+            return Tried(terms, await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show)))
         learner = own_learner(session.folder, file.parent)
-        return Tried(terms, await aside(lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show)))
+        return Tried(
+            terms, await run_in_thread(lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show))
+        )
 
     def read(self, file: Path | str, *, rounds: int | None = None) -> training.JobTerms:
         """The terms in a job file. Raises `JobFileError`, `LearnerError` for what cannot be proposed."""
@@ -170,7 +172,7 @@ class Jobs:
             from node.app.jobs.proposal import ready_to_propose
 
             plain = terms
-            terms = await aside(lambda: ready_to_propose(plain, Folder(session.folder), file.parent))
+            terms = await run_in_thread(lambda: ready_to_propose(plain, Folder(session.folder), file.parent))
         return await session.send("training", *proposal(file, terms, patience))
 
     async def continue_from(self, job: str, *, rounds: int | None = None) -> Outcome:
@@ -211,7 +213,7 @@ class Jobs:
         with ExitStack() as stack:
             vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
             readable = readable_rows(session.folder, str(data), session.say, lambda: vaults[0])
-            rows = await aside(lambda: stack.enter_context(readable))
+            rows = await run_in_thread(lambda: stack.enter_context(readable))
             return accepted(
                 await session.client.approve(
                     id_, rows.file, data_set=named or rows.data_set, basis=using, accept_range=accept_range

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.api.errors import InvalidArgument
-from node.api.session import Session, aside
+from node.api.session import Session, run_in_thread
 from node.app.common.timestamps import DAY_MS
 from node.app.daemon.applicants import Applicant, Applicants
 from node.app.folder.creation import install_network, keep_cards, open_join_port
@@ -110,7 +110,7 @@ async def join(session: Session, line: str) -> Joined:
     failed = None
     for address in asked.addresses:
         try:
-            certificate = await aside(lambda address=address: certificate_at(address, asked.certificate))  # type: ignore[misc]
+            certificate = await run_in_thread(lambda address=address: certificate_at(address, asked.certificate))  # type: ignore[misc]
             genesis_file, cards = await introduction(address, certificate, asked.chain)
             break
         except LinkError as error:

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TypedDict
 
 from node.api.errors import InvalidArgument
-from node.api.session import Session, accepted, aside, noticed
+from node.api.session import Session, accepted, noticed, run_in_thread
 from node.app.admin.key_rotation import NextCard, change_addresses, rotate_keys
 from node.app.folder.creation import TLS_DAYS, member_passphrase
 from node.app.folder.settings import Folder
@@ -85,7 +85,7 @@ class Keys:
     async def _renew(self, following: Callable[[Card, str], NextCard], card_out: Path | None) -> Outcome | NextCard:
         words, client = self._passphrase(), self._session.client
         card = await self._card()
-        found = await aside(lambda: following(card, words))
+        found = await run_in_thread(lambda: following(card, words))
         if card_out is None:
             await client.take_keys(words)
             presented = client.present(encode(found.card), found.endorsement or b"")

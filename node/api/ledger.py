@@ -7,7 +7,7 @@ from typing import Any, TypedDict, TypeVar
 
 from node.api.arguments import parse_digest, parse_moment, parse_org
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Session, aside, unseen
+from node.api.session import Progress, Session, run_in_thread, unseen
 from node.app.admin import backup
 from node.app.admin.audit import gather
 from node.app.common.versions import installed_cel_version
@@ -144,22 +144,22 @@ class Ledger:
 
     async def export(self, file: Path | str, *, progress: Progress = unseen) -> int:
         """Write the chain to a file that anybody with the genesis file can verify. Returns its height."""
-        return await aside(lambda: backup.export_chain(self._folder, self._genesis(), Path(file), progress))
+        return await run_in_thread(lambda: backup.export_chain(self._folder, self._genesis(), Path(file), progress))
 
     async def import_from(self, file: Path | str, *, progress: Callable[[int], None] = lambda _done: None) -> Verified:
         """Import an exported chain into a folder that has none yet. Everything in it is verified."""
-        return await aside(lambda: backup.import_chain(self._folder, self._genesis(), Path(file), progress))
+        return await run_in_thread(lambda: backup.import_chain(self._folder, self._genesis(), Path(file), progress))
 
     async def prune(self, keep: int) -> tuple[int, int]:
         """Keep only the newest blocks whole. Stop the daemon first.
 
         Returns the height from which on blocks were whole before, and that from which on they are now.
         """
-        return await aside(lambda: backup.prune_chain(self._folder, self._genesis(), keep))
+        return await run_in_thread(lambda: backup.prune_chain(self._folder, self._genesis(), keep))
 
     async def damage(self, *, progress: Callable[[int], None] = lambda _done: None) -> ChainBroken | None:
         """The first damage in the member's chain; None if it is valid."""
-        return await aside(lambda: backup.damage_of(self._folder, self._genesis(), progress))
+        return await run_in_thread(lambda: backup.damage_of(self._folder, self._genesis(), progress))
 
     def set_aside(self) -> Path:
         """Move a damaged database away, so that the daemon fetches the chain from peers. Stop the daemon first."""
@@ -173,7 +173,7 @@ class Ledger:
             with _reader(self._folder) as reader:
                 return look(reader)
 
-        return await aside(read)
+        return await run_in_thread(read)
 
     def _subject(self, data: str, org: str) -> Subject:
         if bool(data) == bool(org):
@@ -199,7 +199,7 @@ def _require_known(reader: SqliteReader, subject: Subject) -> None:
     """Refuse a name that the ledger does not have: its audit would say that nobody had access."""
     if subject.data and sharing.data_set(view(reader, sharing.NAME), subject.data) is None:
         raise InvalidArgument(f"the ledger has no data set {subject.data}; look with: lepton data list")
-    if subject.org and membership.standing_of(view(reader, membership.NAME), OrgId(subject.org)) is None:
+    if subject.org and membership.status_of(view(reader, membership.NAME), OrgId(subject.org)) is None:
         raise InvalidArgument(f"the ledger does not know {subject.org}; look with: lepton network members")
 
 

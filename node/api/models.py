@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from node.api.errors import InvalidArgument
-from node.api.session import Session, aside
+from node.api.session import Session, run_in_thread
 from node.api.shapes import ModelVersion
 from node.app.tasks.allowlist import own_learner
 from node.base.atomic_files import draft_of
@@ -63,7 +63,7 @@ class Models:
     async def show(self, model: Path | str) -> Model:
         """Open a model, named as this class says, or a file."""
         path, version = await self._file_of(model)
-        content = await aside(lambda: _read(path))
+        content = await run_in_thread(lambda: _read(path))
         preparation, parameters = open_model(content)
         digest = hashlib.sha256(content).hexdigest()
         return Model(path, digest, len(parameters) // 4, json.loads(preparation), version)
@@ -90,7 +90,7 @@ class Models:
             found = answer(content, Path(data), self._session.say, accepted=accept_range, read_as=read_as)
             return Predictions(found, columns_of(found, content), meanings_of(content))
 
-        return await aside(predicted)
+        return await run_in_thread(predicted)
 
     async def export(self, model: Path | str, out: Path | str, *, data: Path | str | None = None) -> None:
         """Write a model with its preparation as ONNX. Needs the extra `onnx`.
@@ -113,7 +113,7 @@ class Models:
                 return write_onnx(content)
             return one_shot.export(own_learner(self._session.folder), content, None if data is None else Path(data))
 
-        graph = await aside(exported)
+        graph = await run_in_thread(exported)
         with draft_of(Path(out), mode=0o666) as file:
             file.write(graph)
 

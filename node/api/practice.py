@@ -6,7 +6,7 @@ from types import TracebackType
 from typing import Self
 
 from node.api.member import Member
-from node.api.session import aside
+from node.api.session import run_in_thread
 from node.local.plan import deal_rows, member_names, read_scenario, write_job
 from node.local.processes import ProcessCluster
 
@@ -41,7 +41,7 @@ class Practice:
 
     async def start(self) -> Self:
         """Found the network, start the daemons, and wait until they are linked. Raises `ClusterError`."""
-        self._cluster = await aside(self._founded)
+        self._cluster = await run_in_thread(self._founded)
         self.members = {org: Member(self._cluster.folder(org)) for org in self._cluster.orgs}
         await self._cluster.start()
         return self

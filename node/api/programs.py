@@ -7,14 +7,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Session, aside, unseen
+from node.api.session import Progress, Session, run_in_thread, unseen
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import read_toml
 from node.app.tasks.allowlist import Programs as Allowed
 from node.app.tasks.allowlist import own_learner
 from node.app.tasks.builtin import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.base.types import Digest
-from node.engine.tasks import Shelf
+from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
 from node.learning.spec.recipe import Program, parse_recipe, program_in
@@ -62,9 +62,9 @@ class Programs:
         (found,) = await self._session.client.read("tasks", task=ids[0])
         if source := TASK_PROGRAMS.source_for(found["program"]):
             return Program(kind="program", source=source)
-        shelf = Shelf(Folder(self._session.folder).tasks)
+        task_store = TaskStore(Folder(self._session.folder).tasks)
         try:
-            inputs = read_inputs(shelf.document(Digest(bytes.fromhex(ids[0])), found["inputs"]))
+            inputs = read_inputs(task_store.document(Digest(bytes.fromhex(ids[0])), found["inputs"]))
         except FileNotFoundError as error:
             raise InvalidArgument(
                 f"the program is not here: {found['owner']} gives it only while the task runs, and to members that "
@@ -100,11 +100,11 @@ class Programs:
         elif not label:
             raise InvalidArgument("say which column is to be predicted: --label COLUMN")
         else:
-            recipe = await aside(lambda: _drafted(rows, label))
+            recipe = await run_in_thread(lambda: _drafted(rows, label))
         content = json.dumps({**recipe, "model": {"kind": "program", "source": source}}).encode()
         parse_recipe(content)
         learner = own_learner(self._session.folder, path.parent)
-        trial = await aside(
+        trial = await run_in_thread(
             lambda: one_shot.try_program(learner, content, rows, rounds, lambda done: progress(done, rounds))
         )
         return content, trial

@@ -12,7 +12,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.api.shapes import Lease, Lending
 from node.app.common.units import duration_ms, size_mb
-from node.base.errors import faults_in_words
+from node.base.errors import describe_errors
 from node.ledger.contracts.resources import Amount, Apply, Offer, Release, Renew
 from node.operator import Outcome
 
@@ -24,7 +24,7 @@ MEMORY_MB_PER_CORE = 1_000
 NOTHING = Offer(Amount(), Amount(), 0)
 
 
-class Part(BaseModel):
+class AmountSpec(BaseModel):
     """An amount in an offer or a lease."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -42,7 +42,7 @@ class Part(BaseModel):
         return Amount(cpu, memory_mb, self.gpu, size_mb(self.storage))
 
 
-class OfferFile(Part):
+class OfferFile(AmountSpec):
     """The fields of an offer file."""
 
     orgs: Annotated[list[str], Field(alias="for")] = []
@@ -50,7 +50,7 @@ class OfferFile(Part):
         "00:00-00:00"
     )
     """In UTC."""
-    lease: Part | None = None
+    lease: AmountSpec | None = None
     """The most for one lease. Default: all."""
     longest: str = "1 d"
 
@@ -85,7 +85,7 @@ class Resources:
         if min(cpu, gpu) < 0:
             raise InvalidArgument("the numbers of cores and GPUs cannot be negative")
         asked = Apply(
-            Part(cpu=cpu, memory=memory, gpu=gpu, storage=storage).amount, duration_ms(length), wait_ms or 60_000
+            AmountSpec(cpu=cpu, memory=memory, gpu=gpu, storage=storage).amount, duration_ms(length), wait_ms or 60_000
         )
         applied = await self._session.submit("resources", "apply", asked)
         return await self._lent(applied.id, wait_ms / 1000)
@@ -129,7 +129,7 @@ def _read_offer(path: Path) -> Offer:
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise InvalidArgument(f"{path} is not valid TOML in UTF-8: {error}") from error
     except ValidationError as error:
-        raise InvalidArgument(f"{path} cannot be used: {faults_in_words(error)}") from error
+        raise InvalidArgument(f"{path} cannot be used: {describe_errors(error)}") from error
     begin, _, end = found.hours.partition("-")
     orgs = tuple(sorted(parse_org(org) for org in set(found.orgs)))
     most = found.amount if found.lease is None else found.lease.amount

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from node.api.arguments import parse_org
-from node.api.session import Progress, Question, Session, aside, unseen
+from node.api.session import Progress, Question, Session, run_in_thread, unseen
 from node.api.tables import columns_of
 from node.app.formats.schemafile import draft_text, read_schema_file
 from node.ledger.contracts.schemas import SchemaColumn
@@ -60,7 +60,7 @@ class Schemas:
             progress(size, size)
             return Draft(draft_text(path.name, columns, name or path.stem.lower()), tuple(columns))
 
-        return await aside(drafted)
+        return await run_in_thread(drafted)
 
     async def register(self, file: Path | str) -> Outcome:
         """Put the schema of a file on the ledger; a name that is in use makes its next version."""

@@ -128,7 +128,7 @@ class Session:
 
         # A terminal must be asked in the caller's thread, where an interrupt can end the question.
         words = member_passphrase(self.folder, self.settings, self.passphrase)
-        return await aside(lambda: open_vault(self.folder, lambda: words))
+        return await run_in_thread(lambda: open_vault(self.folder, lambda: words))
 
     async def find(self, what: str, text: str) -> Digest:
         """The only id of this kind that begins with `text`. Raises `InvalidArgument` if there is none or several."""
@@ -158,7 +158,7 @@ async def noticed(outcome: Awaitable[T], say: Callable[[str], None], after_s: fl
         notice.cancel()
 
 
-async def aside(work: Callable[[], T]) -> T:
+async def run_in_thread(work: Callable[[], T]) -> T:
     """Do work on files in a thread of its own, so that the caller's loop goes on.
 
     Unlike with `asyncio.to_thread`, a program that is interrupted does not wait for the work to end.

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Session, aside
+from node.api.session import Progress, Session, run_in_thread
 from node.app.formats.schemafile import read_schema_file
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import NotKept
@@ -40,7 +40,7 @@ async def check(
     """What of a table's rows does not fit a schema."""
     name, columns = await find_schema(session, schema)
     source = await open_table(session, str(table), version)
-    fit = await aside(lambda: held_against(session, source, columns, examples, read_as, progress))
+    fit = await run_in_thread(lambda: held_against(session, source, columns, examples, read_as, progress))
     return Checked(source.name, name, columns, fit)
 
 

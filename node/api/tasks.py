@@ -6,12 +6,12 @@ from pathlib import Path
 from typing import Any, cast
 
 from node.api.errors import InvalidArgument
-from node.api.session import Session, aside
+from node.api.session import Session, run_in_thread
 from node.api.shapes import Task, TaskResult
 from node.app.common.units import counted
 from node.app.folder.settings import Folder
 from node.base.types import Digest, data_owner
-from node.engine.tasks import Shelf
+from node.engine.tasks import TaskStore
 from node.ledger.contracts.tasks import Stop
 from node.operator import Outcome
 
@@ -42,7 +42,7 @@ class Tasks:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._shelf = Shelf(Folder(session.folder).tasks)
+        self._task_store = TaskStore(Folder(session.folder).tasks)
 
     async def run(self, file: Path | str) -> Outcome:
         """Publish the task of a file (TOML); members with room then run its items. The outcome's `id` is the task's.
@@ -59,7 +59,7 @@ class Tasks:
         for data in described.data:
             found = await session.client.read("task-basis", org=org, data=data, purpose=described.purpose)
             bases[data] = None if found is None else Digest(bytes.fromhex(found))
-        terms = await aside(lambda: prepare(session.folder, path, described, bases))
+        terms = await run_in_thread(lambda: prepare(session.folder, path, described, bases))
         if not described.data:
             await self._require_machine(org, terms.needs)
         return await session.submit("tasks", "propose", terms)
@@ -83,15 +83,15 @@ class Tasks:
         """How far a task is, who ran what, and who doesn't take part and why."""
         id_ = await self._session.find("task", task)
         (found,) = await self._session.client.read("tasks", task=id_.hex())
-        return await aside(lambda: self._with_error(found))
+        return await run_in_thread(lambda: self._with_error(found))
 
     def end(self, task: str) -> TaskResult | None:
         """What an own task came to, by its whole id; None as long as it runs."""
-        return cast("TaskResult | None", self._shelf.end(Digest(bytes.fromhex(task))))
+        return cast("TaskResult | None", self._task_store.end(Digest(bytes.fromhex(task))))
 
     def results(self, task: str) -> Path:
         """The file with all results of an own task, by its whole id."""
-        return self._shelf.results(Digest(bytes.fromhex(task)))
+        return self._task_store.results(Digest(bytes.fromhex(task)))
 
     async def stop(self, task: str, why: str = "") -> Outcome:
         """Stop an own task. What is done by then stays."""
@@ -100,8 +100,8 @@ class Tasks:
     def waiting(self, task: str = "") -> Sequence[Waiting]:
         """The results of others' tasks that wait here for a person, where `review` in node.toml holds them."""
         return [
-            Waiting(place.task.hex(), self._shelf.to_review(place))
-            for place in self._shelf.waiting()
+            Waiting(place.task.hex(), self._task_store.to_review(place))
+            for place in self._task_store.waiting()
             if place.task.hex().startswith(task)
         ]
 
@@ -110,15 +110,15 @@ class Tasks:
         found = self.waiting(task)
         if not task or len({one.task for one in found}) != 1:
             raise InvalidArgument("name one task whose results wait: lepton task review lists them")
-        for place in self._shelf.waiting():
+        for place in self._task_store.waiting():
             if place.task.hex() == found[0].task:
-                (self._shelf.release if release else self._shelf.withhold)(place)
+                (self._task_store.release if release else self._task_store.withhold)(place)
         return found
 
     async def list(self) -> list[Task]:
         """The newest tasks of all members."""
         tasks = await self._session.client.read("tasks")
-        return await aside(lambda: [self._with_error(one) for one in tasks])
+        return await run_in_thread(lambda: [self._with_error(one) for one in tasks])
 
     def _with_error(self, task: dict[str, Any]) -> Task:
         """Add why an own task did not succeed. The ledger does not know of failed items."""

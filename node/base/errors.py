@@ -33,7 +33,7 @@ def fault_lines(error: "ValidationError") -> list[str]:
     return lines
 
 
-def faults_in_words(error: "ValidationError") -> str:
+def describe_errors(error: "ValidationError") -> str:
     """The first `FAULTS_TOLD` errors in one sentence, and the number of others."""
     lines = fault_lines(error)
     more = len(lines) - FAULTS_TOLD

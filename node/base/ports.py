@@ -8,7 +8,7 @@ from typing import Protocol
 from node.base.errors import ExplainedError
 from node.base.metrics import Evaluation
 from node.base.normalization import NormLayer
-from node.base.top_levels import Crown, CrownEntry
+from node.base.top_levels import TopLevelEntry, TopLevels
 from node.base.types import (
     GENESIS_HEIGHT,
     CertifiedBlock,
@@ -68,7 +68,7 @@ class TreeReader(Protocol):
     """The state's tree after the last committed block; read-only."""
 
     @property
-    def crown(self) -> Crown:
+    def top_levels(self) -> TopLevels:
         """The tree's upper levels. Callers must not change them."""
         ...
 
@@ -96,7 +96,7 @@ class Writes:
     state: tuple[tuple[bytes, bytes | None], ...]
     pages: tuple[tuple[int, bytes | None], ...]
     """Pages of the state's tree."""
-    crown: tuple[CrownEntry, ...] = ()
+    top_levels: tuple[TopLevelEntry, ...] = ()
     """Nodes of the crown, the lowest level first."""
 
 

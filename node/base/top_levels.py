@@ -8,25 +8,25 @@ from collections.abc import Iterable
 LEVEL_BITS = 4
 """How many bits of a key's hash select a node's child."""
 PARTS = 1 << LEVEL_BITS
-CROWN_LEVELS = 4
+TOP_LEVELS = 4
 """The lowest of four levels has 65,536 nodes, with about 15 keys each per million keys. The cache takes 2 MB."""
-FIRST_BELOW = (PARTS**CROWN_LEVELS - 1) // (PARTS - 1)
+FIRST_BELOW = (PARTS**TOP_LEVELS - 1) // (PARTS - 1)
 """The index of the first node at the lowest level. All nodes before it are branches."""
 _DIGEST_BYTES = 32
-CROWN_BYTES = _DIGEST_BYTES * (FIRST_BELOW + PARTS**CROWN_LEVELS)
+TOP_LEVELS_BYTES = _DIGEST_BYTES * (FIRST_BELOW + PARTS**TOP_LEVELS)
 """The size of all digests."""
-CrownEntry = tuple[int, bytes]
+TopLevelEntry = tuple[int, bytes]
 """A cached node: its index and digest."""
 
 
-class Crown:
+class TopLevels:
     """The upper levels of the state tree. The root has index 0; the children of node i start at index 16 i + 1."""
 
     __slots__ = ("digests",)
 
     def __init__(self) -> None:
         # Allocated completely at the start, so that memory does not grow with the state.
-        self.digests = bytearray(CROWN_BYTES)
+        self.digests = bytearray(TOP_LEVELS_BYTES)
         """32 bytes for each node; zero if it has no keys."""
 
     def digest(self, index: int) -> bytes:
@@ -39,7 +39,7 @@ class Crown:
         at = _DIGEST_BYTES * (PARTS * index + 1)
         return bytes(self.digests[at : at + _DIGEST_BYTES * PARTS])
 
-    def apply(self, entries: Iterable[CrownEntry]) -> None:
+    def apply(self, entries: Iterable[TopLevelEntry]) -> None:
         """Set the digests of nodes."""
         digests = self.digests
         for index, digest in entries:
@@ -47,6 +47,6 @@ class Crown:
             digests[at : at + _DIGEST_BYTES] = digest
 
 
-def crown_index(prefix: int, depth: int) -> int:
+def top_level_index(prefix: int, depth: int) -> int:
     """The index of the node whose keys' hashes begin with `prefix`, `depth` levels below the root."""
     return (1 << LEVEL_BITS * depth) // (PARTS - 1) + prefix

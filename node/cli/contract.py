@@ -28,7 +28,7 @@ from node.ledger.contracts.rules import VARIABLES
 if TYPE_CHECKING:
     # Imported only in the functions that use it, because building the file's schema takes time.
     from node.app.formats.rules.cases import CaseResult
-    from node.app.formats.rules.rulesfile import Trouble
+    from node.app.formats.rules.rulesfile import FileProblem
 
 commands = typer.Typer(
     no_args_is_help=True,
@@ -258,7 +258,7 @@ def _pointed(*, as_json: bool) -> Iterator[None]:
         raise
 
 
-def _point(file: Path, trouble: "Trouble") -> None:
+def _point(file: Path, trouble: "FileProblem") -> None:
     spot, rule = trouble.spot, f"rule {trouble.rule}: " if trouble.rule else ""
     where = f"{file}:{spot.line}:{spot.column}" if spot is not None else f"{file}"
     typer.echo(f"{where}: {rule}{trouble.words} ({trouble.code})", err=True)
@@ -266,7 +266,7 @@ def _point(file: Path, trouble: "Trouble") -> None:
         typer.echo(f"    {spot.text}\n    {' ' * (spot.column - 1)}^", err=True)
 
 
-def _trouble_json(trouble: "Trouble") -> dict[str, Any]:
+def _trouble_json(trouble: "FileProblem") -> dict[str, Any]:
     spot = trouble.spot
     return {
         "code": trouble.code,

@@ -8,7 +8,7 @@ from rich.markup import escape
 from rich.table import Table
 
 from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
-from node.app.admin.doctor.snapshot import DaemonReading
+from node.app.admin.doctor.snapshot import DaemonInfo
 from node.app.folder.settings import SettingsError
 from node.cli.common import CommandError, Json, console, legible, print_json
 
@@ -63,7 +63,7 @@ def _show(seen: Snapshot, findings: list[Finding]) -> None:
         console.print(peers_table(seen.daemon))
 
 
-def peers_table(daemon: DaemonReading) -> Table:
+def peers_table(daemon: DaemonInfo) -> Table:
     """A table with a row for each peer."""
     at = daemon.agreement
     columns = ("peer", "link", "since", "heard", "height", "round", "clock", "version")

@@ -7,8 +7,8 @@ from typing import Annotated
 import typer
 
 from node.api.shapes import Status
-from node.app.admin.doctor import counted, daemon_reading
-from node.app.admin.doctor.snapshot import DaemonReading
+from node.app.admin.doctor import counted, daemon_info
+from node.app.admin.doctor.snapshot import DaemonInfo
 from node.app.folder.creation import TLS_DAYS, create_member, member_passphrase
 from node.app.folder.settings import Folder, read_settings
 from node.cli.common import (
@@ -114,13 +114,13 @@ def status(context: typer.Context, json: Json = False) -> None:
     if json:
         print_json(found)
         return
-    daemon = daemon_reading(dict(found))
+    daemon = daemon_info(dict(found))
     print_table(f"{found['org']} in network {found['network']}", ["", ""], _facts(found, daemon))
     if daemon.peers:
         console.print(peers_table(daemon))
 
 
-def _facts(status: Status, daemon: DaemonReading) -> list[tuple[str, str]]:
+def _facts(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     age_s = max(0, time.time_ns() // 1_000_000 - status["head_time_ms"]) // 1000
     facts = [
         ("chain", status["chain"]),

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from node.api.shapes import Amount, Offer
-from node.app.common.units import counted, in_words_mb, in_words_ms
+from node.app.common.units import counted, format_duration, format_mb
 from node.app.folder.settings import read_settings
 from node.cli.common import CommandError, Json, ask, console, print_json, print_table, publish
 from node.cli.top import top
@@ -137,7 +137,7 @@ def usage(context: typer.Context, json: Json = False) -> None:
         return
     most = max((max(one["gave"], one["used"]) for one in found.values()), default=0) or 1
     rows = [
-        (org if name == "gave" else "", name, in_words_ms(one[name]), "█" * -(-BAR_CHARACTERS * one[name] // most))
+        (org if name == "gave" else "", name, format_duration(one[name]), "█" * -(-BAR_CHARACTERS * one[name] // most))
         for org, one in sorted(found.items(), key=lambda pair: -pair[1]["balance"])
         for name in ("gave", "used")
     ]
@@ -153,8 +153,8 @@ def _availability(offer: Offer) -> str:
 def _words(amount: Amount) -> str:
     parts = [
         amount["cpu"] and counted(amount["cpu"], "core"),
-        amount["memory_mb"] and f"{in_words_mb(amount['memory_mb'])} memory",
+        amount["memory_mb"] and f"{format_mb(amount['memory_mb'])} memory",
         amount["gpu"] and counted(amount["gpu"], "GPU"),
-        amount["storage_mb"] and f"{in_words_mb(amount['storage_mb'])} storage",
+        amount["storage_mb"] and f"{format_mb(amount['storage_mb'])} storage",
     ]
     return ", ".join(part for part in parts if part) or "nothing"

@@ -145,8 +145,8 @@ def _show_columns(columns: tuple[SchemaColumn, ...]) -> None:
 
 
 def _column(column: SchemaColumn) -> tuple[Any, ...]:
-    from node.tables import range_words
+    from node.tables import describe_ranges
 
-    allowed = [words for words in (range_words(column), ", ".join(column.categories)) if words]
+    allowed = [words for words in (describe_ranges(column), ", ".join(column.categories)) if words]
     must = ("there" if column.required else "") + ("" if column.nullable else ", never missing")
     return (column.name, column.type, column.unit, "; ".join(allowed), must.removeprefix(", "), column.meaning)

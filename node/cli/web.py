@@ -2,7 +2,7 @@
 
 import typer
 
-from node.app.folder.login import LINK_S, entrance_of
+from node.app.folder.login import LINK_S, login_of
 from node.app.folder.settings import Folder
 from node.cli.common import Json, ask, console, print_json
 
@@ -22,7 +22,7 @@ def web(context: typer.Context, json: Json = False) -> None:
     """
     # Check that the daemon is running: after a crash, the published address is stale.
     ask(context.obj, lambda client: client.status())
-    link = entrance_of(Folder(context.obj.dir)).link()
+    link = login_of(Folder(context.obj.dir)).link()
     if json:
         print_json({"link": link, "valid_s": LINK_S})
     else:

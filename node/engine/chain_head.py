@@ -69,7 +69,7 @@ class ChainHead:
         # Do not read the database here: it may already be one block ahead.
         self.state_root = header.state_root
 
-    def look_at_base(self) -> None:
+    def reload_base(self) -> None:
         """Reload the lowest unpruned height after pruning."""
         self.base = self._chain.base()
 

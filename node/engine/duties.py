@@ -96,7 +96,7 @@ class Duties(Capability):
 def candidate_since(state: StateReader, org: OrgId) -> Height | None:
     """The height at which the organisation became a candidate; None unless it has yet to report that it is ready."""
     entries = view(state, membership.NAME)
-    standing = membership.standing_of(entries, org)
+    standing = membership.status_of(entries, org)
     if standing is None or standing.state is not State.CANDIDATE:
         return None
     return None if org in membership.coming_members(entries, quorums(state).next).keys else standing.since

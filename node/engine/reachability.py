@@ -46,7 +46,7 @@ class Reached:
     addresses: tuple[str, ...]
 
 
-class Reaching(Capability):
+class Reachability(Capability):
     """Runs reachability checks for this member, and serves those of its peers."""
 
     def __init__(

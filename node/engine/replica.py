@@ -107,7 +107,7 @@ class Replica(ReplicaMessages):
                 self._rebase()
             case Pruned():
                 # Announce it now, or members that are behind would ask for deleted blocks.
-                self._head.look_at_base()
+                self._head.reload_base()
                 self._tell_head()
             case Tick():
                 self._tick()

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import chain, islice
 
 from node.base.ports import StateReader, Writes
-from node.base.top_levels import Crown
+from node.base.top_levels import TopLevels
 
 PAGES_KEPT_MAX = 512
 VALUES_KEPT_MAX = 2_048
@@ -97,9 +97,9 @@ class StateCache:
             end = key.find(_SEPARATOR, end + 1)
 
     @property
-    def crown(self) -> Crown:
+    def top_levels(self) -> TopLevels:
         """The upper levels of the state's tree."""
-        return self._state.crown
+        return self._state.top_levels
 
     def page(self, number: int) -> bytes | None:
         """One page of the lower levels of the state's tree."""

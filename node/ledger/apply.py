@@ -306,7 +306,7 @@ class _Execution:
         )
         block = Block(header, tuple(self._transactions), last_certificate)
         return Executed(
-            block, tuple(self._receipts), Writes(tuple(changes), tree.pages, tree.crown), self._next_members
+            block, tuple(self._receipts), Writes(tuple(changes), tree.pages, tree.top_levels), self._next_members
         )
 
 

@@ -90,7 +90,7 @@ def genesis_writes(genesis: Genesis) -> Writes:
         membership.found_member(WritableView(overlay, membership.NAME), card)
     changes = overlay.changes()
     tree = updated(MemoryState(), changes)
-    return Writes(tuple(changes), tree.pages, tree.crown)
+    return Writes(tuple(changes), tree.pages, tree.top_levels)
 
 
 def _check_parameters(parameters: Parameters) -> None:

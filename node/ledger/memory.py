@@ -4,7 +4,7 @@ from bisect import bisect_left, insort
 from collections.abc import Iterator
 
 from node.base.ports import Writes
-from node.base.top_levels import Crown
+from node.base.top_levels import TopLevels
 
 
 class MemoryState:
@@ -13,7 +13,7 @@ class MemoryState:
     def __init__(self) -> None:
         self.values: dict[bytes, bytes] = {}
         self.pages: dict[int, bytes] = {}
-        self.crown = Crown()
+        self.top_levels = TopLevels()
         self._order: list[bytes] = []
 
     def get(self, key: bytes) -> bytes | None:
@@ -46,4 +46,4 @@ class MemoryState:
                 self.pages.pop(number, None)
             else:
                 self.pages[number] = page
-        self.crown.apply(writes.crown)
+        self.top_levels.apply(writes.top_levels)

@@ -68,7 +68,7 @@ def _state(height: int, stored: StoredChain) -> tuple[MemoryState, Digest]:
     changes = tuple(read_stored(height, lambda: list(stored.stored_state())))
     state = MemoryState()
     tree = updated(state, changes)
-    state.apply(Writes(changes, tree.pages, tree.crown))
+    state.apply(Writes(changes, tree.pages, tree.top_levels))
     return state, tree.root
 
 

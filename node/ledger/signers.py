@@ -39,7 +39,7 @@ def signing_right(reader: Readable, members: MemberSet, org: OrgId, time_ms: int
       (Hyperledger Fabric once locked such members out: fabric#4875.)
     """
     entries = view(reader, membership.NAME)
-    standing = membership.standing_of(entries, org)
+    standing = membership.status_of(entries, org)
     if standing is None:
         return None
     if (key := members.keys.get(org)) is not None:

@@ -16,7 +16,7 @@ from itertools import accumulate, groupby
 from node.base import crypto
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import Verifier, Writes
-from node.base.top_levels import CROWN_LEVELS, LEVEL_BITS, PARTS, CrownEntry, crown_index
+from node.base.top_levels import LEVEL_BITS, PARTS, TOP_LEVELS, TopLevelEntry, top_level_index
 from node.base.types import (
     CertifiedBlock,
     Digest,
@@ -32,7 +32,7 @@ from node.ledger.errors import Untrusted
 from node.ledger.light_client import Trusted, TrustPath, verify_path
 from node.ledger.tree import DEPTH_MAX, branch_digest, hashed, is_branch, subtree
 
-_COUNTED = PARTS**CROWN_LEVELS
+_COUNTED = PARTS**TOP_LEVELS
 """The number of nodes at the lowest level of the top-level cache. Keys and bytes are counted for each."""
 PARTS_MAX = 2 * _COUNTED
 CHUNK_BYTES = 512 << 10
@@ -48,7 +48,7 @@ ENTRY_BYTES = 8
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class Subtree:
     """The subtree with all keys whose hash begins with `prefix`; its node is `depth` levels below the root."""
 
     prefix: int
@@ -78,7 +78,7 @@ class SnapshotHead:
     path: TrustPath
     certified: CertifiedBlock
     receipts: tuple[Receipt, ...]
-    parts: tuple[Part, ...]
+    parts: tuple[Subtree, ...]
 
     @property
     def height(self) -> Height:
@@ -106,7 +106,7 @@ class Sizes:
 
     def add(self, key_hash: bytes, key: bytes, value: bytes) -> None:
         """Count one key."""
-        at = int.from_bytes(key_hash[:4], "big") >> 32 - LEVEL_BITS * CROWN_LEVELS
+        at = int.from_bytes(key_hash[:4], "big") >> 32 - LEVEL_BITS * TOP_LEVELS
         self._bytes[at] += entry_bytes(key, value)
         self._keys[at] += 1
 
@@ -117,25 +117,25 @@ class Sizes:
         bytes_, keys = (array("Q", accumulate(counts, initial=0)) for counts in (self._bytes, self._keys))
 
         def counted(prefix: int, depth: int) -> tuple[int, int]:
-            shift = LEVEL_BITS * (CROWN_LEVELS - depth)
+            shift = LEVEL_BITS * (TOP_LEVELS - depth)
             start, stop = prefix << shift, prefix + 1 << shift
             return keys[stop] - keys[start], bytes_[stop] - bytes_[start]
 
         waiting = [(0, 0)]
         while waiting:
             prefix, depth = waiting.pop()
-            count, size = (counted if depth <= CROWN_LEVELS else below)(prefix, depth)
-            is_small = size <= (chunk_bytes if depth < CROWN_LEVELS else crowded_bytes)
+            count, size = (counted if depth <= TOP_LEVELS else below)(prefix, depth)
+            is_small = size <= (chunk_bytes if depth < TOP_LEVELS else crowded_bytes)
             if is_small or count < 2 or not is_branch(count, depth):
                 yield prefix, depth
             else:
                 waiting += [(prefix * PARTS + part, depth + 1) for part in reversed(range(PARTS))]
 
 
-def upper_nodes(parts: Sequence[Part]) -> tuple[Digest, list[CrownEntry]]:
+def upper_nodes(parts: Sequence[Subtree]) -> tuple[Digest, list[TopLevelEntry]]:
     """The state root, and the cached nodes above the parts. Raises `Untrusted` if parts are missing or overlap."""
     rest = iter(parts)
-    nodes: list[CrownEntry] = []
+    nodes: list[TopLevelEntry] = []
     waiting = next(rest, None)
 
     def walk(prefix: int, depth: int) -> Digest:
@@ -147,8 +147,8 @@ def upper_nodes(parts: Sequence[Part]) -> tuple[Digest, list[CrownEntry]]:
             return digest
         below = [walk(prefix * PARTS + part, depth + 1) for part in range(PARTS)]
         branch = Digest(branch_digest(b"".join(below)))
-        if depth < CROWN_LEVELS:
-            nodes.append((crown_index(prefix, depth), branch))
+        if depth < TOP_LEVELS:
+            nodes.append((top_level_index(prefix, depth), branch))
         return branch
 
     root = walk(0, 0)
@@ -189,9 +189,9 @@ def check_body(certified: CertifiedBlock, receipts: Sequence[Receipt]) -> None:
         raise Untrusted(f"the receipts of block {block.header.height} do not match its header")
 
 
-def parts_digest(parts: Sequence[Part]) -> Digest:
+def parts_digest(parts: Sequence[Subtree]) -> Digest:
     """Identifies a snapshot of a height. Heads cannot be compared, because members' certificates may differ."""
-    return Digest(crypto.digest("lepton/snapshot", encode(tuple(parts), tuple[Part, ...])))
+    return Digest(crypto.digest("lepton/snapshot", encode(tuple(parts), tuple[Subtree, ...])))
 
 
 def decode_head(data: bytes) -> SnapshotHead:
@@ -207,12 +207,12 @@ def encode_chunk(entries: Sequence[tuple[bytes, bytes]]) -> bytes:
     return encode(Chunk(tuple(StateEntry(key, value) for key, value in entries)))
 
 
-def chunk_writes(part: Part, data: bytes) -> Writes:
+def chunk_writes(part: Subtree, data: bytes) -> Writes:
     """The writes of a chunk to the state and its tree. Raises `Untrusted` if it is not the chunk of this part."""
     return _verify_chunk(part, data)[0]
 
 
-def _verify_chunk(part: Part, data: bytes) -> tuple[Writes, list[tuple[bytes, bytes]]]:
+def _verify_chunk(part: Subtree, data: bytes) -> tuple[Writes, list[tuple[bytes, bytes]]]:
     """Verify a chunk. Returns its writes, and the leaves of its keys."""
     try:
         entries = [(entry.key, entry.value) for entry in decode(Chunk, data).entries]
@@ -222,12 +222,12 @@ def _verify_chunk(part: Part, data: bytes) -> tuple[Writes, list[tuple[bytes, by
         raise Untrusted(f"a chunk is damaged: {error}") from error
     if tree.root != part.digest:
         raise Untrusted("a chunk does not match its digest in the snapshot's head")
-    if part.depth > CROWN_LEVELS:
+    if part.depth > TOP_LEVELS:
         return Writes(tuple(sorted(entries)), ()), leaves
-    return Writes(tuple(sorted(entries)), tree.pages, tree.crown), leaves
+    return Writes(tuple(sorted(entries)), tree.pages, tree.top_levels), leaves
 
 
-def all_writes(parts: Sequence[Part], chunks: Iterator[bytes]) -> Iterator[Writes]:
+def all_writes(parts: Sequence[Subtree], chunks: Iterator[bytes]) -> Iterator[Writes]:
     """Verify all chunks and yield their writes, which together make up the state and its tree.
 
     Raises `Untrusted` if a chunk is wrong, missing or superfluous.
@@ -240,17 +240,17 @@ def all_writes(parts: Sequence[Part], chunks: Iterator[bytes]) -> Iterator[Write
                 raise Untrusted("the snapshot has fewer chunks than parts")
             writes, leaves = _verify_chunk(part, data)
             yield writes
-            if part.depth > CROWN_LEVELS:
+            if part.depth > TOP_LEVELS:
                 crowded += leaves
         if crowded:
-            tree = subtree(prefix, CROWN_LEVELS, crowded)
-            yield Writes((), tree.pages, tree.crown)
+            tree = subtree(prefix, TOP_LEVELS, crowded)
+            yield Writes((), tree.pages, tree.top_levels)
     if next(chunks, None) is not None:
         raise Untrusted("the snapshot has more chunks than parts")
     yield Writes((), (), tuple(upper_nodes(parts)[1]))
 
 
-def _counted_in(part: Part) -> int:
+def _counted_in(part: Subtree) -> int:
     """The node at the lowest cached level that contains the beginning of the part."""
-    shift = LEVEL_BITS * (part.depth - CROWN_LEVELS)
+    shift = LEVEL_BITS * (part.depth - TOP_LEVELS)
     return part.prefix >> shift if shift > 0 else part.prefix << -shift

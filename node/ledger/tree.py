@@ -1,6 +1,6 @@
 """The state's Merkle tree: a root over all keys and values, and proofs for single keys.
 
-The tree is a 16-ary trie: the next four bits of a key's hash select the child. The nodes of the first `CROWN_LEVELS`
+The tree is a 16-ary trie: the next four bits of a key's hash select the child. The nodes of the first `TOP_LEVELS`
 levels are branches. Below them, a node with up to `LEAVES_MAX` keys contains their leaves, and a larger one is a
 branch. So the tree's shape depends on the keys alone, and the root does not depend on the order of writes.
 
@@ -27,14 +27,14 @@ from itertools import groupby, pairwise
 
 from node.base.ports import TreeReader
 from node.base.top_levels import (
-    CROWN_BYTES,
-    CROWN_LEVELS,
     FIRST_BELOW,
     LEVEL_BITS,
     PARTS,
-    Crown,
-    CrownEntry,
-    crown_index,
+    TOP_LEVELS,
+    TOP_LEVELS_BYTES,
+    TopLevelEntry,
+    TopLevels,
+    top_level_index,
 )
 from node.base.types import ZERO_DIGEST, Digest
 
@@ -48,7 +48,7 @@ _COUNTS = struct.Struct(f">{PARTS}I")
 _LEAVES, _BRANCH = b"\x00", b"\x01"
 _BRANCH_BYTES = 1 + PARTS * _DIGEST_BYTES
 _NO_PARTS = bytes(PARTS * _DIGEST_BYTES)
-_NO_CROWN = bytes(CROWN_BYTES)
+_NO_TOP_LEVELS = bytes(TOP_LEVELS_BYTES)
 """The top-level cache of an empty tree. Shared, because a peer may send many small subtrees."""
 
 _sha256 = hashlib.sha256
@@ -72,13 +72,13 @@ class TreeWrites:
     root: Digest
     pages: tuple[tuple[int, bytes | None], ...]
     """Sorted by number; None deletes."""
-    crown: tuple[CrownEntry, ...]
+    top_levels: tuple[TopLevelEntry, ...]
     """The root last."""
 
 
 def state_root(tree: TreeReader) -> Digest:
     """The root of the whole state; zero if it is empty."""
-    return Digest(tree.crown.digest(0))
+    return Digest(tree.top_levels.digest(0))
 
 
 def updated(tree: TreeReader, changes: Iterable[tuple[bytes, bytes | None]]) -> TreeWrites:
@@ -87,9 +87,9 @@ def updated(tree: TreeReader, changes: Iterable[tuple[bytes, bytes | None]]) -> 
     The number of pages read and written grows with the number of changes and the logarithm of the state's size.
     """
     hashed = sorted((key_hash(key), None if value is None else _value_hash(value)) for key, value in changes)
-    pages, below = _below_crown(tree.page, hashed)
-    nodes = _propagate(tree.crown.digests, below, CROWN_LEVELS)
-    root = nodes[-1][1] if nodes else tree.crown.digest(0)
+    pages, below = _below_top_levels(tree.page, hashed)
+    nodes = _propagate(tree.top_levels.digests, below, TOP_LEVELS)
+    root = nodes[-1][1] if nodes else tree.top_levels.digest(0)
     return TreeWrites(Digest(root), tuple(sorted(pages.items())), tuple(nodes))
 
 
@@ -109,16 +109,16 @@ def subtree(prefix: int, depth: int, leaves: Sequence[tuple[bytes, bytes]]) -> T
     first, last = key_range(prefix, depth)
     if leaves and not first <= leaves[0][0] <= leaves[-1][0] <= last:
         raise ValueError("a key does not belong to this part of the tree")
-    if depth > CROWN_LEVELS:
+    if depth > TOP_LEVELS:
         return TreeWrites(Digest(_put({}, prefix, depth, _with_changes(b"", leaves), None)[1]), (), ())
-    pages, below = _below_crown(lambda number: None, leaves)
-    nodes = _propagate(_NO_CROWN, below, CROWN_LEVELS - depth)
+    pages, below = _below_top_levels(lambda number: None, leaves)
+    nodes = _propagate(_NO_TOP_LEVELS, below, TOP_LEVELS - depth)
     return TreeWrites(Digest(nodes[-1][1]) if nodes else ZERO_DIGEST, tuple(sorted(pages.items())), tuple(nodes))
 
 
 def is_branch(keys: int, depth: int) -> bool:
     """Whether a node with this number of keys at this depth is a branch."""
-    return depth < CROWN_LEVELS or (keys > LEAVES_MAX and depth < DEPTH_MAX)
+    return depth < TOP_LEVELS or (keys > LEAVES_MAX and depth < DEPTH_MAX)
 
 
 def branch_digest(parts: bytes) -> bytes:
@@ -144,31 +144,31 @@ def is_page(page: bytes) -> bool:
     return page[:1] == _LEAVES and len(page) > 1 and len(page) % _LEAF_BYTES == 1
 
 
-def crown_over(pages_from: Callable[[int], Iterable[tuple[int, bytes]]]) -> Crown:
+def top_levels_over(pages_from: Callable[[int], Iterable[tuple[int, bytes]]]) -> TopLevels:
     """Rebuild the top-level cache from a store's pages. `pages_from(number)` yields pages from `number` on, in order.
 
     Raises `ValueError` for a page that belongs to no node.
     """
-    crown = Crown()
-    crown.apply(_lowest(pages_from))
+    top_levels = TopLevels()
+    top_levels.apply(_lowest(pages_from))
     for index in reversed(range(FIRST_BELOW)):
-        if (digest := branch_digest(crown.parts(index))) != ZERO_DIGEST:
-            crown.apply([(index, digest)])
-    return crown
+        if (digest := branch_digest(top_levels.parts(index))) != ZERO_DIGEST:
+            top_levels.apply([(index, digest)])
+    return top_levels
 
 
-def _lowest(pages_from: Callable[[int], Iterable[tuple[int, bytes]]]) -> Iterator[CrownEntry]:
+def _lowest(pages_from: Callable[[int], Iterable[tuple[int, bytes]]]) -> Iterator[TopLevelEntry]:
     """The lowest cached level. Skips the pages below branches, so that few pages are read."""
     start: int | None = 0
     while start is not None:
         pages, start = pages_from(start), None
         for number, page in pages:
-            prefix = number >> LEVEL_BITS * (DEPTH_MAX - CROWN_LEVELS + 1)
-            if number != page_number(prefix, CROWN_LEVELS) or prefix >= PARTS**CROWN_LEVELS:
+            prefix = number >> LEVEL_BITS * (DEPTH_MAX - TOP_LEVELS + 1)
+            if number != page_number(prefix, TOP_LEVELS) or prefix >= PARTS**TOP_LEVELS:
                 raise ValueError(f"page {number} belongs to no node")
             yield FIRST_BELOW + prefix, _node_digest(page)
             if page[:1] == _BRANCH:
-                start = page_number(prefix + 1, CROWN_LEVELS)
+                start = page_number(prefix + 1, TOP_LEVELS)
                 break
 
 
@@ -181,24 +181,24 @@ def _node_digest(page: bytes) -> bytes:
     return _sha256(_NODE + (page[:_BRANCH_BYTES] if page[:1] == _BRANCH else page)).digest()
 
 
-def _below_crown(read: _PageReader, changes: Sequence[_Change]) -> tuple[_Pages, list[CrownEntry]]:
+def _below_top_levels(read: _PageReader, changes: Sequence[_Change]) -> tuple[_Pages, list[TopLevelEntry]]:
     """Apply sorted changes to the pages. Returns the changed pages, and the changes to the lowest cached level."""
     pages: _Pages = {}
-    entries: list[CrownEntry] = []
+    entries: list[TopLevelEntry] = []
     for top, part in groupby(changes, lambda change: change[0][:2]):
         prefix = int.from_bytes(top, "big")
-        entries.append((FIRST_BELOW + prefix, _apply_changes(read, pages, prefix, CROWN_LEVELS, list(part))[1]))
+        entries.append((FIRST_BELOW + prefix, _apply_changes(read, pages, prefix, TOP_LEVELS, list(part))[1]))
     return pages, entries
 
 
-def _propagate(digests: bytes | bytearray, entries: list[CrownEntry], levels: int) -> list[CrownEntry]:
+def _propagate(digests: bytes | bytearray, entries: list[TopLevelEntry], levels: int) -> list[TopLevelEntry]:
     """Propagate changed entries, sorted and of one level, up the cache. Returns all changes, the root last.
 
     `digests` is the top-level cache before the changes.
     """
     nodes = list(entries)
     for _ in range(levels):
-        above: list[CrownEntry] = []
+        above: list[TopLevelEntry] = []
         at, end = 0, len(entries)
         while at < end:
             index = (entries[at][0] - 1) // PARTS
@@ -304,13 +304,13 @@ def prove_key(tree: TreeReader, key: bytes) -> StateProof:
     """Make the proof for `key`, whether it exists or not."""
     hashed, prefix = key_hash(key), 0
     nodes: list[bytes] = []
-    for depth in range(CROWN_LEVELS):
-        parts = tree.crown.parts(crown_index(prefix, depth))
+    for depth in range(TOP_LEVELS):
+        parts = tree.top_levels.parts(top_level_index(prefix, depth))
         if parts == _NO_PARTS:
             return StateProof(tuple(nodes))
         nodes.append(_BRANCH + parts)
         prefix = prefix * PARTS + _part_at(hashed, depth)
-    depth = CROWN_LEVELS
+    depth = TOP_LEVELS
     while (page := tree.page(page_number(prefix, depth))) is not None:
         if page[:1] == _LEAVES:
             nodes.append(page)

@@ -12,10 +12,10 @@ from typing import Any
 from rich.console import Console
 
 import node
-from node.app.folder.login import entrance_of
+from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
 from node.learning.spec.recipe import program_in
-from node.local.comparison import Figures, measure
+from node.local.comparison import Comparison, measure
 from node.local.plan import Scenario, deal_rows, member_names, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import Ended, let_programs_run, propose_and_approve, settle, watch
@@ -66,8 +66,8 @@ async def _run(options: Wanted) -> int:
             screen.say(f"Started {counted(len(members), 'member')} in {short_path(root)}")
             job = await propose_and_approve(cluster, job_file, shares, rounds, screen)
             approved = True
-            entrance = entrance_of(Folder(cluster.folder(cluster.orgs[0])))
-            screen.say(f"Watch the training in the dashboard:\n{entrance.link()}")
+            login = login_of(Folder(cluster.folder(cluster.orgs[0])))
+            screen.say(f"Watch the training in the dashboard:\n{login.link()}")
             if options.keep:
                 say_how_to_talk(console, cluster)
             await watch(cluster, job, rounds, screen)
@@ -123,7 +123,7 @@ def _report(
     rounds: int,
     cluster: ProcessCluster,
     ended: Ended,
-    figures: Figures,
+    figures: Comparison,
     seconds: float,
 ) -> None:
     head = next(iter(ended.statuses.values()))
@@ -140,7 +140,7 @@ def _report(
 
 
 def as_json(
-    scenario: str, seed: int, rounds: int, cluster: ProcessCluster, ended: Ended, figures: Figures, seconds: float
+    scenario: str, seed: int, rounds: int, cluster: ProcessCluster, ended: Ended, figures: Comparison, seconds: float
 ) -> dict[str, Any]:
     """The contents of the file that `--json` writes."""
     aucs = figures.alone_aucs

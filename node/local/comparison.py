@@ -18,7 +18,7 @@ from node.local.plan import Scenario, Share
 
 
 @dataclass(frozen=True, slots=True)
-class MemberFigures:
+class MemberComparison:
     """One member's test metrics. The local-only ones are None if that model could not be trained."""
 
     org: str
@@ -31,10 +31,10 @@ class MemberFigures:
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class Comparison:
     """The test metrics of a run."""
 
-    members: tuple[MemberFigures, ...]
+    members: tuple[MemberComparison, ...]
     together: Evaluation
     """The federated model on the combined test set."""
     pooled: Evaluation
@@ -60,7 +60,7 @@ def measure(
     federated_model: bytes,
     progress: Callable[[str, int, int], None],
     say: Callable[[str], None],
-) -> Figures:
+) -> Comparison:
     """Train the baselines and evaluate all models. Raises `LearnerError`.
 
     `progress` receives a description, the number of finished baselines and their total. `say` prints a warning.
@@ -73,7 +73,7 @@ def measure(
         progress("Local-only baselines", index, len(shares) + 1)
         model = _train_local_only(recipe, share, rounds, say)
         members.append(
-            MemberFigures(
+            MemberComparison(
                 share.org,
                 alone=None if model is None else _evaluate(model, [share]),
                 together=_evaluate(federated_model, [share]),
@@ -82,7 +82,7 @@ def measure(
         )
     progress("Centralized baseline", len(shares), len(shares) + 1)
     pooled = train_alone(recipe, [share.train for share in shares], rounds)
-    return Figures(tuple(members), _evaluate(federated_model, shares), _evaluate(pooled, shares))
+    return Comparison(tuple(members), _evaluate(federated_model, shares), _evaluate(pooled, shares))
 
 
 def _train_local_only(recipe: bytes, share: Share, rounds: int, say: Callable[[str], None]) -> bytes | None:

@@ -13,7 +13,7 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Column, Table
 
 from node.learning.evaluation.metrics import Evaluation
-from node.local.comparison import Figures
+from node.local.comparison import Comparison
 
 ROUND_LINES_MAX = 4
 """The number of training rounds to report when the output is not a terminal."""
@@ -94,7 +94,7 @@ def short_path(path: Path) -> Path:
     return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
 
 
-def show_figures(console: Console, figures: Figures) -> None:
+def show_figures(console: Console, figures: Comparison) -> None:
     """Print the test metrics per member, then those of all models on the combined test set."""
     metric = "AUC" if figures.pooled.mean_error is None else "R²"
     print_line(console, f"\n{metric} on each member's own test set (higher is better)")
@@ -103,7 +103,7 @@ def show_figures(console: Console, figures: Figures) -> None:
     console.print(_model_table(figures, metric))
 
 
-def _member_table(figures: Figures) -> Table:
+def _member_table(figures: Comparison) -> Table:
     is_binary = figures.together.negatives is not None
     counts = ("Test rows", "Positives") if is_binary else ("Test rows",)
     table = _table(("Member",), (*counts, "Local-only", "Federated"))
@@ -114,7 +114,7 @@ def _member_table(figures: Figures) -> Table:
     return table
 
 
-def _model_table(figures: Figures, metric: str) -> Table:
+def _model_table(figures: Comparison, metric: str) -> Table:
     has_error = figures.together.auc_error is not None
     table = _table(("Model", "Trained on"), (f"{metric} ± std. error" if has_error else metric,))
     for member in figures.members:

@@ -32,12 +32,12 @@ _GPU_DRIVER: Final = ("/dev/nvidiactl", "/dev/nvidia-uvm", "/sys/module/nvidia",
 _TRIAL_S: Final = 20
 
 
-class ConfinementError(ExplainedError):
+class SandboxError(ExplainedError):
     """The machine can't put walls around a process; the message says why and what to do."""
 
 
 @dataclass(slots=True)
-class Confined:
+class SandboxCommand:
     """A command that starts a confined process, and what it inherits."""
 
     command: list[str] = field(default_factory=list)
@@ -55,16 +55,16 @@ class Confined:
 
 def confine(
     command: Sequence[str], data: Path | None, files: Mapping[str, Path], gpus: Sequence[Path] = ()
-) -> Confined:
+) -> SandboxCommand:
     """The command that runs `command` so; `gpus` are the device files that it may use.
 
-    Raises `ConfinementError` where the machine can't, `OSError`.
+    Raises `SandboxError` where the machine can't, `OSError`.
     """
     if (why := why_not()) is not None:
-        raise ConfinementError(
+        raise SandboxError(
             f"This member runs only the programs that come with Lepton: {why}. To change that, {ADVICE}."
         )
-    found = Confined()
+    found = SandboxCommand()
     options = [*_walls(gpus), "--dir", DATA, "--dir", FILES]
     for name, path in files.items():
         options += ["--ro-bind", str(path.resolve()), f"{FILES}/{name}"]
@@ -90,7 +90,7 @@ def uses_sandbox(*, unconfined: bool) -> bool:
         return True
     try:
         _require_bubblewrap()
-    except ConfinementError:
+    except SandboxError:
         return False
     except subprocess.TimeoutExpired:
         # A program can overload the machine, and that must not switch the sandbox off.
@@ -111,7 +111,7 @@ def why_not() -> str | None:
     """Why programs can't be confined on this machine; None if they can."""
     try:
         _require_bubblewrap()
-    except ConfinementError as error:
+    except SandboxError as error:
         return str(error)
     except subprocess.TimeoutExpired:
         return f"bubblewrap does not end within {_TRIAL_S} s"
@@ -119,9 +119,9 @@ def why_not() -> str | None:
 
 
 def _require_bubblewrap() -> None:
-    """Raises `ConfinementError`, `subprocess.TimeoutExpired`."""
+    """Raises `SandboxError`, `subprocess.TimeoutExpired`."""
     if sys.platform != "linux" or (bwrap := shutil.which("bwrap")) is None:
-        raise ConfinementError("there is no bubblewrap")
+        raise SandboxError("there is no bubblewrap")
     _try_bubblewrap(bwrap)
 
 
@@ -132,7 +132,7 @@ def _try_bubblewrap(bwrap: str) -> None:
     done = subprocess.run(trial, capture_output=True, timeout=_TRIAL_S, check=False)
     if done.returncode != 0:
         said = done.stderr.decode("utf-8", "replace").strip().splitlines()
-        raise ConfinementError(f"bubblewrap does not work ({said[-1][:200] if said else done.returncode})")
+        raise SandboxError(f"bubblewrap does not work ({said[-1][:200] if said else done.returncode})")
 
 
 def _walls(gpus: Sequence[Path] = ()) -> list[str]:

@@ -16,7 +16,7 @@ from node.tables.read_as import parse_read_as
 from node.tables.reading import Rows, column_names, open_rows
 from node.tables.sources import TableSource, file_source
 from node.tables.typed import as_python, as_text, plain, typed, with_types
-from node.tables.validation import Fit, Fitting, Misfit, range_words
+from node.tables.validation import Fit, Fitting, Misfit, describe_ranges
 from node.tables.writing import open_writer, with_output_types
 
 __all__ = [
@@ -38,6 +38,7 @@ __all__ = [
     "category_patterns",
     "cause_of",
     "column_names",
+    "describe_ranges",
     "draft_columns",
     "file_source",
     "is_gap",
@@ -47,7 +48,6 @@ __all__ = [
     "padded",
     "parse_read_as",
     "plain",
-    "range_words",
     "read_conversions",
     "typed",
     "with_categories",

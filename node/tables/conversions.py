@@ -34,7 +34,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from node.base.errors import faults_in_words
+from node.base.errors import describe_errors
 from node.tables.errors import TableError
 from node.tables.raw import COLUMNS_MAX, Batch
 from node.tables.typed import as_python, as_text, plain, typed
@@ -50,13 +50,13 @@ Scalar = bool | int | float | str
 Type = Literal["boolean", "integer", "number", "text", "date", "time"]
 
 
-class Part(BaseModel):
+class StrictModel(BaseModel):
     """Base model for the file's sections: types are strict and unknown fields are rejected."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True, allow_inf_nan=False, populate_by_name=True)
 
 
-class Unit(Part):
+class Unit(StrictModel):
     """A unit conversion: value * factor + offset."""
 
     factor: float | int = 1
@@ -67,7 +67,7 @@ class Unit(Part):
     to: str = ""
 
 
-class Conversion(Part):
+class Conversion(StrictModel):
     """The conversion steps for one column."""
 
     missing: tuple[Scalar, ...] = Field(default=(), max_length=VALUES_MAX, strict=False)
@@ -78,7 +78,7 @@ class Conversion(Part):
     rename: str | None = Field(default=None, min_length=1)
 
 
-class Conversions(Part):
+class Conversions(StrictModel):
     """A parsed conversions file."""
 
     drop: tuple[str, ...] = Field(default=(), strict=False)
@@ -103,7 +103,7 @@ def read_conversions(text: str) -> Conversions:
     try:
         return Conversions.model_validate(tomllib.loads(text))
     except ValidationError as error:
-        raise TableError(f"invalid conversions file: {faults_in_words(error)}") from error
+        raise TableError(f"invalid conversions file: {describe_errors(error)}") from error
     except (ValueError, RecursionError) as error:
         # Python also raises these for numbers that are too long and lists that are nested too deeply.
         raise TableError(f"the conversions file is not valid TOML: {error}") from error

@@ -333,7 +333,7 @@ def without_units(batch: Batch, units: Sequence[str]) -> Batch:
     return replace(batch, cells=pa.RecordBatch.from_arrays(columns, names=batch.cells.schema.names))
 
 
-def in_one_way(cells: Any, notation: Notation) -> Any:
+def to_standard_form(cells: Any, notation: Notation) -> Any:
     """A column's cells in standard form. Cells that do not fit the notation stay as they are."""
     if not pa.types.is_string(cells.type):
         return cells

@@ -29,7 +29,7 @@ class ReadAs:
     """Units to strip from numbers, such as kg and %."""
 
 
-NOTHING_SAID = ReadAs()
+AUTO_DETECT = ReadAs()
 
 
 def parse_read_as(options: Sequence[str]) -> ReadAs:

@@ -17,10 +17,10 @@ from node.tables.delimited import read_delimited
 from node.tables.errors import TableError
 from node.tables.jsonlines import read_json_lines
 from node.tables.matching import match_names
-from node.tables.notation import Notation, Survey, in_one_way, without_units
+from node.tables.notation import Notation, Survey, to_standard_form, without_units
 from node.tables.parquet import read_parquet
 from node.tables.raw import COLUMNS_MAX, Batch, BrokenRow, RawTable
-from node.tables.read_as import NOTHING_SAID, ReadAs
+from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.remarks import LAST_ROWS, last_row, part_of, without_empty_rows
 from node.tables.sources import TableSource
 from node.tables.workbook import read_workbook
@@ -49,7 +49,7 @@ def open_rows(
     columns: Sequence[str] = (),
     texts: Mapping[str, Collection[str]] = MappingProxyType({}),
     only: bool = False,
-    read_as: ReadAs = NOTHING_SAID,
+    read_as: ReadAs = AUTO_DETECT,
 ) -> Rows:
     """Open a table. Raises `TableError` if the file is not a table or its format is ambiguous.
 
@@ -84,7 +84,7 @@ def open_rows(
 
 def column_names(source: TableSource) -> tuple[str, ...]:
     """Return the column names without scanning the rows. Raises `TableError`."""
-    table = _read(source, NOTHING_SAID)
+    table = _read(source, AUTO_DETECT)
     return tuple(name for name in table.names if name != table.counter)
 
 
@@ -199,7 +199,8 @@ def _batches(
         filled = without_empty_rows(batch) if table.is_sheet else batch
         filled = part_of(filled, 0, int(np.searchsorted(filled.rows, seen.last_row, "right")))
         columns = [
-            in_one_way(filled.cells.column(place), notations[name]) for place, name in zip(places, names, strict=True)
+            to_standard_form(filled.cells.column(place), notations[name])
+            for place, name in zip(places, names, strict=True)
         ]
         yield replace(
             filled,

@@ -145,7 +145,7 @@ def _faults(column: SchemaColumn, cells: Any) -> Iterator[tuple[str, str, Any]]:
     yield "type", f"not of type {column.type}", wrong
     outside = _outside(column, values)
     if outside is not None:
-        yield "range", f"not {range_words(column)}", outside
+        yield "range", f"not {describe_ranges(column)}", outside
     if column.categories:
         texts = with_categories(as_text(values), column.categories)
         known = pc.is_in(texts, value_set=pa.array(column.categories, pa.string()))
@@ -154,7 +154,7 @@ def _faults(column: SchemaColumn, cells: Any) -> Iterator[tuple[str, str, Any]]:
         yield "category", "not one of the schema's categories", pc.and_(pc.is_valid(values), pc.invert(known))
 
 
-def range_words(column: SchemaColumn) -> str:
+def describe_ranges(column: SchemaColumn) -> str:
     """Describe a column's range; empty if it has none."""
     match column.least, column.most:
         case None, None:

@@ -15,7 +15,7 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from node.app.folder.login import VISIT_S, Entrance
+from node.app.folder.login import VISIT_S, Login
 
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -37,13 +37,13 @@ _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?")
 class Guard:
     """ASGI middleware that applies these checks."""
 
-    def __init__(self, app: ASGIApp, entrance: Entrance, notice: Callable[[Request, int, str], Response]) -> None:
+    def __init__(self, app: ASGIApp, login: Login, notice: Callable[[Request, int, str], Response]) -> None:
         """`notice` renders the error page for a rejected request."""
         self._app = app
         self._notice = notice
-        self._entrance = entrance
+        self._login = login
         # Cookies are shared across ports, so each member on a host needs its own cookie name.
-        self._cookie = f"lepton-{urlsplit(entrance.address).port}"
+        self._cookie = f"lepton-{urlsplit(login.address).port}"
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         async def send_with_headers(message: Message) -> None:
@@ -63,13 +63,13 @@ class Guard:
             name, origin = _host_name(host), urlsplit(request.headers.get("origin", "")).netloc
         except ValueError:
             return self._notice(request, 400, "The request's Host or Origin header is malformed.")
-        if not _is_own(name, self._entrance.address):
+        if not _is_own(name, self._login.address):
             return self._notice(request, 421, "Unknown host name. Use the address that lepton web prints.")
         if request.method not in ("GET", "HEAD") and origin != host:
             return self._notice(request, 403, "Rejected a cross-origin request. Nothing was changed.")
         # Not `request.url`, which older versions of starlette build from the client's `Host` header.
         is_open = request.scope["path"].startswith(OPEN)
-        if not is_open and not self._entrance.admits("visit", request.cookies.get(self._cookie, "")):
+        if not is_open and not self._login.admits("visit", request.cookies.get(self._cookie, "")):
             return self._notice(request, 401, "You are not signed in. Run lepton web to get a login link.")
         return None
 
@@ -77,14 +77,14 @@ class Guard:
         """Exchange a login token for a session cookie."""
         if request.scope["path"] != "/enter":
             return None
-        if not self._entrance.admits("link", request.query_params.get("token", "")):
+        if not self._login.admits("link", request.query_params.get("token", "")):
             return self._notice(
                 request, 401, "This login link is invalid or has expired. Run lepton web to get a new one."
             )
         # No redirect: if the link was clicked on another site, the browser would withhold the SameSite cookie.
         response = HTMLResponse(LANDING)
         response.set_cookie(
-            self._cookie, self._entrance.token("visit", VISIT_S), max_age=VISIT_S, httponly=True, samesite="strict"
+            self._cookie, self._login.token("visit", VISIT_S), max_age=VISIT_S, httponly=True, samesite="strict"
         )
         return response
 

@@ -10,7 +10,7 @@ LANGUAGES = {"en": "English", "zh": "中文"}
 COOKIE = "lepton-language"
 
 
-class Words:
+class Translations:
     """Translates English text into one language."""
 
     def __init__(self, language: str) -> None:

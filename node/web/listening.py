@@ -8,7 +8,7 @@ from ipaddress import ip_address
 
 import structlog
 
-from node.app.folder.login import Entrance, publish
+from node.app.folder.login import Login, publish
 from node.app.folder.settings import Folder, Settings
 from node.engine.capability import Capability
 from node.operator import OperatorBackend
@@ -38,12 +38,12 @@ class Dashboard(Capability):
         listen = self._settings.listen or ANY_PORT
         try:
             with _listener(listen) as listener:
-                entrance = Entrance(_address(listener, listen))
-                publish(self._folder, entrance)
+                login = Login(_address(listener, listen))
+                publish(self._folder, login)
                 await _wait_for_connection(listener)
                 # The import takes about 0.3 s, which must not block consensus.
                 server = await asyncio.to_thread(import_module, "node.web.server")
-                await server.serve(listener, self._folder, entrance, self._backend, self._settings.upload_bytes)
+                await server.serve(listener, self._folder, login, self._backend, self._settings.upload_bytes)
         except OSError as error:
             log.warning("dashboard unavailable until the daemon restarts", listen=listen, why=str(error))
         finally:

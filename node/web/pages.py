@@ -24,7 +24,7 @@ from node.api import Member
 from node.app.common.timestamps import iso
 from node.base.errors import ExplainedError
 from node.ledger.contracts.contract import is_text
-from node.web.i18n import COOKIE, LANGUAGES, Words, language_of
+from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
 
 log = structlog.get_logger()
 
@@ -134,7 +134,7 @@ class Pages:
         return self._rendered(await view(self._member, request), language)
 
     def _rendered(self, shown: Shown, language: str) -> _Content:
-        translate = Words(language)
+        translate = Translations(language)
         title = translate(shown.title)
         main = self._templates.get_template(shown.template).render(_=translate, title=title, **shown.facts)
         return _Content(title, main, shown.is_live)
@@ -142,7 +142,7 @@ class Pages:
     def _full_page(self, request: Request, content: _Content, status: int = 200) -> Response:
         language = language_of(request)
         text = self._templates.get_template("page.html").render(
-            _=Words(language),
+            _=Translations(language),
             language=language,
             languages=LANGUAGES,
             org=self._org,

@@ -5,7 +5,7 @@ import asyncio
 from starlette.requests import Request
 
 from node.api import Member
-from node.app.common.units import in_words_mb, in_words_ms
+from node.app.common.units import format_duration, format_mb
 from node.web.pages import Shown
 
 
@@ -25,7 +25,7 @@ async def resources(member: Member, request: Request) -> Shown:
             "tasks": tasks,
             "held": held,
             "most": most,
-            "size": in_words_mb,
-            "time": in_words_ms,
+            "size": format_mb,
+            "time": format_duration,
         },
     )

@@ -13,7 +13,7 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from node.api import Member
-from node.app.folder.login import Entrance
+from node.app.folder.login import Login
 from node.app.folder.settings import Folder, read_settings
 from node.operator import OperatorBackend
 from node.operator.in_process import InsideClient
@@ -36,7 +36,7 @@ class _Number(IntegerConvertor):
 register_url_convertor("number", _Number())
 
 
-def application(member: Member, org: str, folder: Path, entrance: Entrance, uploads: Uploads) -> Guard:
+def application(member: Member, org: str, folder: Path, login: Login, uploads: Uploads) -> Guard:
     """Build the dashboard's ASGI application."""
     pages = Pages(member, org)
     app = Starlette(
@@ -64,11 +64,11 @@ def application(member: Member, org: str, folder: Path, entrance: Entrance, uplo
         exception_handlers=pages.faults,
     )
     app.state.member, app.state.folder = member, folder
-    return Guard(app, entrance, pages.notice)
+    return Guard(app, login, pages.notice)
 
 
 async def serve(
-    listener: socket.socket, folder: Folder, entrance: Entrance, backend: OperatorBackend, upload_bytes_max: int
+    listener: socket.socket, folder: Folder, login: Login, backend: OperatorBackend, upload_bytes_max: int
 ) -> None:
     """Serve the dashboard until cancelled."""
     uploads = Uploads(upload_bytes_max)
@@ -76,7 +76,7 @@ async def serve(
         async with Member(folder.root, connect=lambda root: InsideClient(root, backend)) as member:
             org = read_settings(folder.root).org
             config = uvicorn.Config(
-                application(member, org, folder.root, entrance, uploads),
+                application(member, org, folder.root, login, uploads),
                 log_config=None,
                 log_level="critical",
                 access_log=False,

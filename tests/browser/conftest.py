@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.app.folder.login import entrance_of
+from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
 from node.local.processes import ProcessCluster
 
@@ -87,11 +87,11 @@ async def visit(browser, network, request):
         context = await browser.new_context(**{"locale": "en-GB", "viewport": {"width": 1200, "height": 800}, **kind})
         await context.add_init_script(path=AXE)
         context.set_default_timeout(60_000)
-        entrance = entrance_of(Folder(network.folder(org)))
-        visitor = Visitor(await context.new_page(), org, entrance.address, shots)
+        login = login_of(Folder(network.folder(org)))
+        visitor = Visitor(await context.new_page(), org, login.address, shots)
         visitors.append(visitor)
-        await visitor.page.goto(entrance.link())
-        await visitor.page.wait_for_url(f"{entrance.address}/")
+        await visitor.page.goto(login.link())
+        await visitor.page.wait_for_url(f"{login.address}/")
         return visitor
 
     yield opened

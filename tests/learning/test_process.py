@@ -14,7 +14,7 @@ import pytest
 
 from node.base.ports import Learner, LearnerError, PreparedModel
 from node.base.types import Digest, OrgId
-from node.learning.spec.preprocessing import read_preparation
+from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.training.initialization import initial_parameters
 from node.learning.worker.learner import PROCESSES_MAX, ProcessLearner
 from node.programs.process import STDERR_BYTES_MAX
@@ -76,7 +76,7 @@ async def test_a_job_from_statistics_to_model_file(learner, data):
     second = await learner.train(JOB, plan.preparation, data, 2, first.parameters, told.append)
 
     assert len(plan.initial) == 4 * plan.length
-    assert plan.initial == initial_parameters(read_preparation(plan.preparation))
+    assert plan.initial == initial_parameters(read_preprocessing(plan.preparation))
     assert second.loss < first.loss
     assert told == ["epoch 1 of 2", "epoch 2 of 2"] * 2
     assert learner.process_id(JOB) == process, "the process stays warm"
@@ -219,7 +219,7 @@ async def test_a_hundred_megabytes_pass_unharmed(learner, data):
     assert len(plan.initial) == len(trained.parameters) == 4 * plan.length
     assert plan.length > 24_000_000
     assert trained.parameters != plan.initial
-    assert plan.initial == initial_parameters(read_preparation(plan.preparation))
+    assert plan.initial == initial_parameters(read_preprocessing(plan.preparation))
 
 
 @pytest.mark.parametrize(

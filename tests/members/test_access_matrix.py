@@ -25,7 +25,7 @@ from node.core.tasks import refusals
 from node.core.transfer import ChunkSource
 from node.edge.storage import KeyName, write_atomically
 from node.edge.vault import Envelopes
-from node.engine.tasks import Shelf
+from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.engine.transfer.requests import (
     ChunksRequest,
@@ -250,20 +250,20 @@ async def task_succeeds(net, name, program, folder, *, approved):
     cluster, data = net.cluster, f"m1/{name}"
     described = TaskFile(program=program, data=[data], purpose=PURPOSE, **TASKS[program])
     terms = prepare(cluster[GRANTEE].folder.root, folder / "task.toml", described, {data: net.bases[name]})
-    shelf = Shelf(cluster[GRANTEE].folder.tasks)
+    task_store = TaskStore(cluster[GRANTEE].folder.tasks)
     if approved:
-        source = read_inputs(shelf.input(terms.inputs.hex()).read_bytes()).source
+        source = read_inputs(task_store.input(terms.inputs.hex()).read_bytes()).source
         Programs(cluster[OWNER].folder).allow(Program(kind="program", source=source))
     receipt = (await cluster[GRANTEE].submit("tasks", "propose", encode(terms))).receipt
     if not receipt.accepted:
         assert receipt.code == "not-usable"
         return False
     task, book = receipt.transaction, net.view(tasks.NAME)
-    await cluster.until(lambda: shelf.end(task) is not None or OWNER in dict(refusals(book, task)), 120)
-    if shelf.end(task) is None:
+    await cluster.until(lambda: task_store.end(task) is not None or OWNER in dict(refusals(book, task)), 120)
+    if task_store.end(task) is None:
         await say(cluster, GRANTEE, "tasks", "stop", tasks.Stop(task, ""))
         return False
-    return not shelf.end(task)["failures"]
+    return not task_store.end(task)["failures"]
 
 
 @pytest.mark.slow

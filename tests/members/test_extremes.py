@@ -13,7 +13,7 @@ from contextlib import suppress
 import pytest
 from structlog.testing import capture_logs
 
-from node.app.daemon.queries import READINGS
+from node.app.daemon.queries import QUERIES
 from node.app.folder.vaults import registration, vault_of
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.taskfile import prepare, read_task_file
@@ -116,7 +116,7 @@ def read_everything(member):
     """What commands and the dashboard read."""
     backend = member.up.backend
     topics = ("access", "agreements", "contracts", "membership", "schemas", "sharing", "resources", "tasks")
-    assert set(topics) <= set(READINGS)
+    assert set(topics) <= set(QUERIES)
     jobs = backend.jobs(None)
     models = [backend.models(bytes.fromhex(job["id"])) for job in jobs]
     json.dumps([backend.status(), jobs, models, [backend.read(topic, {}) for topic in topics]], allow_nan=False)

@@ -15,7 +15,7 @@ from node.engine.training.files import STARTS
 from node.learning.evaluation.predict import judge
 from node.learning.program.catalog import shipped
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.preprocessing import read_preparation
+from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, program_in
 from node.learning.training.model import load
 from node.ledger.contracts.training import JobTerms
@@ -132,6 +132,6 @@ async def test_batchnorm_statistics_include_the_spread_between_members(monkeypat
         (model,) = files
         monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
         preparation, parameters = open_model(model)
-        norm = load(read_preparation(preparation), parameters)[0]
+        norm = load(read_preprocessing(preparation), parameters)[0]
         assert (norm.running_mean[3].item(), norm.running_var[3].item()) == pytest.approx((0.5, 0.25), abs=1e-3)
         assert judge(model, paths).accuracy > 0.9

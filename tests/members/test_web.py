@@ -12,7 +12,7 @@ from urllib.parse import urlencode, urlsplit
 
 import pytest
 
-from node.app.folder.login import Entrance, entrance_of
+from node.app.folder.login import Login, login_of
 from node.app.folder.settings import Folder, Settings, SettingsError, Web, write_settings
 from node.base.codec import encode
 from node.base.types import ZERO_DIGEST, OrgId
@@ -35,8 +35,8 @@ HOUR_MS = 3_600_000
 class Browser:
     """Keeps cookies, and follows no redirect."""
 
-    def __init__(self, entrance):
-        self.address = urlsplit(entrance.address).netloc
+    def __init__(self, login):
+        self.address = urlsplit(login.address).netloc
         self.cookies = {}
 
     async def open(self, path, fields=None, **headers):
@@ -76,10 +76,10 @@ async def dashboard(cluster, **web):
     try:
         serving = asyncio.create_task(Dashboard(member.folder, settings, member.up.backend).run())
         await cluster.until(member.folder.web.exists)
-        entrance = entrance_of(member.folder)
-        browser = Browser(entrance)
-        await browser.open(entrance.link().removeprefix(entrance.address))
-        yield member, entrance, browser
+        login = login_of(member.folder)
+        browser = Browser(login)
+        await browser.open(login.link().removeprefix(login.address))
+        yield member, login, browser
         serving.cancel()
         with suppress(asyncio.CancelledError):
             await serving
@@ -88,14 +88,14 @@ async def dashboard(cluster, **web):
 
 
 async def test_only_links_that_lepton_web_prints_open_the_dashboard():
-    async with served() as (_, entrance, browser):
-        stranger = Browser(entrance)
-        forged = Entrance(entrance.address).link().removeprefix(entrance.address)
-        old = f"/enter?token={entrance.token('link', -1)}"
-        visit = f"/enter?token={entrance.token('visit', 60)}"
+    async with served() as (_, login, browser):
+        stranger = Browser(login)
+        forged = Login(login.address).link().removeprefix(login.address)
+        old = f"/enter?token={login.token('link', -1)}"
+        visit = f"/enter?token={login.token('visit', 60)}"
 
         refused = [(await stranger.open(path))[0] for path in ("/", "/jobs", "/history", forged, old, visit)]
-        _, headers, _ = await stranger.open(f"/enter?token={entrance.token('link', 60)}")
+        _, headers, _ = await stranger.open(f"/enter?token={login.token('link', 60)}")
 
         assert refused == [401] * 6
         assert "HttpOnly" in headers["Set-Cookie"]
@@ -205,7 +205,7 @@ async def test_a_member_runs_without_a_dashboard_where_it_may_or_can_have_none()
                 await Dashboard(member.folder, settings, member.up.backend).run()
 
         with pytest.raises(SettingsError, match="serves no dashboard"):
-            entrance_of(member.folder)
+            login_of(member.folder)
 
 
 async def test_a_form_leads_to_no_other_site():

@@ -22,7 +22,7 @@ from node.core.tasks import Collect, EndRange, Owner, RunRange, Submission, Work
 from node.ledger.contracts import resources, tasks
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.resources import RESOURCES, Amount, Offer
-from node.ledger.contracts.tasks import TASKS, Judgement, Propose, RangeId, TaskState
+from node.ledger.contracts.tasks import TASKS, Propose, RangeId, TaskState, Verdict
 from node.testing.contract_bench import ContractBench
 
 BLOCK_MS = 1_000
@@ -188,11 +188,11 @@ class Village:
         def judge() -> None:
             if what.is_checked and chosen in self.lies[what.result]:
                 fault = f"item {chosen} of {due.runner} differs from {org}'s"
-                machine.owner.judged(due, Judgement(due.start, due.runner, own_ms, fault, tuple(done)))
+                machine.owner.judged(due, Verdict(due.start, due.runner, own_ms, fault, tuple(done)))
                 return
             done.append((due.start, what.count))
             item_ms = own_ms if what.is_checked else usual_ms
-            machine.owner.judged(due, Judgement(due.start, due.runner, item_ms, ""))
+            machine.owner.judged(due, Verdict(due.start, due.runner, item_ms, ""))
 
         if what.is_checked:
             self._at(self.now_ms + FETCH_MS, lambda: None)

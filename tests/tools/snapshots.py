@@ -2,13 +2,13 @@
 
 from collections.abc import Mapping
 
-from node.ledger.snapshot import CHUNK_BYTES, CROWDED_BYTES, Part, Sizes, encode_chunk, entry_bytes
+from node.ledger.snapshot import CHUNK_BYTES, CROWDED_BYTES, Sizes, Subtree, encode_chunk, entry_bytes
 from node.ledger.tree import hashed, key_hash, key_range, subtree
 
 
 def cut(
     values: Mapping[bytes, bytes], chunk_bytes: int = CHUNK_BYTES, crowded_bytes: int = CROWDED_BYTES
-) -> tuple[tuple[Part, ...], tuple[bytes, ...]]:
+) -> tuple[tuple[Subtree, ...], tuple[bytes, ...]]:
     """The parts, and the chunk of each."""
     entries = sorted(values.items(), key=lambda entry: key_hash(entry[0]))
     sizes = Sizes()
@@ -26,6 +26,6 @@ def cut(
     parts, chunks = [], []
     for prefix, depth in sizes.cuts(measure, chunk_bytes, crowded_bytes):
         found = inside(prefix, depth)
-        parts.append(Part(prefix, depth, subtree(prefix, depth, hashed(found)).root))
+        parts.append(Subtree(prefix, depth, subtree(prefix, depth, hashed(found)).root))
         chunks.append(encode_chunk(found))
     return tuple(parts), tuple(chunks)

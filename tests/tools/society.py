@@ -42,7 +42,7 @@ from node.base.types import (
 from node.ledger.apply import Executed, Position, build_block, execute_block
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import View, view
-from node.ledger.contracts.membership import Motion, Ready, Standing, Support, Upgrade
+from node.ledger.contracts.membership import MemberStatus, Motion, Ready, Support, Upgrade
 from node.ledger.genesis import genesis_writes
 from node.ledger.memory import MemoryState
 from node.ledger.system import quorums
@@ -85,9 +85,9 @@ class Society:
         """The membership contract's part of the state."""
         return view(self.state, membership.NAME)
 
-    def standing(self, org: str) -> Standing | None:
+    def standing(self, org: str) -> MemberStatus | None:
         """The organisation's standing after the last block."""
-        return membership.standing_of(self.view, OrgId(org))
+        return membership.status_of(self.view, OrgId(org))
 
     def node_signer(self, org: str, generation: int = 1) -> Signer:
         """One of the organisation's node keys; those of newer cards have higher numbers."""

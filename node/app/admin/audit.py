@@ -44,8 +44,8 @@ def gather(
     def part(since_ms: int, before_ms: int | None, blocks: Sequence[AuditedBlock]) -> Audit:
         audit = Audit(subject, since_ms, before_ms, reader.base(), path.steps, tuple(blocks), path.target, ())
         keys = list(standing_keys(subject, rows(audit), _members_at(members, head).orgs))
-        standings = tuple(ProvenEntry(key, reader.get(key), prove_key(reader, key)) for key in keys[:STANDINGS_MAX])
-        return replace(audit, standings=standings)
+        statuses = tuple(ProvenEntry(key, reader.get(key), prove_key(reader, key)) for key in keys[:STANDINGS_MAX])
+        return replace(audit, statuses=statuses)
 
     since_ms, blocks, size = from_ms, list[AuditedBlock](), 0
     for height, indices in sorted(_places(reader, subject, progress).items()):

@@ -107,9 +107,9 @@ def prune_chain(folder: Folder, genesis: Genesis, keep: int) -> tuple[Height, He
         async with _store(folder.ledger, genesis) as store:
             old = store.chain.base()
             new = Height(max(old, store.chain.height() - keep + 1))
-            shelf = SnapshotFiles(folder.snapshots)
-            if new > old and max(shelf.heights(), default=0) + 1 < new:
-                shelf.make(SqliteReader(folder.ledger, frozen=True), lambda: False)
+            snapshot_store = SnapshotFiles(folder.snapshots)
+            if new > old and max(snapshot_store.heights(), default=0) + 1 < new:
+                snapshot_store.make(SqliteReader(folder.ledger, frozen=True), lambda: False)
             await store.prune(new)
             return old, store.chain.base()
 

@@ -33,13 +33,13 @@ def size_mb(text: str) -> int:
     return _read(text, _SIZES_MB, "a size", "16 GB")
 
 
-def in_words_ms(time_ms: int) -> str:
+def format_duration(time_ms: int) -> str:
     """A time in the largest unit that fits it."""
     unit = next((unit for unit in ("d", "h", "min") if time_ms >= _TIMES_MS[unit]), "s")
     return f"{time_ms / _TIMES_MS[unit]:.3g} {unit}"
 
 
-def in_words_mb(size: int) -> str:
+def format_mb(size: int) -> str:
     """A size in the largest unit that fits it."""
     unit = next((unit for unit in ("TB", "GB") if size >= _SIZES_MB[unit]), "MB")
     return f"{size / _SIZES_MB[unit]:.4g} {unit}"

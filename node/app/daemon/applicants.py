@@ -12,7 +12,7 @@ from node.base.crypto import verify
 from node.base.ports import StateReader
 from node.base.types import Card, OrgId, PublicKey
 from node.edge.storage import FileError, check_card, make_private_folder, read_card, write_card
-from node.edge.transport import JoinRefused, beyond_share
+from node.edge.transport import JoinRefused, select_evictions
 from node.ledger.cards import card_fault
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
@@ -70,7 +70,7 @@ class Applicants:
                     raise JoinRefused(f"the newer card {newest} of {card.body.org} has already been received")
         write_card(self._folder / f"{name}@{network.replace('/', '-')}.json", card)
         files = sorted(self._folder.glob("*.json"), key=lambda path: (path.stat().st_mtime_ns, path.name))
-        for path in beyond_share(files, _network, each_max=APPLICANTS_PER_NETWORK_MAX, all_max=APPLICANTS_MAX):
+        for path in select_evictions(files, _network, each_max=APPLICANTS_PER_NETWORK_MAX, all_max=APPLICANTS_MAX):
             path.unlink(missing_ok=True)
 
 

@@ -50,14 +50,14 @@ from node.engine.capability import Capability
 from node.engine.duties import Duties
 from node.engine.exchange import Fetcher, Server
 from node.engine.loop import Engine
-from node.engine.reachability import Reaching
+from node.engine.reachability import Reachability
 from node.engine.replica import Replica
 from node.engine.submitter import Submitter
 from node.engine.supervisor import Supervisor
 from node.engine.sync import SnapshotSync, Terms
-from node.engine.tasks import Leaving, TaskEngine, TaskParts
+from node.engine.tasks import Leaving, TaskDependencies, TaskEngine
 from node.engine.training import EgressPolicy, TrainingEngine
-from node.engine.transfer import Parts, TransferEngine
+from node.engine.transfer import TransferDependencies, TransferEngine
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import touches
@@ -259,17 +259,17 @@ class MemberNode:
         self._assemble_training(clock, entropy, members)
 
     def _assemble_sync(self, clock: Clock) -> None:
-        shelf, wanted = SnapshotFiles(self._folder.snapshots), self._settings.snapshots
+        snapshot_store, wanted = SnapshotFiles(self._folder.snapshots), self._settings.snapshots
 
         def make(cancelled: Callable[[], bool]) -> Callable[[], Height | None]:
-            return partial(shelf.make, self.store.frozen(), cancelled)
+            return partial(snapshot_store.make, self.store.frozen(), cancelled)
 
         self.sync = SnapshotSync(
             genesis=self._genesis,
             verify=verify,
             engine=self.engine,
             fetcher=self.fetcher,
-            shelf=shelf,
+            snapshot_store=snapshot_store,
             make=make,
             prune=self.store.prune,
             clock=clock,
@@ -280,7 +280,7 @@ class MemberNode:
 
     def _assemble_transfers(self, clock: Clock, members: LedgerMembers) -> None:
         self.transfers = TransferEngine(
-            Parts(
+            TransferDependencies(
                 org=self.org,
                 chain=self.chain,
                 state=self.store.state,
@@ -338,7 +338,7 @@ class MemberNode:
         self.capabilities = [
             self.renewal,
             self.duties,
-            Reaching(self.store.state, clock, self.fetcher, self.transport.connected, proves),
+            Reachability(self.store.state, clock, self.fetcher, self.transport.connected, proves),
             self.sync,
             self.transfers,
             self.training,
@@ -384,7 +384,7 @@ class MemberNode:
             return outcome.reason
 
         self.tasks = TaskEngine(
-            TaskParts(
+            TaskDependencies(
                 org=self.org,
                 state=self.store.state,
                 clock=clock,

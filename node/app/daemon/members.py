@@ -46,7 +46,7 @@ class LedgerMembers:
     def orgs(self) -> tuple[OrgId, ...]:
         """The members in force and the candidates."""
         connecting = (State.CANDIDATE, State.MEMBER)
-        return tuple(org for org, standing in membership.standings(self._view) if standing.state in connecting)
+        return tuple(org for org, standing in membership.statuses(self._view) if standing.state in connecting)
 
     def data_key(self, org: OrgId) -> PublicKey | None:
         """The key to encrypt data for it; None if the key was revoked or the organisation may not connect.

@@ -7,7 +7,7 @@ from typing import Any
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
-from node.edge.vault import Arrival, VaultError
+from node.edge.vault import Download, VaultError
 from node.engine.transfer import Goal, NoCopy, TransferEngine, shown_goal
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, Fetch, State, store
@@ -80,14 +80,14 @@ class Transfers:
             await asyncio.gather(work, return_exceptions=True)
         yield {"data": data, "version": number, **shown_goal(goals[-1]), "place": restored.place}
 
-    async def _announce(self, found: Basis, number: int) -> Arrival:
+    async def _announce(self, found: Basis, number: int) -> Download:
         outcome = await self._submit(access.NAME, "fetch", encode(Fetch(found.id, number)), FETCH_WAIT_S)
         if not outcome.final:
             raise OperatorRefusal("the fetch is not in a block yet: run the command again when new blocks are made")
         if not outcome.accepted:
             raise OperatorRefusal(f"refused at height {outcome.height}: {outcome.reason} ({outcome.code})")
         operation = "" if found.operation is None else found.operation.name.lower()
-        return Arrival(Digest(outcome.transaction), found.id, found.data, number, operation)
+        return Download(Digest(outcome.transaction), found.id, found.data, number, operation)
 
     def _basis(self, data: str, id_: Digest | None) -> Basis:
         """The permission with this id, or the best valid one. Raises `OperatorRefusal`."""

@@ -27,7 +27,7 @@ Use = Literal["link", "visit"]
 
 
 @dataclass(frozen=True, slots=True)
-class Entrance:
+class Login:
     """Where a dashboard listens, and the secret that signs its tokens."""
 
     address: str
@@ -53,15 +53,15 @@ class Entrance:
         return hmac.new(self.secret.encode(), f"{use}.{until}".encode(), hashlib.sha256).hexdigest()[:MARK_DIGITS]
 
 
-def publish(folder: Folder, entrance: Entrance) -> None:
+def publish(folder: Folder, login: Login) -> None:
     """Write the entrance for this member's commands. Raises `OSError`."""
-    write_atomically(folder.web, json.dumps(asdict(entrance)).encode(), mode=PRIVATE_MODE)
+    write_atomically(folder.web, json.dumps(asdict(login)).encode(), mode=PRIVATE_MODE)
 
 
-def entrance_of(folder: Folder) -> Entrance:
+def login_of(folder: Folder) -> Login:
     """The entrance to the running daemon's dashboard. Raises `SettingsError` if it has none."""
     try:
-        return Entrance(**json.loads(folder.web.read_text()))
+        return Login(**json.loads(folder.web.read_text()))
     except FileNotFoundError as error:
         raise SettingsError(
             f"the daemon of {folder.root} serves no dashboard: look for `enabled = false` under [web] in "

@@ -33,7 +33,7 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
 
-from node.base.errors import ExplainedError, faults_in_words
+from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId, is_org_id
 from node.edge.compute.settings import Compute
 from node.edge.storage import is_address
@@ -233,7 +233,7 @@ def read_settings(root: Path) -> Settings:
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise SettingsError(f"{path} is not valid TOML in UTF-8: {error}") from error
     except ValidationError as error:
-        raise SettingsError(f"{path} cannot be used: {faults_in_words(error)}") from error
+        raise SettingsError(f"{path} cannot be used: {describe_errors(error)}") from error
 
 
 def _check_owner(root: Path) -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from node.base.errors import ExplainedError, faults_in_words
+from node.base.errors import ExplainedError, describe_errors
 from node.ledger.contracts.schemas import TYPES, Register, SchemaColumn, fault
 
 if TYPE_CHECKING:
@@ -34,13 +34,13 @@ class SchemaFileError(ExplainedError):
     """The schema file cannot be used. The text says what to correct."""
 
 
-class Part(BaseModel):
+class StrictModel(BaseModel):
     """Base of the file's parts: types are strict and unknown fields are refused."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
 
-class FileColumn(Part):
+class FileColumn(StrictModel):
     """A `[[column]]` of the file."""
 
     name: str
@@ -54,7 +54,7 @@ class FileColumn(Part):
     nullable: bool = False
 
 
-class SchemaFile(Part):
+class SchemaFile(StrictModel):
     """The whole file."""
 
     name: str
@@ -76,7 +76,7 @@ def read_schema_file(path: Path) -> Register:
         found = SchemaFile.model_validate(tomllib.loads(content.decode("utf-8-sig"), parse_float=Decimal))
         schema = Register(found.name, found.about, tuple(_column(column) for column in found.column))
     except ValidationError as error:
-        raise SchemaFileError(f"{path} cannot be used: {faults_in_words(error)}") from error
+        raise SchemaFileError(f"{path} cannot be used: {describe_errors(error)}") from error
     except (ValueError, RecursionError) as error:
         # Python also raises these for numbers that are too long and lists that are nested too deeply.
         raise SchemaFileError(f"{path} is no TOML: {error}") from error

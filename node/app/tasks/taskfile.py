@@ -20,11 +20,11 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import shipped
 from node.app.tasks.engines import engine_of
-from node.base.errors import ExplainedError, faults_in_words
+from node.base.errors import ExplainedError, describe_errors
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest, data_owner
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange, plain_file_name
-from node.engine.tasks import Inputs, Shelf
+from node.engine.tasks import Inputs, TaskStore
 from node.engine.tasks.documents import (
     DOCUMENT_BYTES_MAX,
     INPUT_FILE_BYTES_MAX,
@@ -84,7 +84,7 @@ def read_task_file(path: Path) -> TaskFile:
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise TaskFileError(f"{path} is not valid TOML in UTF-8: {error}") from error
     except ValidationError as error:
-        raise TaskFileError(f"{path} cannot be used: {faults_in_words(error)}") from error
+        raise TaskFileError(f"{path} cannot be used: {describe_errors(error)}") from error
 
 
 def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest | None]) -> Propose:
@@ -92,7 +92,7 @@ def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest
 
     Raises `TaskFileError`, `AmountError`, `OSError`.
     """
-    shelf, program = Shelf(Folder(root).tasks), _program(root, path, described.program)
+    task_store, program = TaskStore(Folder(root).tasks), _program(root, path, described.program)
     files = [path.parent / name for name in described.files]
     if len({file.name for file in files}) < len(files):
         raise TaskFileError(f"{path}: two of the `files` have the same name")
@@ -101,7 +101,7 @@ def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest
         files = [file for file in files if not parts or file.name not in _cut(described)] + parts
         if len(files) > INPUT_FILES_MAX:
             raise TaskFileError(f"{path}: a task has up to {INPUT_FILES_MAX} files and pieces: make the pieces larger")
-        kept = {file.name: shelf.keep_input(_content(file)) for file in files}
+        kept = {file.name: task_store.keep_input(_content(file)) for file in files}
     needs = Amount(described.needs.cpu, size_mb(described.needs.memory), described.needs.gpu)
     is_cut = isinstance(described.split, str) and (described.split == "files" or described.split.startswith(ROWS))
     if is_cut and not described.files and not described.data:
@@ -122,7 +122,7 @@ def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest
     return Propose(
         described.name or program.name,
         Digest(bytes.fromhex(program.digest)),
-        Digest(bytes.fromhex(shelf.keep_input(_document(path, inputs)))),
+        Digest(bytes.fromhex(task_store.keep_input(_document(path, inputs)))),
         count,
         tuple(Source(data, bases[data]) for data in described.data),
         described.purpose,

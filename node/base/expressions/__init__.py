@@ -8,7 +8,7 @@ The library is cel-cpp, through cel-expr-python. Results may differ between its 
 """
 
 from node.base.expressions.errors import ExpressionError, Place, Reason
-from node.base.expressions.ladder import Fell, Hit, Ladder, Missed
+from node.base.expressions.ladder import ConditionList, EvaluationFailed, Hit, Missed
 from node.base.expressions.language import (
     EXPRESSION_CHARACTERS_MAX,
     Condition,
@@ -24,11 +24,11 @@ from node.base.expressions.language import (
 __all__ = [
     "EXPRESSION_CHARACTERS_MAX",
     "Condition",
+    "ConditionList",
+    "EvaluationFailed",
     "ExpressionError",
-    "Fell",
     "Hit",
     "Kind",
-    "Ladder",
     "Language",
     "Missed",
     "Number",

@@ -33,13 +33,13 @@ class Missed:
 
 
 @dataclass(frozen=True, slots=True)
-class Fell:
+class EvaluationFailed:
     """The condition with this index failed to evaluate."""
 
     index: int
 
 
-class Ladder:
+class ConditionList:
     """Compiled conditions, in their order."""
 
     def __init__(self, language: Language, conditions: Sequence[Condition]) -> None:
@@ -48,11 +48,11 @@ class Ladder:
         self.variables = frozenset[str]().union(*(condition.variables for condition in conditions))
         self.cost = sum(condition.cost for condition in conditions)
 
-    def climb(self, values: Mapping[str, Value]) -> Hit | Missed | Fell:
+    def first_match(self, values: Mapping[str, Value]) -> Hit | Missed | EvaluationFailed:
         """Find the first true condition. If a value exceeds its type's size limit, returns `Fell(0)`."""
         activation = self._reader.activation(values)
         if activation is None:
-            return Fell(0)
+            return EvaluationFailed(0)
         for first, program in self._groups:
             number = None if program is None else _evaluate(program, activation)
             if number is None or isinstance(number, bool):
@@ -63,13 +63,13 @@ class Ladder:
                 return Hit(first + number)
         return Missed()
 
-    def _one_by_one(self, first: int, activation: cel.Activation) -> Hit | Missed | Fell:
+    def _one_by_one(self, first: int, activation: cel.Activation) -> Hit | Missed | EvaluationFailed:
         for index, condition in enumerate(self._conditions[first : first + GROUP], start=first):
             value = _evaluate(condition.program, activation)
             if value is True:
                 return Hit(index)
             if value is not False:
-                return Fell(index)
+                return EvaluationFailed(index)
         return Missed()
 
     @cached_property

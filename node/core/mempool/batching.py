@@ -46,7 +46,7 @@ class _Gathering:
             self.complete_ms = now.mono_ms
 
 
-class Gatherings:
+class DelayedCalls:
     """The delayed transactions, by contract and method."""
 
     def __init__(self, companions: Companions) -> None:

@@ -13,7 +13,7 @@ from typing import assert_never
 
 from node.base.crypto import digest
 from node.base.types import NONCE_WINDOW, Digest, Instant, OrgId, PeerFault, Tick, Transaction
-from node.core.mempool.batching import Companions, Gatherings
+from node.core.mempool.batching import Companions, DelayedCalls
 from node.ledger.errors import Unacceptable
 
 SWEEP_MS = 5_000
@@ -120,7 +120,7 @@ class Mempool:
     ) -> None:
         self._check = check
         self._renew = renew
-        self._gatherings = Gatherings(companions)
+        self._gatherings = DelayedCalls(companions)
         self._early: dict[tuple[OrgId, Digest], PeerTransaction] = {}
         self._limits = limits or Limits()
         self._queues: dict[OrgId, _Queue] = {}

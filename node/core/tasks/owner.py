@@ -13,7 +13,7 @@ from node.core.tasks.pools import Pool
 from node.core.tasks.worker import Submission
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import Readable, View, view
-from node.ledger.contracts.tasks import Due, Judge, Judgement, RangeId, Stop
+from node.ledger.contracts.tasks import Due, Judge, RangeId, Stop, Verdict
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX, REPORTS_MAX
 
 COLLECTED_MAX = 64
@@ -42,7 +42,7 @@ class Owner:
     org: OrgId
     _collecting: dict[Due, bool] = field(default_factory=dict)
     """Those under way, and whether an item is run again."""
-    _judgements: dict[Due, Judgement] = field(default_factory=dict)
+    _judgements: dict[Due, Verdict] = field(default_factory=dict)
     _failures: dict[Digest, list[str]] = field(default_factory=dict)
     """Why the last items failed here, of tasks of which none has given a value."""
     _works: set[Digest] = field(default_factory=set)
@@ -57,7 +57,7 @@ class Owner:
         """Stop an own task that cannot go on."""
         self._aborted[id_] = why
 
-    def judged(self, due: Due, judgement: Judgement | None) -> None:
+    def judged(self, due: Due, judgement: Verdict | None) -> None:
         """What was found of a result; None if its runner didn't give it, so that it is asked again."""
         if self._collecting.pop(due) and judgement is not None:
             self._known.add((due.task, due.runner))

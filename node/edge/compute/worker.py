@@ -16,7 +16,7 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, FailFast, Validation
 
 from node.base.documents import read_json
 from node.base.environment import child_environment
-from node.base.errors import faults_in_words
+from node.base.errors import describe_errors
 from node.base.machine import gpu_devices
 from node.base.work import (
     FILES_BYTES_MAX,
@@ -30,7 +30,7 @@ from node.base.work import (
 from node.programs.background import command
 from node.programs.framing import FrameError, cut_body
 from node.programs.process import GONE, ChildProcess
-from node.programs.sandbox import FILES, Confined, ConfinementError, confine
+from node.programs.sandbox import FILES, SandboxCommand, SandboxError, confine
 
 START_S: Final = 120.0
 """How long a program may take to be imported."""
@@ -74,7 +74,7 @@ class Worker:
             # The order of a set of strings must be the same wherever an item runs.
             "PYTHONHASHSEED": "0",
         }
-        walls, scratch = Confined(list(command("node.edge.compute.child"))), None
+        walls, scratch = SandboxCommand(list(command("node.edge.compute.child"))), None
         files = {name: f"{FILES}/{name}" for name in work.files}
         data = None if work.data is None else str(work.data.absolute())
         try:
@@ -89,7 +89,7 @@ class Worker:
                 environment["TMPDIR"] = str(scratch)
                 files = await asyncio.to_thread(_link, scratch / "files", work.files)
             process = await ChildProcess.start("program's process", walls.command, environment, walls.descriptors)
-        except ConfinementError as error:
+        except SandboxError as error:
             raise WorkError(str(error)) from error
         except OSError as error:
             raise WorkError(f"The program's process cannot be started: {error}") from error
@@ -173,7 +173,7 @@ class Worker:
         try:
             answer = _Answer.model_validate_json(header)
         except ValidationError as error:
-            raise FrameError(faults_in_words(error)) from error
+            raise FrameError(describe_errors(error)) from error
         wanted = 0 if answer.failure is not None else 1 + len(answer.files)
         if len(answer.parts) != wanted or sum(answer.parts) != length or min(answer.parts, default=0) < 0:
             raise FrameError("its parts don't fit")

@@ -85,7 +85,7 @@ def cannot_write(path: Path, error: OSError) -> StoreError:
     return StoreError(f"cannot write {path} ({error.strerror}): {advice}")
 
 
-def database_trouble(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> StoreError:
+def database_error(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> StoreError:
     """Translate an SQLite error: a full disk, another disk failure, or an invalid database."""
     code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF
     if code in _INVALID_DATABASE:

@@ -12,11 +12,11 @@ from typing import Any, TypeVar
 
 from node.base.codec import DecodeError, decode
 from node.base.ports import TransactionRecord
-from node.base.top_levels import Crown
+from node.base.top_levels import TopLevels
 from node.base.types import Block, Certificate, CertifiedBlock, CertifiedHeader, Digest, Header, Height, Receipt
-from node.edge.storage.errors import StoreDamaged, StoreForeign, StoreMissing, database_trouble
+from node.edge.storage.errors import StoreDamaged, StoreForeign, StoreMissing, database_error
 from node.ledger.stored import StoredBlock
-from node.ledger.tree import crown_over, is_page, tree_rows
+from node.ledger.tree import is_page, top_levels_over, tree_rows
 
 SCHEMA = 8
 CACHE_KIB = 1_024
@@ -39,7 +39,7 @@ class SqliteReader:
         on another thread.
         """
         self._path = path
-        self._crown: Crown | None = None
+        self._top_levels: TopLevels | None = None
         self._is_begun = False
         self._base: Height | None = None
         if not path.is_file():
@@ -77,7 +77,7 @@ class SqliteReader:
                 self._connection.execute("BEGIN")
             return dict(self._connection.execute("SELECT key, value FROM meta"))
         except _SQLITE_ERRORS as error:
-            raise database_trouble(path, error) from error
+            raise database_error(path, error) from error
 
     def close(self) -> None:
         """Close the reader's own connection."""
@@ -88,14 +88,14 @@ class SqliteReader:
         return self._value("SELECT value FROM state WHERE key = ?", key)
 
     @property
-    def crown(self) -> Crown:
+    def top_levels(self) -> TopLevels:
         """The cached upper levels of the state's Merkle tree. Computed on first use, then updated by the store."""
-        if self._crown is None:
+        if self._top_levels is None:
             try:
-                self._crown = crown_over(self._pages_from)
+                self._top_levels = top_levels_over(self._pages_from)
             except ValueError as error:
                 raise self._damaged(error) from error
-        return self._crown
+        return self._top_levels
 
     def page(self, number: int) -> bytes | None:
         """A page of the state's tree."""
@@ -119,9 +119,9 @@ class SqliteReader:
         base, self._is_begun, self._base = self._base, False, None
         return base
 
-    def replaced(self, crown: Crown) -> None:
+    def replaced(self, top_levels: TopLevels) -> None:
         """Install the top-level cache of a state that replaced the old one."""
-        self._crown = crown
+        self._top_levels = top_levels
 
     def scan(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Keys with this prefix and their values, in ascending order, from a consistent snapshot."""

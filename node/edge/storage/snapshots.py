@@ -33,9 +33,9 @@ from node.ledger.snapshot import (
     CHUNK_BYTES_MAX,
     ENTRY_BYTES,
     HEAD_BYTES_MAX,
-    Part,
     Sizes,
     SnapshotHead,
+    Subtree,
     encode_chunk,
     upper_nodes,
 )
@@ -195,7 +195,7 @@ def _make(folder: Path, reader: SqliteReader, height: Height, cancelled: Callabl
     certified, receipts = reader.block(height), reader.receipts(height)
     assert certified is not None, "the latest block is stored"
     assert receipts is not None, "the latest block's receipts are stored"
-    parts: list[Part] = []
+    parts: list[Subtree] = []
     descriptor, end = files.create(folder / "chunks", PRIVATE_MODE), 0
     try:
         for index, (part, chunk) in enumerate(state_chunks(folder / "sorted.sqlite", reader, files)):
@@ -219,7 +219,7 @@ def _make(folder: Path, reader: SqliteReader, height: Height, cancelled: Callabl
     return True
 
 
-def state_chunks(scratch: Path, reader: SqliteReader, files: Files = OS_FILES) -> Iterator[tuple[Part, bytes]]:
+def state_chunks(scratch: Path, reader: SqliteReader, files: Files = OS_FILES) -> Iterator[tuple[Subtree, bytes]]:
     """Divide the state into the parts and chunks of a snapshot, in the order of its tree.
 
     Sorts the state in a temporary database in the file `scratch`, so that only one chunk is in memory at a time. Raises
@@ -244,7 +244,7 @@ def state_chunks(scratch: Path, reader: SqliteReader, files: Files = OS_FILES) -
             chunk = encode_chunk(entries)
             if len(chunk) > CHUNK_BYTES_MAX:
                 raise StoreError(f"a part of the state has {len(chunk)} bytes; the snapshot limit is {CHUNK_BYTES_MAX}")
-            yield Part(prefix, depth, subtree(prefix, depth, hashed(entries)).root), chunk
+            yield Subtree(prefix, depth, subtree(prefix, depth, hashed(entries)).root), chunk
     except sqlite3.Error as error:
         raise StoreError(f"cannot sort the state in {scratch} ({error}): check the disk's space") from error
     finally:

@@ -28,9 +28,9 @@ from typing import Self
 
 from node.base.codec import encode
 from node.base.ports import NewBase, Writes
-from node.base.top_levels import Crown
+from node.base.top_levels import TopLevels
 from node.base.types import CertifiedBlock, CertifiedHeader, Digest, Height, Receipt
-from node.edge.storage.errors import StoreDamaged, StoreError, StoreForeign, database_trouble
+from node.edge.storage.errors import StoreDamaged, StoreError, StoreForeign, database_error
 from node.edge.storage.reader import SCHEMA, SqliteReader
 from node.edge.storage.writer import Statement, Writer
 from node.ledger.tree import state_root
@@ -64,7 +64,7 @@ class SqliteStore:
         self._writer = writer
         self._reader = reader
         self._writing = asyncio.Lock()
-        self._crown = reader.crown
+        self._top_levels = reader.top_levels
 
     @classmethod
     async def open(cls, path: Path, chain: Digest, founding: Writes) -> Self:
@@ -85,7 +85,7 @@ class SqliteStore:
                 raise StoreForeign(f"{path} holds a different chain than the genesis file: use one folder per network")
             writer.hold()
             reader.begin(writer.here)
-            _check_crown(reader, founding)
+            _check_top_levels(reader, founding)
             store = cls(path, writer, reader)
             opened.pop_all()
         return store
@@ -103,7 +103,7 @@ class SqliteStore:
     def frozen(self) -> SqliteReader:
         """A point-in-time reader that any thread may use. Raises `StoreError`."""
         if not self._writing.locked():
-            self._writer.end_row()
+            self._writer.end_batch()
             self._writer.hold()
         return SqliteReader(self._path, frozen=True)
 
@@ -119,12 +119,12 @@ class SqliteStore:
         it, later calls fail too. The write completes even if the caller is cancelled.
         """
         statements = [*_block_statements(certified, receipts), *_writes_statements(writes)]
-        done = partial(self._crown.apply, writes.crown)
+        done = partial(self._top_levels.apply, writes.top_levels)
         if durable or self._writing.locked() or len(receipts) + len(writes.state) + len(writes.pages) > FEW_ROWS:
             await self._write(statements, durable=durable, done=done)
             return
         try:
-            self._writer.add_to_row(statements)
+            self._writer.add_to_batch(statements)
             done()
         finally:
             self._writer.hold()
@@ -135,23 +135,23 @@ class SqliteStore:
         Verifies the state root first. Raises `StoreError`, or any error from `base.writes`, leaving the database
         unchanged.
         """
-        header, crown = base.certified.block.header, Crown()
+        header, top_levels = base.certified.block.header, TopLevels()
 
         def statements() -> Iterator[Statement]:
             for table in _REPLACED:
                 yield f"DELETE FROM {table}", None
             for part in base.writes():
                 yield from _writes_statements(part)
-                crown.apply(part.crown)
-            if crown.digest(0) != header.state_root:
+                top_levels.apply(part.top_levels)
+            if top_levels.digest(0) != header.state_root:
                 raise StoreDamaged("the assembled state does not match the block's state root")
             yield from _block_statements(base.certified, base.receipts)
             yield from _header_statements(kept for kept in base.headers if kept.header.height < header.height)
             yield "UPDATE meta SET value = ? WHERE key = ?", [(header.height, "base")]
 
         def done() -> None:
-            self._crown = crown
-            self._reader.replaced(crown)
+            self._top_levels = top_levels
+            self._reader.replaced(top_levels)
 
         await self._write(statements(), durable=True, same_base=False, done=done)
 
@@ -192,7 +192,7 @@ class SqliteStore:
         self, statements: Iterable[Statement], durable: bool, same_base: bool, done: Callable[[], None]
     ) -> None:
         async with self._writing:
-            self._writer.end_row()
+            self._writer.end_batch()
             base = self._reader.end()
             try:
                 await self._writer.write(statements, durable=durable)
@@ -206,7 +206,7 @@ class SqliteStore:
         async with self._writing:
             with suppress(StoreError):
                 # These blocks need not be durable: they are fetched again after the next start.
-                self._writer.end_row()
+                self._writer.end_batch()
             self._reader.end()
             self._reader.close()
             await self._writer.close()
@@ -233,7 +233,7 @@ def shrink(path: Path) -> None:
         database.execute("VACUUM")
         database.execute("PRAGMA temp_store_directory = ''")
     except sqlite3.Error as error:
-        raise database_trouble(path, error) from error
+        raise database_error(path, error) from error
     finally:
         database.close()
 
@@ -243,7 +243,7 @@ async def _is_empty(path: Path, writer: Writer) -> bool:
         async with writer.execute("SELECT count(*) FROM sqlite_master") as cursor:
             row = await cursor.fetchone()
     except sqlite3.Error as error:
-        raise database_trouble(path, error) from error
+        raise database_error(path, error) from error
     return row is not None and row[0] == 0
 
 
@@ -255,13 +255,13 @@ async def _create(writer: Writer, chain: Digest, founding: Writes) -> None:
     await writer.write(statements, durable=True)
 
 
-def _check_crown(reader: SqliteReader, founding: Writes) -> None:
+def _check_top_levels(reader: SqliteReader, founding: Writes) -> None:
     """Raise `StoreDamaged` if the state tree does not match the last block.
 
     Otherwise this member would reject every later block and blame the proposers.
     """
     last = reader.block(reader.height())
-    expected = founding.crown[-1][1] if last is None else last.block.header.state_root
+    expected = founding.top_levels[-1][1] if last is None else last.block.header.state_root
     if state_root(reader) != expected:
         raise StoreDamaged("the state tree does not match the last block's state root: run `lepton chain repair`")
 

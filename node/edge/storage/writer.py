@@ -13,7 +13,7 @@ from typing import Any
 
 import aiosqlite
 
-from node.edge.storage.errors import StoreError, database_trouble
+from node.edge.storage.errors import StoreError, database_error
 from node.edge.storage.reader import WAIT_S
 
 CACHE_KIB = 2_048
@@ -74,7 +74,7 @@ class Writer(aiosqlite.Connection):
             await self.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
         except sqlite3.Error as error:
             await self.close()
-            raise database_trouble(self._path, error) from error
+            raise database_error(self._path, error) from error
 
     def hold(self) -> None:
         """Open a read transaction, which lasts until the next write. Raises `StoreError`."""
@@ -82,7 +82,7 @@ class Writer(aiosqlite.Connection):
             with self._rollback_on_error():
                 self.here.execute("BEGIN")
 
-    def end_row(self) -> None:
+    def end_batch(self) -> None:
         """Commit the open batch, so that other connections see its blocks. Raises `StoreError`, losing the batch."""
         with self._rollback_on_error():
             self._end()
@@ -92,7 +92,7 @@ class Writer(aiosqlite.Connection):
         assert self._batch_blocks == 0, "an open batch would be invisible to other connections"
         await self._execute(self._run, statements, durable, 1)  # type: ignore[no-untyped-call]
 
-    def add_to_row(self, statements: Iterable[Statement]) -> None:
+    def add_to_batch(self, statements: Iterable[Statement]) -> None:
         """Run the statements in the open batch, on the caller's thread. Raises `StoreError`."""
         self._run(statements, False, ROW_MAX)
 
@@ -147,5 +147,5 @@ class Writer(aiosqlite.Connection):
                 self.here.execute("ROLLBACK")
             self._is_lost, self._batch_blocks = self._is_lost or self._batch_blocks > 0, 0
             if isinstance(error, sqlite3.Error):
-                raise database_trouble(self._path, error) from error
+                raise database_error(self._path, error) from error
             raise

@@ -4,7 +4,7 @@ Each pair of members has a control connection for messages and a bulk connection
 opaque to this package. The limits on peers and unauthenticated clients are in `limits`.
 """
 
-from node.edge.transport.allowance import beyond_share
+from node.edge.transport.allowance import select_evictions
 from node.edge.transport.credentials import TlsKey
 from node.edge.transport.health import LinkHealth, TransportHealth
 from node.edge.transport.join import JoinRefused, JoinServer, certificate_at, introduction, show_card
@@ -23,10 +23,10 @@ __all__ = [
     "TlsKey",
     "Traffic",
     "TransportHealth",
-    "beyond_share",
     "certificate_at",
     "free_port",
     "introduction",
     "proves",
+    "select_evictions",
     "show_card",
 ]

@@ -41,7 +41,7 @@ class Allowance:
         return RateLimiter(1 / rate.every_s, rate.at_once, self._clock)
 
 
-def beyond_share(items: Sequence[T], network_of: Callable[[T], str], *, each_max: int, all_max: int) -> list[T]:
+def select_evictions(items: Sequence[T], network_of: Callable[[T], str], *, each_max: int, all_max: int) -> list[T]:
     """Choose the items to evict so that at most `each_max` remain per network, and `all_max` in total.
 
     `items` are ordered oldest first. The network with the most items loses its oldest first, so a network with a single

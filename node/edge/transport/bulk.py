@@ -14,7 +14,7 @@ from typing import Never
 from node._proto.link_pb2 import Cancel, Credit, Frame, Request
 from node._proto.link_pb2 import Refusal as RefusalFrame
 from node.base.ports import BulkRefused, BulkServer, LinkError, PeerRefused
-from node.edge.transport.errors import PeerBroke, PeerTooSlow
+from node.edge.transport.errors import PeerTooSlow, ProtocolViolation
 from node.edge.transport.limits import (
     ANSWER_IDLE_S,
     CHEAP_FRAMES_AT_ONCE,
@@ -147,17 +147,17 @@ class BulkSession(Session):
             case "cancel":
                 self._receive_cancel(frame.cancel)
             case _:
-                raise PeerBroke("unexpected frame type on the bulk stream")
+                raise ProtocolViolation("unexpected frame type on the bulk stream")
 
     # Outgoing requests
 
     def _known_fetch(self, number: int) -> _Fetch | None:
         """Look up a request; None if we cancelled it, since frames may still be in flight."""
         if not 0 < number <= self._last_asked:
-            raise PeerBroke(f"response to request {number}, which was never made")
+            raise ProtocolViolation(f"response to request {number}, which was never made")
         fetch = self._fetches.get(number)
         if fetch is None and not self._cheap_frames.allows():
-            raise PeerBroke("too many frames for finished responses")
+            raise ProtocolViolation("too many frames for finished responses")
         return fetch
 
     def _receive_chunk(self, chunk: Piece) -> None:
@@ -170,22 +170,22 @@ class BulkSession(Session):
             body = b"".join((*fetch.parts, body))
             fetch.parts.clear()
         if not (0 < len(body) <= CHUNK_BYTES_MAX or (chunk.last and not body)):
-            raise PeerBroke(f"chunk of {len(body)} bytes, expected 1 to {CHUNK_BYTES_MAX}")
+            raise ProtocolViolation(f"chunk of {len(body)} bytes, expected 1 to {CHUNK_BYTES_MAX}")
         if fetch is None:
             return
         if body:
             fetch.window -= chunk_cost(body)
             if fetch.window < 0:
-                raise PeerBroke("chunks exceed the granted credit")
+                raise ProtocolViolation("chunks exceed the granted credit")
             fetch.arrived.put_nowait(body)
         if chunk.last:
             self._close_fetch(chunk.number, None)
 
     def _receive_part(self, fetch: _Fetch, part: Piece) -> None:
         if part.last or len(part.body) != PART_BYTES:
-            raise PeerBroke(f"part of {len(part.body)} bytes, expected {PART_BYTES}")
+            raise ProtocolViolation(f"part of {len(part.body)} bytes, expected {PART_BYTES}")
         if (len(fetch.parts) + 1) * PART_BYTES >= min(CHUNK_BYTES_MAX, fetch.window):
-            raise PeerBroke("too many parts in one chunk")
+            raise ProtocolViolation("too many parts in one chunk")
         fetch.parts.append(part.body)
         fetch.arrived.put_nowait(b"")
 
@@ -200,17 +200,17 @@ class BulkSession(Session):
     def _receive_request(self, request: Request) -> None:
         number = request.number
         if number <= self._last_answered:
-            raise PeerBroke(f"request {number} after request {self._last_answered}")
+            raise ProtocolViolation(f"request {number} after request {self._last_answered}")
         # Protobuf copies the bytes at each access, so access the field once.
         body = request.body
         if len(body) > REQUEST_BYTES_MAX:
-            raise PeerBroke(f"request of {len(body)} bytes exceeds the limit of {REQUEST_BYTES_MAX}")
+            raise ProtocolViolation(f"request of {len(body)} bytes exceeds the limit of {REQUEST_BYTES_MAX}")
         if len(self._answers) >= FETCHES_PER_PEER_MAX:
-            raise PeerBroke(f"more than {FETCHES_PER_PEER_MAX} requests at once")
+            raise ProtocolViolation(f"more than {FETCHES_PER_PEER_MAX} requests at once")
         wait_s = self._request_rate.next_s()
         if wait_s > REQUESTS_AHEAD_MAX / REQUESTS_PER_S:
             # Cancelled requests free their slots at once, so `FETCHES_PER_PEER_MAX` alone does not stop a flood.
-            raise PeerBroke("too many requests cancelled before their response")
+            raise ProtocolViolation("too many requests cancelled before their response")
         self._last_answered = number
         answer = self._answers[number] = _Answer()
         task = asyncio.get_running_loop().create_task(self._answer(number, answer, body, wait_s))
@@ -223,10 +223,10 @@ class BulkSession(Session):
             self._receive_idle()
             return
         if not self._cheap_frames.allows():
-            raise PeerBroke("too many credit frames")
+            raise ProtocolViolation("too many credit frames")
         answer.window += credit.bytes
         if answer.window > WINDOW_BYTES:
-            raise PeerBroke("credit exceeds the bytes sent")
+            raise ProtocolViolation("credit exceeds the bytes sent")
         answer.granted.set()
 
     def _receive_cancel(self, cancel: Cancel) -> None:
@@ -237,7 +237,7 @@ class BulkSession(Session):
 
     def _receive_idle(self) -> None:
         if not self._idle_frames.allows():
-            raise PeerBroke("too many credits and cancellations for finished responses")
+            raise ProtocolViolation("too many credits and cancellations for finished responses")
 
     async def _answer(self, number: int, answer: _Answer, body: bytes, wait_s: float) -> None:
         await asyncio.sleep(wait_s)

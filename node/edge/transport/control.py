@@ -7,7 +7,7 @@ from typing import Never
 
 from node._proto.link_pb2 import Frame, Messages
 from node.base.ports import LinkError, OnMessage
-from node.edge.transport.errors import PeerBroke, PeerTooSlow
+from node.edge.transport.errors import PeerTooSlow, ProtocolViolation
 from node.edge.transport.limits import (
     CONTROL_MESSAGE_BYTES_MAX,
     MESSAGES_PER_FRAME_MAX,
@@ -42,18 +42,20 @@ class ControlSession(Session):
 
     def _receive(self, frame: Frame | Piece) -> None:
         if isinstance(frame, Piece) or frame.WhichOneof("kind") != "messages":
-            raise PeerBroke("unexpected frame type on the control stream")
+            raise ProtocolViolation("unexpected frame type on the control stream")
         messages, peer = frame.messages, self.link.peer
         count = len(messages.bodies)
         if not count:
-            raise PeerBroke("frame with no messages")
+            raise ProtocolViolation("frame with no messages")
         # Check the count first: two million empty messages would fit into a frame.
         if count > MESSAGES_PER_FRAME_MAX:
-            raise PeerBroke(f"{count} messages in one frame exceed the limit of {MESSAGES_PER_FRAME_MAX}")
+            raise ProtocolViolation(f"{count} messages in one frame exceed the limit of {MESSAGES_PER_FRAME_MAX}")
         bodies = list(messages.bodies)
         size = sum(map(len, bodies))
         if size > CONTROL_MESSAGE_BYTES_MAX:
-            raise PeerBroke(f"messages of {size} bytes in one frame exceed the limit of {CONTROL_MESSAGE_BYTES_MAX}")
+            raise ProtocolViolation(
+                f"messages of {size} bytes in one frame exceed the limit of {CONTROL_MESSAGE_BYTES_MAX}"
+            )
         self._clock.heard(messages.sent_ms, wall_ms=wall_ms(), mono_s=time.monotonic())
         for body in bodies:
             if self._closing.done():

@@ -14,7 +14,7 @@ class NoCommonVersion(LinkError):
     """The two sides support no common version of the protocol. The text names both ranges."""
 
 
-class PeerBroke(LinkError):
+class ProtocolViolation(LinkError):
     """The peer violated the protocol. The link is closed, and the reason is logged with its name."""
 
 

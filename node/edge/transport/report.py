@@ -10,10 +10,10 @@ import structlog
 
 from node.base.ports import LinkError
 from node.base.types import OrgId
-from node.edge.transport.errors import NoCommonVersion, PeerBroke, PeerTooSlow
+from node.edge.transport.errors import NoCommonVersion, PeerTooSlow, ProtocolViolation
 from node.edge.transport.limits import REFUSALS_LOGGED_AT_ONCE, REFUSALS_LOGGED_PER_S
 from node.edge.transport.rate_limiter import RateLimiter
-from node.edge.transport.stats import Flow, PeerReadings
+from node.edge.transport.stats import Flow, PeerStats
 
 log = structlog.get_logger("node.edge.transport")
 
@@ -84,7 +84,7 @@ class RefusalReport:
             kind: RateLimiter(REFUSALS_LOGGED_PER_S, REFUSALS_LOGGED_AT_ONCE, time.monotonic) for kind in RefusalKind
         }
         self._left_out: Counter[RefusalKind] = Counter()
-        self._peers: dict[OrgId, PeerReadings] = {}
+        self._peers: dict[OrgId, PeerStats] = {}
 
     def refuse(self, refusal: Refusal) -> None:
         """Count and log a refusal."""
@@ -119,7 +119,7 @@ class RefusalReport:
 
     def ended(self, peer: OrgId, purpose: Purpose, reason: LinkError) -> None:
         """Log why a stream ended or could not be opened. If it was the peer's fault, count it as a refusal."""
-        if isinstance(reason, PeerBroke):
+        if isinstance(reason, ProtocolViolation):
             self.refuse(Refusal(RefusalKind.BROKE_PROTOCOL, peer, peer, str(reason)))
         elif isinstance(reason, NoCommonVersion):
             self.refuse(Refusal(RefusalKind.WRONG_VERSION, peer, peer, str(reason)))
@@ -139,11 +139,11 @@ class RefusalReport:
         readings = self.of(peer)
         return readings.control if purpose is Purpose.CONTROL else readings.bulk
 
-    def of(self, peer: OrgId) -> PeerReadings:
+    def of(self, peer: OrgId) -> PeerStats:
         """The measurements for a peer."""
         readings = self._peers.get(peer)
         if readings is None:
-            readings = self._peers[peer] = PeerReadings()
+            readings = self._peers[peer] = PeerStats()
         return readings
 
     def traffic(self, peer: OrgId) -> Traffic:

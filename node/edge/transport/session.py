@@ -91,7 +91,7 @@ class Session(ABC):
 
     @abstractmethod
     def _receive(self, frame: Frame | Piece) -> None:
-        """Handle a received frame without waiting. Raises `PeerBroke`."""
+        """Handle a received frame without waiting. Raises `ProtocolViolation`."""
 
     @abstractmethod
     async def _write(self) -> Never:

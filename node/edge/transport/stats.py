@@ -46,7 +46,7 @@ class Flow:
 
 
 @dataclass(slots=True)
-class PeerReadings:
+class PeerStats:
     """The measurements for one peer."""
 
     clock: PeerClock = field(default_factory=PeerClock)

@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from node.edge.transport.allowance import beyond_share
+from node.edge.transport.allowance import select_evictions
 from node.edge.transport.limits import COUNT_STRANGERS_EVERY_S, STRANGERS_MAX, STRANGERS_PER_NETWORK_MAX
 
 _DESCRIPTORS = "/dev/fd"
@@ -107,7 +107,7 @@ class StrangerLimit:
         open_now = dict.fromkeys(address for _, address in _connections(self._port) if address not in _sessions)
         known = [address for address in self._strangers if address in open_now]
         self._strangers = tuple(dict.fromkeys([*known, *open_now]))
-        surplus = beyond_share(
+        surplus = select_evictions(
             self._strangers, lambda address: address.network, each_max=STRANGERS_PER_NETWORK_MAX, all_max=STRANGERS_MAX
         )
         if surplus:

@@ -12,7 +12,7 @@ from node._proto.link_pb2 import Frame, Hello
 from node.base.ports import LinkError
 from node.base.types import OrgId
 from node.edge.transport.credentials import Identity
-from node.edge.transport.errors import NoCommonVersion, PeerBroke
+from node.edge.transport.errors import NoCommonVersion, ProtocolViolation
 from node.edge.transport.limits import HELLO_BYTES_MAX, HELLO_TIMEOUT_S, INSTANCE_BYTES, SOFTWARE_CHARACTERS_MAX
 from node.edge.transport.report import Purpose, RefusalReport
 from node.edge.transport.sanitize import legible
@@ -98,16 +98,16 @@ class Greeting:
 
 
 def check_hello(identity: Identity, peer: OrgId, frame: Frame | Piece) -> Greeting:
-    """Check the peer's first frame. Raises `PeerBroke`, `NoCommonVersion`."""
+    """Check the peer's first frame. Raises `ProtocolViolation`, `NoCommonVersion`."""
     if isinstance(frame, Piece) or frame.WhichOneof("kind") != "hello" or frame.ByteSize() > HELLO_BYTES_MAX:
-        raise PeerBroke("its first frame is not a hello")
+        raise ProtocolViolation("its first frame is not a hello")
     hello = frame.hello
     if hello.chain != identity.chain:
-        raise PeerBroke("its hello names another chain")
+        raise ProtocolViolation("its hello names another chain")
     if hello.org != peer:
-        raise PeerBroke("its hello and its call name different organisations")
+        raise ProtocolViolation("its hello and its call name different organisations")
     if len(hello.instance) != INSTANCE_BYTES:
-        raise PeerBroke(f"its hello names an instance of {len(hello.instance)} bytes, not {INSTANCE_BYTES}")
+        raise ProtocolViolation(f"its hello names an instance of {len(hello.instance)} bytes, not {INSTANCE_BYTES}")
     versions = Versions(hello.version_lowest, hello.version_highest)
     version = identity.versions.common(versions)
     if version is None:
@@ -127,7 +127,7 @@ def _link_error(error: Exception) -> LinkError:
         details = legible(error.details() or "")
         text = f"{error.code().name.lower()}: {details}"
         if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
-            return PeerBroke(text)
+            return ProtocolViolation(text)
         if error.code() is NO_COMMON_VERSION:
             return NoCommonVersion(details)
         return LinkError(text)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from google.protobuf.message import DecodeError
 
 from node._proto.link_pb2 import Frame
-from node.edge.transport.errors import PeerBroke
+from node.edge.transport.errors import ProtocolViolation
 
 _CHUNK_IN_FRAME = 6 << 3 | 2
 _NUMBER_IN_CHUNK = 1 << 3 | 0
@@ -52,14 +52,14 @@ def ending(chunk: bytes) -> bytes:
 
 
 def decode_frame(raw: bytes) -> Frame | Piece:
-    """Decode a frame. Returns a `Piece` for chunks. Raises `PeerBroke`."""
+    """Decode a frame. Returns a `Piece` for chunks. Raises `ProtocolViolation`."""
     piece = _plain_chunk(raw)
     if piece is not None:
         return piece
     try:
         frame = Frame.FromString(raw)
     except DecodeError as error:
-        raise PeerBroke("malformed frame") from error
+        raise ProtocolViolation("malformed frame") from error
     if frame.WhichOneof("kind") == "chunk":
         return Piece(frame.chunk.number, frame.chunk.body, frame.last, frame.more)
     return frame

@@ -2,7 +2,7 @@
 
 from node.edge.vault.backends import ChunkPlace
 from node.edge.vault.chunks import chunk_digest, chunks_root, sealed_bytes_max
-from node.edge.vault.downloads import Arrival, Arrivals, Copies, Copy, Envelopes
+from node.edge.vault.downloads import Copies, Copy, Download, Downloads, Envelopes
 from node.edge.vault.errors import AlreadyKept, Busy, NotKept, SourceRefused, VaultError, VersionDamaged
 from node.edge.vault.journal import Strays
 from node.edge.vault.records import Damage, Received, Version
@@ -11,14 +11,14 @@ from node.edge.vault.vault import Problem, Vault
 
 __all__ = [
     "AlreadyKept",
-    "Arrival",
-    "Arrivals",
     "Busy",
     "ChunkPlace",
     "Column",
     "Copies",
     "Copy",
     "Damage",
+    "Download",
+    "Downloads",
     "Envelopes",
     "NotKept",
     "Problem",

@@ -61,7 +61,7 @@ class ChunkPlace:
             return
         _replace(path, sealed)
 
-    def put_if_true(self, digest: Digest, sealed: bytes | memoryview) -> bool:
+    def put_if_valid(self, digest: Digest, sealed: bytes | memoryview) -> bool:
         """Store a chunk from another member if it matches the digest. Returns whether it matched."""
         is_valid = is_chunk(digest, sealed)
         if is_valid:

@@ -25,7 +25,7 @@ ENVELOPES_MAX = 1_024
 
 
 @dataclass(frozen=True, slots=True)
-class Arrival:
+class Download:
     """A download in progress, persisted so that it resumes after a restart."""
 
     fetch: Digest
@@ -40,7 +40,7 @@ class Arrival:
     """Why the fetch was stopped; empty if it was not."""
 
 
-class Arrivals:
+class Downloads:
     """A vault's downloads in progress. Create only one instance per vault at a time.
 
     The list is cached in memory because it is read after every block. Every method except `all` accesses the disk.
@@ -53,11 +53,11 @@ class Arrivals:
         paths = sorted(self._folder.glob("*.arrival"), key=lambda path: path.stat().st_mtime_ns)
         self._known = {path.stem: download for path in paths if (download := _arrival(path)) is not None}
 
-    def all(self) -> list[Arrival]:
+    def all(self) -> list[Download]:
         """All fetches, sorted by id."""
         return [download for _, download in sorted(self._known.items())]
 
-    def keep(self, arrival: Arrival) -> None:
+    def keep(self, arrival: Download) -> None:
         """Write or replace a fetch. Raises `OSError`, and `VaultError` if there are too many."""
         path = self._path(arrival.fetch)
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -94,10 +94,10 @@ class Arrivals:
         return self._folder / f"{fetch.hex()}.arrival"
 
 
-def _arrival(path: Path) -> Arrival | None:
+def _arrival(path: Path) -> Download | None:
     try:
         raw = path.read_bytes()
-        return decode(Arrival, raw) if len(raw) <= ARRIVAL_BYTES_MAX else None
+        return decode(Download, raw) if len(raw) <= ARRIVAL_BYTES_MAX else None
     except DecodeError:
         # Ignore a damaged file. The operator can fetch the data set again.
         return None
@@ -118,7 +118,7 @@ class Copies:
     """The replicas that a member holds for others. Create only one instance per vault at a time.
 
     The list is cached in memory because it is read after every block. Every method except `all`, `files_bytes` and
-    `all_in_part` accesses the disk.
+    `all_incomplete` accesses the disk.
     """
 
     def __init__(self, vault: Path, write: WriteFile) -> None:
@@ -174,7 +174,7 @@ class Copies:
         """The size of the manifest chunk, which the data set's description on the ledger does not include."""
         return self._known[data, version]
 
-    def all_in_part(self) -> list[tuple[str, int]]:
+    def all_incomplete(self) -> list[tuple[str, int]]:
         """All incomplete copies as (data set, version), sorted."""
         return sorted(self._in_part)
 

@@ -25,7 +25,7 @@ Whoever needs it names the members that have it, and the exchange finds a way::
 Short answers need no `Piece`: see `Fetcher.answers`. What has chunks that are checked one by one implements `Piece`.
 """
 
-from node.engine.exchange.fetching import RELAYS_MAX, Fetcher, Liars, Piece, Search, Watch
+from node.engine.exchange.fetching import RELAYS_MAX, CorruptSources, Fetcher, Piece, Search, Watch
 from node.engine.exchange.files import File
 from node.engine.exchange.requests import PIECE_BYTES, Chunks, Served
 from node.engine.exchange.serving import Server
@@ -34,9 +34,9 @@ __all__ = [
     "PIECE_BYTES",
     "RELAYS_MAX",
     "Chunks",
+    "CorruptSources",
     "Fetcher",
     "File",
-    "Liars",
     "Piece",
     "Search",
     "Served",

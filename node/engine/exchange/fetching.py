@@ -50,7 +50,7 @@ OnFault = Callable[[OrgId, str], None]
 Messages = AsyncGenerator[bytes | memoryview, None]
 
 
-class Liars(Exception):
+class CorruptSources(Exception):
     """Everybody who has it sent false data."""
 
 
@@ -193,7 +193,7 @@ class Fetcher:
             self._on_fault(source.org, reason)
 
     async def fetch(self, search: Search) -> None:
-        """Get all missing chunks. Raises `Liars`, and `OSError` if the disk fails."""
+        """Get all missing chunks. Raises `CorruptSources`, and `OSError` if the disk fails."""
         machine = Transfer(search.piece.missing, one_by_one=search.one_by_one)
         run = _Run(search, machine, asyncio.get_running_loop().time(), self._clock.now().mono_ms)
         telling = asyncio.ensure_future(run.tell(self._clock))
@@ -234,11 +234,11 @@ class Fetcher:
         return [input, SourcesChanged(self.sources(run.search.holders()))]
 
     def _check_hope(self, run: "_Run", has_answer_ended: bool) -> None:
-        """Say once that the piece cannot be had, if nothing has arrived for too long. Raises `Liars`."""
+        """Say once that the piece cannot be had, if nothing has arrived for too long. Raises `CorruptSources`."""
         search = run.search
         holders = [holder for holder in search.holders() if holder != self._org]
         if holders and run.machine.liars.issuperset(holders):
-            raise Liars(f"all that have it lied: {search.fault}")
+            raise CorruptSources(f"all that have it lied: {search.fault}")
         # Refusals take time too, so with several sources there may never be a moment without an open request.
         is_refused = not run.machine.sources or (has_answer_ended and run.machine.have_all_failed)
         refused_ms = search.deadline_ms if search.refused_ms is None else search.refused_ms

@@ -1,5 +1,5 @@
 """Makes, fetches, installs and serves snapshots."""
 
-from node.engine.sync.syncer import Shelf, SnapshotSync, Terms
+from node.engine.sync.syncer import SnapshotStore, SnapshotSync, Terms
 
-__all__ = ["Shelf", "SnapshotSync", "Terms"]
+__all__ = ["SnapshotStore", "SnapshotSync", "Terms"]

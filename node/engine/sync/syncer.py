@@ -45,7 +45,7 @@ LOOK_BLOCKS = 16
 """While a peer is ahead, the core is also updated after this many blocks."""
 
 
-class Shelf(Protocol):
+class SnapshotStore(Protocol):
     """Stores snapshots. All methods block, and raise `OSError`."""
 
     def heights(self) -> tuple[Height, ...]:
@@ -118,7 +118,7 @@ class SnapshotSync(Capability):
         verify: Verifier,
         engine: Engine,
         fetcher: Fetcher,
-        shelf: Shelf,
+        snapshot_store: SnapshotStore,
         make: Make,
         prune: Callable[[Height], Awaitable[None]],
         clock: Clock,
@@ -130,7 +130,7 @@ class SnapshotSync(Capability):
         self._verify = verify
         self._engine = engine
         self._fetcher = fetcher
-        self._shelf = shelf
+        self._snapshot_store = snapshot_store
         self._make = make
         self._prune = prune
         self._clock = clock
@@ -189,8 +189,8 @@ class SnapshotSync(Capability):
         """Any member may fetch snapshots."""
         return (
             self._serving(SnapshotsRequest, lambda asked: self._offered()),
-            self._serving(SnapshotHeadRequest, lambda asked: self._shelf.head(asked.height)),
-            self._serving(SnapshotChunkRequest, lambda asked: self._shelf.chunk(asked.height, asked.index)),
+            self._serving(SnapshotHeadRequest, lambda asked: self._snapshot_store.head(asked.height)),
+            self._serving(SnapshotChunkRequest, lambda asked: self._snapshot_store.chunk(asked.height, asked.index)),
         )
 
     # Making and serving
@@ -224,14 +224,16 @@ class SnapshotSync(Capability):
         return Served(request, lambda asker, asked: None, answer)
 
     def _offered(self) -> bytes:
-        return encode(Offers(tuple(filter(None, map(self._offer, self._shelf.heights())))))
+        return encode(Offers(tuple(filter(None, map(self._offer, self._snapshot_store.heights())))))
 
     def _offer(self, height: Height) -> SnapshotOffer | None:
         if height not in self._offers:
-            data = self._shelf.head(height)
+            data = self._snapshot_store.head(height)
             if data is None:
                 return None
-            self._offers = {kept: offer for kept, offer in self._offers.items() if kept in self._shelf.heights()}
+            self._offers = {
+                kept: offer for kept, offer in self._offers.items() if kept in self._snapshot_store.heights()
+            }
             self._offers[height] = SnapshotOffer(height, parts_digest(decode_head(data).parts))
         return self._offers[height]
 
@@ -274,7 +276,7 @@ class SnapshotSync(Capability):
             case sync.DiscardSnapshot():
                 self._head = self._opening = None
                 async with self._writing:
-                    await asyncio.to_thread(self._shelf.drop_incoming)
+                    await asyncio.to_thread(self._snapshot_store.drop_incoming)
             case sync.PeerFault(peer, reason):
                 self._on_fault(peer, reason)
             case _:
@@ -327,16 +329,18 @@ class SnapshotSync(Capability):
             if self._head is not head:
                 # The snapshot was given up meanwhile. Do not count this as a chunk of the next one.
                 return
-            await asyncio.to_thread(self._shelf.add_incoming, index, answer)
+            await asyncio.to_thread(self._snapshot_store.add_incoming, index, answer)
         self._enqueue(sync.ChunkStored(peer, index))
 
     async def _install(self, offer: SnapshotOffer, head: SnapshotHead) -> None:
         headers = tuple(step.certified for step in head.path.steps)
-        parts, shelf = head.parts, self._shelf
-        base = NewBase(head.certified, head.receipts, headers, lambda: all_writes(parts, shelf.ordered_incoming()))
+        parts, snapshot_store = head.parts, self._snapshot_store
+        base = NewBase(
+            head.certified, head.receipts, headers, lambda: all_writes(parts, snapshot_store.ordered_incoming())
+        )
         try:
             installed = await self._engine.rebase(base)
-            await asyncio.to_thread(shelf.keep_incoming, offer.height)
+            await asyncio.to_thread(snapshot_store.keep_incoming, offer.height)
         except (OSError, LedgerError) as error:
             self._log(f"could not install the snapshot at height {offer.height}: {error}")
             self._enqueue(sync.SnapshotInstalled(str(error)))
@@ -356,13 +360,13 @@ class SnapshotSync(Capability):
     # On worker threads
 
     def _begun(self) -> SnapshotOffer | None:
-        data = self._shelf.incoming()
+        data = self._snapshot_store.incoming()
         if data is None:
             return None
         try:
             head = decode_head(data)
         except Untrusted:
-            self._shelf.drop_incoming()
+            self._snapshot_store.drop_incoming()
             return None
         return SnapshotOffer(head.height, parts_digest(head.parts))
 
@@ -372,9 +376,9 @@ class SnapshotSync(Capability):
         if SnapshotOffer(head.height, parts_digest(head.parts)) != offer:
             raise Untrusted("the snapshot does not match the offer")
         verify_head(self._genesis, head, self._verify)
-        self._shelf.begin_incoming(data, same=self._begun() == offer)
+        self._snapshot_store.begin_incoming(data, same=self._begun() == offer)
         stored = set()
-        for index, chunk in self._shelf.incoming_chunks():
+        for index, chunk in self._snapshot_store.incoming_chunks():
             if index < len(head.parts) and index not in stored:
                 chunk_writes(head.parts[index], chunk)
                 stored.add(index)

@@ -1,8 +1,8 @@
 """Has this member's tasks run by others, and runs those of others: see `engine`."""
 
 from node.engine.tasks.documents import Inputs
-from node.engine.tasks.engine import Parts, TaskEngine
+from node.engine.tasks.engine import TaskDependencies, TaskEngine
 from node.engine.tasks.runner import DataSets, Leaving
-from node.engine.tasks.store import Shelf
+from node.engine.tasks.store import TaskStore
 
-__all__ = ["DataSets", "Inputs", "Leaving", "Parts", "Shelf", "TaskEngine"]
+__all__ = ["DataSets", "Inputs", "Leaving", "TaskDependencies", "TaskEngine", "TaskStore"]

@@ -15,14 +15,14 @@ from node.base.types import Digest, OrgId
 from node.base.work import FILES_BYTES_MAX, ItemResult, WorkError
 from node.core.tasks import Collect
 from node.core.tasks.owner import as_reason
-from node.engine.exchange import Fetcher, File, Liars, Search, Watch
+from node.engine.exchange import CorruptSources, Fetcher, File, Search, Watch
 from node.engine.exchange.fetching import Piece
 from node.engine.tasks.documents import DocumentError, Outcome, read_results, results_bytes_max, same
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.requests import TaskResult, TaskResultFile
 from node.engine.tasks.runner import Place, RangeRunner
-from node.engine.tasks.store import Shelf
-from node.ledger.contracts.tasks import Due, Judgement, RangeId, Task
+from node.engine.tasks.store import TaskStore
+from node.ledger.contracts.tasks import Due, RangeId, Task, Verdict
 from node.ledger.contracts.tasks.types import AGAIN_MAX
 
 SHOWN_CHARACTERS_MAX = 200
@@ -36,7 +36,7 @@ REPEATS_S = 10.0
 class Judged:
     """What came of a reported range."""
 
-    judgement: Judgement | None
+    judgement: Verdict | None
     """None if the runner didn't give the result; it is asked again."""
     is_tried: bool = False
     """Whether an item was run again."""
@@ -55,11 +55,13 @@ class _Sample:
 class Collector:
     """Judges for one member."""
 
-    def __init__(self, org: OrgId, fetcher: Fetcher, inputs: InputStore, shelf: Shelf, runner: RangeRunner) -> None:
+    def __init__(
+        self, org: OrgId, fetcher: Fetcher, inputs: InputStore, task_store: TaskStore, runner: RangeRunner
+    ) -> None:
         self._org = org
         self._fetcher = fetcher
         self._inputs = inputs
-        self._shelf = shelf
+        self._task_store = task_store
         self._runner = runner
         self._fetching: defaultdict[OrgId, asyncio.Lock] = defaultdict(asyncio.Lock)
         """One document of each runner at a time, so that many ranges cannot multiply the memory that one takes."""
@@ -70,11 +72,11 @@ class Collector:
 
         `price_ms` is the price of an item if none is run again.
         """
-        due, stage = what.due, await asyncio.to_thread(self._shelf.new_stage)
+        due, stage = what.due, await asyncio.to_thread(self._task_store.new_stage)
         try:
             try:
                 sample = await self._stage_in_turn(what, stage)
-            except (DocumentError, Liars) as error:
+            except (DocumentError, CorruptSources) as error:
                 return await self._refused(due, f"the result for item {due.start} can't be used: {error}")
             if sample is None:
                 return Judged(None)
@@ -87,8 +89,8 @@ class Collector:
                         return await self._refused(due, f"item {sample.item} {why}")
                     price_ms = max(1, round(here.seconds * 1000))
                     is_tried, broken = True, here.failure if has_failed else None
-            await asyncio.to_thread(self._shelf.keep_results, RangeId(due.task, due.start), what.count, stage)
-            return Judged(Judgement(due.start, due.runner, price_ms, ""), is_tried, broken)
+            await asyncio.to_thread(self._task_store.keep_results, RangeId(due.task, due.start), what.count, stage)
+            return Judged(Verdict(due.start, due.runner, price_ms, ""), is_tried, broken)
         finally:
             await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
 
@@ -105,7 +107,7 @@ class Collector:
             lambda: all(one.failure is None and same(here.value, one.value, tolerance) for one in repeated)
         ):
             return why
-        await asyncio.to_thread(self._shelf.mark_unreproducible, due.task)
+        await asyncio.to_thread(self._task_store.mark_unreproducible, due.task)
         return None
 
     async def _stage_in_turn(self, what: Collect, stage: Path) -> _Sample | None:
@@ -120,7 +122,7 @@ class Collector:
             return sample
 
     async def _stage(self, what: Collect, stage: Path) -> _Sample | None:
-        """Fetch a result with its files into the folder. Raises `DocumentError`, `Liars`, `OSError`."""
+        """Fetch a result with its files into the folder. Raises `DocumentError`, `CorruptSources`, `OSError`."""
         due = what.due
         piece = File(TaskResult(due.task, due.start), what.result, results_bytes_max(what.count))
         if not await self._fetch(piece, due.runner):
@@ -130,7 +132,7 @@ class Collector:
         for index in with_files:
             if not await self._fetch_files(due, index, await asyncio.to_thread(_outcome, outcomes, index), stage):
                 return None
-        await asyncio.to_thread(self._shelf.stage_results, stage, due.runner, outcomes)
+        await asyncio.to_thread(self._task_store.stage_results, stage, due.runner, outcomes)
         index = random.choice(failed or range(what.count))
         return _Sample(due.start + index, await asyncio.to_thread(_outcome, outcomes, index))
 
@@ -145,7 +147,7 @@ class Collector:
         return f"gave {_shown(there.value)} at {runner}, and {_shown(here.value)} at {self._org}"
 
     async def _fetch(self, piece: Piece, runner: OrgId) -> bool:
-        """Whether the runner gave it. Raises `Liars`, `OSError`."""
+        """Whether the runner gave it. Raises `CorruptSources`, `OSError`."""
         noticed = asyncio.Event()
         watch = Watch(unobtainable=lambda _reason: noticed.set())
         work = asyncio.ensure_future(self._fetcher.fetch(Search(piece, lambda: [runner], watch=watch)))
@@ -161,7 +163,7 @@ class Collector:
             await asyncio.gather(work, absent, return_exceptions=True)
 
     async def _fetch_files(self, due: Due, index: int, outcome: Outcome, stage: Path) -> bool:
-        """Whether the runner gave all files of an item. Raises `Liars`, `OSError`."""
+        """Whether the runner gave all files of an item. Raises `CorruptSources`, `OSError`."""
         left_bytes = FILES_BYTES_MAX
         for name, digest in outcome.files.items():
             piece = File(TaskResultFile(due.task, due.start, index, name), Digest(bytes.fromhex(digest)), left_bytes)
@@ -169,13 +171,13 @@ class Collector:
                 return False
             content = piece.content
             left_bytes -= len(content)
-            await asyncio.to_thread(self._shelf.stage_file, stage, due.start + index, name, content)
+            await asyncio.to_thread(self._task_store.stage_file, stage, due.start + index, name, content)
         return True
 
     async def _refused(self, due: Due, fault: str) -> Judged:
         """A judgement by which the runner takes no further part, and others do anew what it did."""
-        spans = await asyncio.to_thread(self._shelf.forget_results, due.task, due.runner)
-        return Judged(Judgement(due.start, due.runner, 0, as_reason(fault), tuple(spans[:AGAIN_MAX])))
+        spans = await asyncio.to_thread(self._task_store.forget_results, due.task, due.runner)
+        return Judged(Verdict(due.start, due.runner, 0, as_reason(fault), tuple(spans[:AGAIN_MAX])))
 
 
 def _survey(outcomes: JsonArray[Outcome]) -> tuple[list[int], list[int]]:

@@ -21,7 +21,7 @@ from pydantic import (
     model_validator,
 )
 
-from node.base.errors import ExplainedError, faults_in_words
+from node.base.errors import ExplainedError, describe_errors
 from node.base.jsonreader import DENSE_BYTES_MAX, JsonArray, JsonReader
 from node.base.work import FILES_MAX, ItemResult, WorkProgram, plain_file_name
 from node.ledger.contracts.tasks.types import ITEMS_MAX
@@ -175,7 +175,7 @@ def _explained() -> Iterator[None]:
     try:
         yield
     except ValidationError as error:
-        raise DocumentError(faults_in_words(error)[:FAILURE_CHARACTERS_MAX]) from None
+        raise DocumentError(describe_errors(error)[:FAILURE_CHARACTERS_MAX]) from None
     except ValueError as error:
         raise DocumentError(f"its JSON cannot be used: {error}") from None
 

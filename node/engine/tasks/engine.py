@@ -20,14 +20,14 @@ from node.base.types import Digest, Height, OrgId, data_owner
 from node.base.work import Resources, WorkEngine, WorkError
 from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, RunRange, Submission, Worker, pools, refusals
 from node.engine.capability import Capability
-from node.engine.exchange import Fetcher, Liars
+from node.engine.exchange import CorruptSources, Fetcher
 from node.engine.tasks.collector import Collector
 from node.engine.tasks.documents import DocumentError
 from node.engine.tasks.errors import contained, internal_error
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.requests import Serving
 from node.engine.tasks.runner import DataSets, Leaving, Place, RangeRunner
-from node.engine.tasks.store import Shelf
+from node.engine.tasks.store import TaskStore
 from node.engine.tasks.summary import Tally, tally_results
 from node.ledger.contracts import membership, resources, tasks
 from node.ledger.contracts.contract import View, touches, view
@@ -47,7 +47,7 @@ Submit = Callable[[str, str, bytes], Awaitable[str]]
 
 
 @dataclass(frozen=True, slots=True)
-class Parts:
+class TaskDependencies:
     """The parts of the member that tasks use."""
 
     org: OrgId
@@ -67,16 +67,16 @@ class Parts:
 class TaskEngine(Capability):
     """One member's part in tasks and leases."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: TaskDependencies) -> None:
         self._parts = parts
         self._org = parts.org
         self._state = parts.state
-        self._shelf = Shelf(parts.folder)
-        self._inputs = InputStore(parts.org, self._shelf, parts.fetcher, self._task)
+        self._task_store = TaskStore(parts.folder)
+        self._inputs = InputStore(parts.org, self._task_store, parts.fetcher, self._task)
         self._runner = RangeRunner(
-            parts.org, parts.work, self._inputs, self._shelf, parts.data, parts.leaving, parts.log
+            parts.org, parts.work, self._inputs, self._task_store, parts.data, parts.leaving, parts.log
         )
-        self._collector = Collector(parts.org, parts.fetcher, self._inputs, self._shelf, self._runner)
+        self._collector = Collector(parts.org, parts.fetcher, self._inputs, self._task_store, self._runner)
         self._reset()
         self._proposed: set[Digest] = set()
         """Own tasks since the last look. One that is empty, or stopped at once, is never seen among the active."""
@@ -96,7 +96,7 @@ class TaskEngine(Capability):
 
     def served(self) -> Any:
         """See `Capability`."""
-        return Serving(self._org, self._state, self._shelf, self._inputs.digests).served()
+        return Serving(self._org, self._state, self._task_store, self._inputs.digests).served()
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """See `Capability`."""
@@ -114,7 +114,7 @@ class TaskEngine(Capability):
     async def run(self) -> None:
         """See `Capability`."""
         self._reset()
-        await asyncio.to_thread(self._shelf.clear_stages)
+        await asyncio.to_thread(self._task_store.clear_stages)
         await self._measure()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._work(group))
@@ -149,14 +149,14 @@ class TaskEngine(Capability):
 
     async def _own(self, group: asyncio.TaskGroup) -> None:
         """Collect and judge what others did for this member, and put together what its tasks came to."""
-        unfinished = await asyncio.to_thread(self._shelf.unfinished)
+        unfinished = await asyncio.to_thread(self._task_store.unfinished)
         while True:
             coming, now_ms = self._changed, self._now_ms()
             book = view(self._state, tasks.NAME)
             active = set(tasks.active(book, self._org))
             proposed, self._proposed = self._proposed, set()
             for id_ in (active | proposed) - unfinished:
-                await asyncio.to_thread(self._shelf.begin, id_)
+                await asyncio.to_thread(self._task_store.begin, id_)
             for id_ in (unfinished | proposed) - active:
                 group.create_task(self._finish(id_))
             unfinished = active
@@ -177,7 +177,7 @@ class TaskEngine(Capability):
         A task is also over when its time has run out, because its owner may never stop it.
         """
         while True:
-            stored = await asyncio.to_thread(self._shelf.stored_tasks)
+            stored = await asyncio.to_thread(self._task_store.stored_tasks)
             book, now_ms = view(self._state, tasks.NAME), self._now_ms()
             needed = {place.task for place in self._running}
             needed |= {id_ for id_ in tasks.active(book) if not _is_over(book, id_, now_ms)}
@@ -188,17 +188,17 @@ class TaskEngine(Capability):
             for id_ in self._shown.keys() - needed:
                 self._shown.pop(id_).cancel()
             for id_ in stored - needed:
-                await asyncio.to_thread(self._shelf.forget_task, id_, runs=id_ in ended)
+                await asyncio.to_thread(self._task_store.forget_task, id_, runs=id_ in ended)
             await asyncio.sleep(LOOK_S)
 
     async def _sweep(self) -> None:
         """Delete from time to time the inputs of own tasks that have ended, and ranges that nobody waits for."""
         while True:
-            unfinished = await asyncio.to_thread(self._shelf.unfinished)
+            unfinished = await asyncio.to_thread(self._task_store.unfinished)
             book = view(self._state, tasks.NAME)
             own = unfinished | set(tasks.active(book, self._org))
             needed = {digest for id_ in own for digest in self._inputs.digests(id_)}
-            await asyncio.to_thread(self._shelf.sweep, needed, set(tasks.held(book, self._org)))
+            await asyncio.to_thread(self._task_store.sweep, needed, set(tasks.held(book, self._org)))
             await asyncio.sleep(SWEEP_S)
 
     async def _run(self, what: RunRange) -> None:
@@ -208,7 +208,7 @@ class TaskEngine(Capability):
                 ended = partial(self._worker.item_ended, place)
                 result = await self._runner.run(place, what.count, what.task, _where(what.part), ended)
                 if is_own:
-                    for failure in await asyncio.to_thread(self._shelf.adopt, place, self._org, what.count):
+                    for failure in await asyncio.to_thread(self._task_store.adopt, place, self._org, what.count):
                         self._owner.tried(place.task, failure)
                 self._worker.range_ended(place, result)
             if attempt.has_failed:
@@ -227,7 +227,7 @@ class TaskEngine(Capability):
             await asyncio.wait((running,))
             # One that was cancelled before it began has not removed itself.
             self._running.pop(place, None)
-        await asyncio.to_thread(self._shelf.forget_run, place)
+        await asyncio.to_thread(self._task_store.forget_run, place)
         self._wake()
 
     async def _collect(self, what: Collect, own: Pool) -> None:
@@ -252,7 +252,7 @@ class TaskEngine(Capability):
         with contained(id_, self._parts.log):
             task = self._task(id_)
             # A member that fetches the chain anew does not know its old tasks yet, and then meets them again.
-            if task is None or await asyncio.to_thread(self._shelf.end, id_) is not None:
+            if task is None or await asyncio.to_thread(self._task_store.end, id_) is not None:
                 return
             tally, value, failure = await self._combine(id_, task)
             book = view(self._state, tasks.NAME)
@@ -268,18 +268,18 @@ class TaskEngine(Capability):
                 "failures": tally.failures,
                 "runners": dict(tally.runners),
                 "left_out": dict(refusals(book, id_)),
-                "unreproducible": self._shelf.is_unreproducible(id_),
+                "unreproducible": self._task_store.is_unreproducible(id_),
             }
-            await asyncio.to_thread(self._shelf.keep_end, id_, end)
-            self._parts.log(f"the task {task.terms.name} has ended: {self._shelf.results(id_)}")
+            await asyncio.to_thread(self._task_store.keep_end, id_, end)
+            self._parts.log(f"the task {task.terms.name} has ended: {self._task_store.results(id_)}")
 
     async def _combine(self, id_: Digest, task: Task) -> tuple[Tally, Any, str | None]:
         """What became of the items, and the combined value or why there is none."""
-        tally, stage = Tally(), await asyncio.to_thread(self._shelf.new_stage)
+        tally, stage = Tally(), await asyncio.to_thread(self._task_store.new_stage)
         with contained(id_, self._parts.log):
             try:
                 values = stage / "values.json"
-                tally = await asyncio.to_thread(tally_results, self._shelf.collected(id_), values)
+                tally = await asyncio.to_thread(tally_results, self._task_store.collected(id_), values)
                 if task.terms.items and not tally.done:
                     return tally, None, None
                 combined = await self._runner.combined(id_, task, values, _where(self._pools(self._now_ms())[0]))
@@ -322,7 +322,7 @@ class TaskEngine(Capability):
 
     async def _show(self, id_: Digest, task: Task) -> None:
         """Fetch a program so that the operator can read it, and allow it."""
-        with contained(id_, self._parts.log), suppress(DocumentError, Liars):
+        with contained(id_, self._parts.log), suppress(DocumentError, CorruptSources):
             await self._inputs.get(id_, task)
 
     async def _measure(self) -> None:

@@ -17,7 +17,7 @@ from node.engine.tasks.documents import (
     read_inputs,
 )
 from node.engine.tasks.requests import TaskInput
-from node.engine.tasks.store import Shelf
+from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.tasks import Task
 
 READ_MAX = 16
@@ -28,9 +28,11 @@ READ_BYTES_MAX = 4 << 20
 class InputStore:
     """Reads the inputs of tasks from disk, and fetches missing ones from the task's owner."""
 
-    def __init__(self, org: OrgId, shelf: Shelf, fetcher: Fetcher, task_of: Callable[[Digest], Task | None]) -> None:
+    def __init__(
+        self, org: OrgId, task_store: TaskStore, fetcher: Fetcher, task_of: Callable[[Digest], Task | None]
+    ) -> None:
         self._org = org
-        self._shelf = shelf
+        self._task_store = task_store
         self._fetcher = fetcher
         self._task_of = task_of
         self._documents: dict[Digest, tuple[Inputs, int]] = {}
@@ -40,7 +42,7 @@ class InputStore:
         """One document of each owner at a time, so that many tasks cannot multiply the memory that one takes."""
 
     async def get(self, id_: Digest, task: Task) -> Inputs:
-        """The document of a task. Raises `DocumentError`, `OSError`, `Liars`."""
+        """The document of a task. Raises `DocumentError`, `OSError`, `CorruptSources`."""
         found, _ = self._documents.get(id_) or await self._read(id_, task)
         # Checked at each call: permission is given by the ledger's terms, not by the document.
         if found.program.digest != task.terms.program.hex():
@@ -50,7 +52,7 @@ class InputStore:
         return found
 
     async def files(self, id_: Digest, task: Task, wanted: Mapping[str, str]) -> Mapping[str, Path]:
-        """Files of a task, by name; `wanted` has their SHA-256. Raises `DocumentError`, `OSError`, `Liars`."""
+        """Files of a task, by name; `wanted` has their SHA-256. Raises `DocumentError`, `OSError`, `CorruptSources`."""
         found, size = {}, 0
         for name, digest in wanted.items():
             found[name] = await self._content(id_, task, Digest(bytes.fromhex(digest)), INPUT_FILE_BYTES_MAX)
@@ -68,7 +70,7 @@ class InputStore:
             document = task.terms.inputs.hex()
             try:
                 # This member wrote it, so the quick parser is safe.
-                files = json.loads(self._shelf.input(document).read_bytes()).get("files", {})
+                files = json.loads(self._task_store.input(document).read_bytes()).get("files", {})
                 self._digests[id_] = frozenset((document, *files.values()))
             except (OSError, ValueError, AttributeError, TypeError, RecursionError):
                 return frozenset()
@@ -94,11 +96,11 @@ class InputStore:
 
     async def _content(self, id_: Digest, task: Task, digest: Digest, bytes_max: int) -> Path:
         is_own = task.owner == self._org
-        path = self._shelf.input(digest.hex()) if is_own else self._shelf.received(id_, digest.hex())
+        path = self._task_store.input(digest.hex()) if is_own else self._task_store.received(id_, digest.hex())
         if not path.exists():
             if is_own:
                 raise DocumentError(f"{path} is gone: stop the task and run it again")
             piece = File(TaskInput(id_, digest), digest, bytes_max)
             await self._fetcher.fetch(Search(piece, lambda: [task.owner]))
-            await asyncio.to_thread(lambda: self._shelf.keep_received(id_, digest.hex(), piece.content))
+            await asyncio.to_thread(lambda: self._task_store.keep_received(id_, digest.hex(), piece.content))
         return path

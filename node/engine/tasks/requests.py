@@ -9,7 +9,7 @@ from typing import Any
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.engine.exchange import Chunks, Served
-from node.engine.tasks.store import Shelf
+from node.engine.tasks.store import TaskStore
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import RangeId
@@ -45,12 +45,12 @@ class Serving:
     """Answers these requests for one member."""
 
     def __init__(
-        self, org: OrgId, state: StateReader, shelf: Shelf, inputs_of: Callable[[Digest], frozenset[str]]
+        self, org: OrgId, state: StateReader, task_store: TaskStore, inputs_of: Callable[[Digest], frozenset[str]]
     ) -> None:
         """`inputs_of` gives the digests of all that runners of an own task need."""
         self._org = org
         self._state = state
-        self._shelf = shelf
+        self._task_store = task_store
         self._inputs_of = inputs_of
 
     def served(self) -> Iterable[Served[Any]]:
@@ -84,13 +84,13 @@ class Serving:
         return None if is_reported else "this member has reported no such result"
 
     def _input(self, asker: OrgId, asked: TaskInput) -> Chunks:
-        return _file(self._shelf.input(asked.content.hex()))
+        return _file(self._task_store.input(asked.content.hex()))
 
     def _result(self, asker: OrgId, asked: TaskResult) -> Chunks:
-        return _file(self._shelf.run_result(RangeId(asked.task, asked.start)))
+        return _file(self._task_store.run_result(RangeId(asked.task, asked.start)))
 
     def _result_file(self, asker: OrgId, asked: TaskResultFile) -> Chunks:
-        return _file(self._shelf.run_file(RangeId(asked.task, asked.start), asked.index, Path(asked.name).name))
+        return _file(self._task_store.run_file(RangeId(asked.task, asked.start), asked.index, Path(asked.name).name))
 
 
 async def _file(path: Path) -> Chunks:

@@ -14,7 +14,7 @@ from node.base.crypto import digest
 from node.base.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.base.work import FILES_BYTES_MAX, ItemResult, Resources, WorkEngine, WorkError, WorkRange, without_details
-from node.engine.exchange import Liars
+from node.engine.exchange import CorruptSources
 from node.engine.tasks.documents import (
     DOCUMENT_BYTES_MAX,
     FAILURE_CHARACTERS_MAX,
@@ -27,7 +27,7 @@ from node.engine.tasks.documents import (
 )
 from node.engine.tasks.errors import contained, internal_error
 from node.engine.tasks.inputs import InputStore
-from node.engine.tasks.store import Shelf
+from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import RangeId, Task
 from node.ledger.contracts.tasks.ranges import is_within
@@ -75,7 +75,7 @@ class RangeRunner:
         org: OrgId,
         engine: WorkEngine,
         inputs: InputStore,
-        shelf: Shelf,
+        task_store: TaskStore,
         data: DataSets,
         leaving: Leaving,
         log: Callable[[str], None],
@@ -83,7 +83,7 @@ class RangeRunner:
         self._org = org
         self._engine = engine
         self._inputs = inputs
-        self._shelf = shelf
+        self._task_store = task_store
         self._data = data
         self._leaving = leaving
         self._log = log
@@ -95,13 +95,13 @@ class RangeRunner:
 
         Returns the digest of the results, which then lie on the shelf. Raises `OSError`.
         """
-        result, held = self._shelf.run_result(range_), self._shelf.held_result(range_)
+        result, held = self._task_store.run_result(range_), self._task_store.held_result(range_)
         if not result.exists() and not held.exists():
             with contained(range_.task, self._log) as attempt:
                 outcomes = await self._outcomes(range_, count, task, where, on_item)
                 await asyncio.to_thread(self._keep, range_, task, outcomes)
             if attempt.has_failed:
-                await asyncio.to_thread(self._shelf.drop_files, range_)
+                await asyncio.to_thread(self._task_store.drop_files, range_)
                 await asyncio.to_thread(self._keep, range_, task, _all_failed(count, internal_error(self._org)))
         while not result.exists():  # noqa: ASYNC110 the operator's command renames it
             await asyncio.sleep(HELD_LOOK_S)
@@ -113,7 +113,7 @@ class RangeRunner:
             _require_items(task, item, 1)
             inputs = await self._inputs.get(id_, task)
             files = await self._inputs.files(id_, task, inputs.files_of(item, 1))
-        except (DocumentError, Liars) as error:
+        except (DocumentError, CorruptSources) as error:
             raise WorkError(str(error)) from error
         with tempfile.TemporaryDirectory(prefix="lepton-again-") as folder:
             values = [inputs.item(item)] * max(1, repeats)
@@ -135,9 +135,9 @@ class RangeRunner:
         try:
             inputs = await self._inputs.get(id_, task)
             files = await self._inputs.files(id_, task, inputs.files_of(0, 0))
-        except (DocumentError, Liars) as error:
+        except (DocumentError, CorruptSources) as error:
             raise WorkError(str(error)) from error
-        out = self._shelf.results(id_) / "combined"
+        out = self._task_store.results(id_) / "combined"
         # A restart may have interrupted an earlier attempt.
         await asyncio.to_thread(shutil.rmtree, out, ignore_errors=True)
         work = WorkRange(inputs.program, [None], inputs.config, "combine", data=values, files=files, out=out)
@@ -168,7 +168,7 @@ class RangeRunner:
         self, range_: RangeId, count: int, task: Task, where: Place, on_item: Callable[[int], None]
     ) -> list[Outcome]:
         """What became of the items. What prevents them from running at all is a failure of each."""
-        out = await asyncio.to_thread(self._shelf.run_folder, range_) / "out"
+        out = await asyncio.to_thread(self._task_store.run_folder, range_) / "out"
         numbers = range(range_.start, range_.start + count)
         try:
             async with AsyncExitStack() as stack:
@@ -186,8 +186,8 @@ class RangeRunner:
                 seed = _seed(range_.task, task, range_.start)
                 work = WorkRange(inputs.program, items, inputs.config, data=data, files=files, out=out, seed=seed)
                 results = await self._work(work, task, where, on_item)
-        except (DocumentError, LearnerError, Liars, WorkError) as error:
-            await asyncio.to_thread(self._shelf.drop_files, range_)
+        except (DocumentError, LearnerError, CorruptSources, WorkError) as error:
+            await asyncio.to_thread(self._task_store.drop_files, range_)
             return _all_failed(count, str(error))
         return await asyncio.to_thread(lambda: [self._outcome(range_, result) for result in results])
 
@@ -209,7 +209,7 @@ class RangeRunner:
                 work = WorkRange(inputs.program, items, inputs.config, files=files, out=Path(folder), seed=seed)
                 (result,) = await self._work(work, task, where, on_item)
                 if result.files:
-                    target = self._shelf.run_file(range_, index, "")
+                    target = self._task_store.run_file(range_, index, "")
                     await asyncio.to_thread(shutil.copytree, Path(folder, "0"), target)
             outcomes.append(await asyncio.to_thread(self._outcome, range_, replace(result, index=index)))
         return outcomes
@@ -217,7 +217,7 @@ class RangeRunner:
     def _outcome(self, range_: RangeId, result: ItemResult) -> Outcome:
         files = {}
         for name in result.files:
-            with self._shelf.run_file(range_, result.index, name).open("rb") as file:
+            with self._task_store.run_file(range_, result.index, name).open("rb") as file:
                 files[name] = hashlib.file_digest(file, "sha256").hexdigest()
         return outcome(result, files)
 
@@ -227,7 +227,7 @@ class RangeRunner:
             outcomes = [self._without_rows(range_, one) for one in outcomes]
         content = Results(items=outcomes).model_dump_json().encode()
         size = len(content) + sum(
-            self._shelf.run_file(range_, index, name).stat().st_size
+            self._task_store.run_file(range_, index, name).stat().st_size
             for index, one in enumerate(outcomes)
             for name in one.files
         )
@@ -242,9 +242,9 @@ class RangeRunner:
             except DocumentError as error:
                 why = "The results cannot be sent" + ("." if is_about_data else f": {error}")
         if why is not None:
-            self._shelf.drop_files(range_)
+            self._task_store.drop_files(range_)
             content = Results(items=_all_failed(len(outcomes), why)).model_dump_json().encode()
-        self._shelf.keep_run(range_, content, is_held=is_about_data and self._leaving.is_reviewed)
+        self._task_store.keep_run(range_, content, is_held=is_about_data and self._leaving.is_reviewed)
 
     def _without_rows(self, range_: RangeId, one: Outcome) -> Outcome:
         """The outcome as it may leave. Errors quote cells, and whoever writes the task can bring such errors about."""

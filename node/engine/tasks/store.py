@@ -40,7 +40,7 @@ UNREPRODUCIBLE = "unreproducible"
 WITHHELD = "The owner of the data withheld the result."
 
 
-class Shelf:
+class TaskStore:
     """One member's files. Methods raise `OSError`."""
 
     def __init__(self, folder: Path) -> None:

@@ -45,7 +45,7 @@ from node.core.averaging.integers import Float32s
 from node.core.averaging.leaves import SEED_BYTES
 from node.core.averaging.moments import added_values
 from node.core.scheduling import retry_after_ms
-from node.engine.exchange import Fetcher, File, Liars, Piece, Search, Watch
+from node.engine.exchange import CorruptSources, Fetcher, File, Piece, Search, Watch
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.files import OwnUpdate, TrainingFiles, pack_update
 from node.engine.training.heartbeat import Heartbeat
@@ -336,7 +336,7 @@ class Worker:
         search = Search(piece, lambda: holders, True, deadline_ms, refused_ms, watch)
         try:
             await self._fetcher.fetch(search)
-        except Liars as error:
+        except CorruptSources as error:
             raise LearnerError(str(error)) from error
 
     async def _fetch_statistics(self, task: Task, owner: OrgId) -> None:

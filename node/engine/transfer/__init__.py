@@ -6,7 +6,7 @@ others and restores data sets from theirs. Both download a `goal`. `serving` say
 """
 
 from node.engine.transfer.copies import NoCopy
-from node.engine.transfer.engine import Parts, TransferEngine, shown_goal
+from node.engine.transfer.engine import TransferDependencies, TransferEngine, shown_goal
 from node.engine.transfer.target import Goal
 
-__all__ = ["Goal", "NoCopy", "Parts", "TransferEngine", "shown_goal"]
+__all__ = ["Goal", "NoCopy", "TransferDependencies", "TransferEngine", "shown_goal"]

@@ -16,7 +16,7 @@ from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import ChunkPlace, Copies, Copy, Vault, Version, VersionDamaged
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.edge.vault.records import RECORD_BYTES_MAX, from_bytes
-from node.engine.exchange import RELAYS_MAX, Fetcher, Liars
+from node.engine.exchange import RELAYS_MAX, CorruptSources, Fetcher
 from node.engine.transfer.failures import isolated
 from node.engine.transfer.fetching import ask_digests, holders
 from node.engine.transfer.library import Library
@@ -70,7 +70,7 @@ class CopyKeeper:
         Returns the copies to fetch. Raises `OSError`.
         """
         wanted, held = self.wanted(), set(self._copies.all())
-        for key in {*held, *self._copies.all_in_part()}.difference(wanted):
+        for key in {*held, *self._copies.all_incomplete()}.difference(wanted):
             if key not in under_way and key not in self._undeletable:
                 self._undeletable.add(key)
                 with isolated(f"deleting the copy of version {key[1]} of {key[0]}"):
@@ -115,7 +115,7 @@ class CopyKeeper:
         return limit if room == self._bytes_max else f"{limit}, and {max(0, room)} of them for {owner} now"
 
     async def get(self, data: str, number: int) -> Goal:
-        """Fetch a whole copy. Raises `OSError`, `Liars`."""
+        """Fetch a whole copy. Raises `OSError`, `CorruptSources`."""
         registered = _registered(self._state, data, number)
         claim, place = Keeping(data, number), ChunkPlace(self._copies.place)
         digests = await ask_digests(
@@ -209,7 +209,7 @@ class Restorer:
         begun(goal)
         try:
             await self._fetcher.fetch(goal.search)
-        except Liars as error:
+        except CorruptSources as error:
             raise NoCopy(str(error)) from error
         await asyncio.to_thread(place.settle, version.digests)
         await asyncio.to_thread(self._vault().records.keep, version)
@@ -228,14 +228,14 @@ class Restorer:
                 )
                 try:
                     return await self._open_record(name, number, answer, digests)
-                except (SealError, ValueError, VersionDamaged, Liars) as error:
+                except (SealError, ValueError, VersionDamaged, CorruptSources) as error:
                     # A member that keeps or relays a copy may send false data: then ask the next one.
                     faults.append(f"{source.org}'s copy of the record: {error}")
         faults += [f"{keeper} does not answer" for keeper in silent]
         raise NoCopy(f"nobody gives a record of version {number} of {data}: {'; '.join(faults) or 'no copy is kept'}")
 
     async def _open_record(self, name: str, number: int, sealed: bytes, digests: Sequence[Digest]) -> Version:
-        """Raises `SealError`, `ValueError`, `VersionDamaged` and `Liars` for anything but the true record."""
+        """Raises `SealError`, `ValueError`, `VersionDamaged` and `CorruptSources` for anything but the true record."""
         record = open_sealed_with_any(self._data_private_keys(), sealed, record_info(f"{self._org}/{name}", number))
         version = from_bytes(self._org, name, number, record, b"".join(digests))
         vault = self._vault()
@@ -246,7 +246,7 @@ class Restorer:
         return found
 
     async def _require_key(self, version: Version, number: int) -> None:
-        """Raises `VersionDamaged` unless the record has the key that opens the chunks, `Liars`, `OSError`.
+        """Raises `VersionDamaged` unless the record has the key that opens the chunks, `CorruptSources`, `OSError`.
 
         Anybody can seal a record of his own making to the owner. Only the true one opens the list of files.
         """

@@ -13,10 +13,10 @@ from typing import Any
 
 from node.base.ports import Clock, StateReader, Writes
 from node.base.types import Digest, Height, OrgId, data_owner
-from node.edge.vault import Arrival, Arrivals, Copies, Envelopes, Vault, VaultError, Version
+from node.edge.vault import Copies, Download, Downloads, Envelopes, Vault, VaultError, Version
 from node.edge.vault.records import WriteFile
 from node.engine.capability import Capability
-from node.engine.exchange import Fetcher, Liars, Served
+from node.engine.exchange import CorruptSources, Fetcher, Served
 from node.engine.transfer.copies import CopyKeeper, NoCopy, Restorer
 from node.engine.transfer.failures import isolated, log_failure
 from node.engine.transfer.fetching import FetchStatus, Stopped, VersionFetcher
@@ -42,7 +42,7 @@ DISK_PAUSE_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class Parts:
+class TransferDependencies:
     """The parts of the member that the engine uses."""
 
     org: OrgId
@@ -67,10 +67,10 @@ class Parts:
 class TransferEngine(Capability):
     """One member's transfers, and its answers to other members."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: TransferDependencies) -> None:
         self._log = parts.log
         self._vault = parts.vault
-        self._arrivals = Arrivals(parts.folder, parts.write)
+        self._arrivals = Downloads(parts.folder, parts.write)
         copies = Copies(parts.folder, parts.write)
         library = Library(parts.org, parts.vault, copies)
         self._sealing = Sealing(
@@ -149,7 +149,7 @@ class TransferEngine(Capability):
                 await _seen(self._begun, PAUSE_S)
                 await _seen(coming)
 
-    async def begin(self, arrival: Arrival) -> None:
+    async def begin(self, arrival: Download) -> None:
         """Start a fetch that is on the ledger. Raises `OSError`, `VaultError`."""
         for known in self._arrivals.all():
             if known.stopped and (known.data, known.version) == (arrival.data, arrival.version):
@@ -266,7 +266,7 @@ class TransferEngine(Capability):
             if work.done():
                 await work
                 self._log(f"a copy of version {number} of {data} is kept here")
-        except (Liars, NoCopy, VaultError, OSError) as error:
+        except (CorruptSources, NoCopy, VaultError, OSError) as error:
             self._log(f"no copy of version {number} of {data} yet: {error}")
             await asyncio.sleep(DISK_PAUSE_S)
         except Exception as error:
@@ -282,7 +282,7 @@ class TransferEngine(Capability):
         """Wait for the next block, or a little while."""
         await _seen(self._block)
 
-    def _shown(self, arrival: Arrival) -> dict[str, Any]:
+    def _shown(self, arrival: Download) -> dict[str, Any]:
         progress = self._fetches.get(arrival.fetch)
         goal = None if progress is None else progress.goal
         state = "stopped" if arrival.stopped else "waiting" if progress is None else progress.state

@@ -19,10 +19,10 @@ from node.base.types.envelopes import (
     read_envelope,
 )
 from node.edge.vault import (
-    Arrival,
-    Arrivals,
     ChunkPlace,
     Column,
+    Download,
+    Downloads,
     Received,
     Vault,
     Version,
@@ -30,7 +30,7 @@ from node.edge.vault import (
     chunks_root,
 )
 from node.edge.vault.chunks import split_digests
-from node.engine.exchange import Fetcher, Liars
+from node.engine.exchange import CorruptSources, Fetcher
 from node.engine.transfer.failures import isolated
 from node.engine.transfer.keys import Keys, ask_envelope
 from node.engine.transfer.requests import Claim, DigestsRequest, EnvelopeRequest, Fetching
@@ -58,7 +58,7 @@ class Stopped(Exception):
 class FetchStatus:
     """The state of one fetch, for the operator."""
 
-    arrival: Arrival
+    arrival: Download
     state: str = "waiting"
     doing: str = ""
     goal: Goal | None = None
@@ -74,7 +74,7 @@ class VersionFetcher:
         state: StateReader,
         clock: Clock,
         fetcher: Fetcher,
-        arrivals: Arrivals,
+        arrivals: Downloads,
         keys: Keys,
         vault: Callable[[], Vault],
         data_private_keys: Callable[[], Sequence[bytes]],
@@ -108,13 +108,13 @@ class VersionFetcher:
                 await asyncio.wait((work, change), return_when=asyncio.FIRST_COMPLETED)
                 change.cancel()
             await work
-        except Liars as error:
+        except CorruptSources as error:
             raise Stopped(str(error)) from error
         finally:
             work.cancel()
             await asyncio.gather(work, return_exceptions=True)
 
-    def discard(self, arrival: Arrival, why: str) -> None:
+    def discard(self, arrival: Download, why: str) -> None:
         """Delete everything but the reason. Blocking. Raises `OSError`."""
         self._arrivals.keep(replace(arrival, stopped=why, envelope=b""))
         # If another version's record is damaged, nobody knows which chunks it needs. `tidy` tries again later.
@@ -157,7 +157,7 @@ class VersionFetcher:
         # Do not interrupt this: a record would stay without its chunks. A revocation is handled afterwards.
         await to_the_end(self._keep, arrival, registered, content, digests, place)
 
-    def _holders(self, arrival: Arrival) -> list[OrgId]:
+    def _holders(self, arrival: Download) -> list[OrgId]:
         return holders(self._state, arrival.data, arrival.version)
 
     async def _key(self, progress: FetchStatus) -> VersionKey:
@@ -197,7 +197,7 @@ class VersionFetcher:
         progress.doing = f"asking {owner} for the key"
         return await ask_envelope(self._fetcher, owner, EnvelopeRequest(progress.arrival.fetch), wanted)
 
-    async def _digests(self, arrival: Arrival, registered: DataSet, content: VersionKey) -> tuple[Digest, ...]:
+    async def _digests(self, arrival: Download, registered: DataSet, content: VersionKey) -> tuple[Digest, ...]:
         """The digests of the chunks, checked against the ledger."""
         if content.digests:
             if chunks_root(list(content.digests)) != registered.commitment:
@@ -213,7 +213,7 @@ class VersionFetcher:
 
     def _keep(
         self,
-        arrival: Arrival,
+        arrival: Download,
         registered: DataSet,
         content: VersionKey,
         digests: tuple[Digest, ...],

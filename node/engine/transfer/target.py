@@ -55,7 +55,7 @@ class Goal:
         chunk = b"".join((*self._begun, message)) if index == 0 and self._begun else message
         if len(chunk) > sealed_bytes_max(index):
             raise BadChunk(f"it has more than {sealed_bytes_max(index)} bytes")
-        if await to_the_end(self._place.put_if_true, self.digests[index], chunk):
+        if await to_the_end(self._place.put_if_valid, self.digests[index], chunk):
             self._came.add(index)
             return True
         if index or len(message) != PIECE_BYTES:

@@ -10,7 +10,7 @@ import numpy as np
 
 from node.base.ports import LearnerError
 from node.learning.data.table import MISSING, Floats, Rows
-from node.learning.spec.preprocessing import Preparation
+from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Numeric, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, categories_of, write_blob
 
@@ -22,7 +22,7 @@ Matrix = np.ndarray[tuple[int, ...], np.dtype[np.float32]]
 """Features by row; or whatever a program reads, an entry for each example."""
 
 
-def features_of(preparation: Preparation, rows: Rows) -> Matrix:
+def features_of(preparation: Preprocessing, rows: Rows) -> Matrix:
     """float32 of shape (rows, width): the columns in the recipe's order, each followed by its indicator of gaps.
 
     What a program read stays as it is.
@@ -59,7 +59,7 @@ def features_of(preparation: Preparation, rows: Rows) -> Matrix:
     return matrix
 
 
-def labels_of(preparation: Preparation, rows: Rows) -> Floats:
+def labels_of(preparation: Preprocessing, rows: Rows) -> Floats:
     """The labels as they are trained on: numbers are standardised like a column of numbers."""
     assert rows.labels is not None, "labelled rows have labels"
     label = preparation.recipe.label
@@ -83,7 +83,7 @@ def weights_of(recipe: Recipe, rows: Rows) -> Floats | None:
     return counts
 
 
-def to_train_on(preparation: Preparation, rows: Rows) -> tuple[Matrix, Floats, Floats | None]:
+def to_train_on(preparation: Preprocessing, rows: Rows) -> tuple[Matrix, Floats, Floats | None]:
     """Features, labels and weights of rows, without what an update would tell of a few. Raises `LearnerError`."""
     features, labels = features_of(preparation, rows), labels_of(preparation, rows)
     weights = weights_of(preparation.recipe, rows)

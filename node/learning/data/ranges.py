@@ -12,7 +12,7 @@ import numpy as np
 
 from node.base.types import OrgId
 from node.learning.data.table import Floats, Rows, as_written, transformed
-from node.learning.spec.preprocessing import Preparation
+from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Numeric, Recipe
 from node.learning.spec.statistics import SPREAD_MIN, Moments, read_blob
 
@@ -42,7 +42,7 @@ def outside_recipe(recipe: Recipe, rows: Rows) -> dict[str, str]:
     return found
 
 
-def outside_model(plan: Preparation, rows: Rows) -> dict[str, str]:
+def outside_model(plan: Preprocessing, rows: Rows) -> dict[str, str]:
     """As `outside_recipe`, and also columns that are far from what the model was trained on."""
     found = outside_recipe(plan.recipe, rows)
     for column in plan.recipe.columns:

@@ -10,7 +10,7 @@ from node.learning.data.examples import read_rows
 from node.learning.data.features import Matrix, features_of, labels_of, statistics_of, weights_of
 from node.learning.data.table import Floats, Rows
 from node.learning.spec.modelfile import write_model
-from node.learning.spec.preprocessing import Preparation, write_preparation
+from node.learning.spec.preprocessing import Preprocessing, write_preprocessing
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import train
@@ -29,11 +29,11 @@ def train_alone(recipe: bytes, data: Sequence[Path], rounds: int) -> bytes:
     plan, parameters = prepare_from(declared, combine(declared, blobs, withheld=False), start)
     features, labels = features_of(plan, rows), labels_of(plan, rows)
     *_, parameters = train_rounds(plan, parameters, features, labels, rounds, weights_of(declared, rows))
-    return write_model(write_preparation(plan), parameters)
+    return write_model(write_preprocessing(plan), parameters)
 
 
 def train_rounds(
-    plan: Preparation, parameters: bytes, features: Matrix, labels: Floats, rounds: int, weights: Floats | None = None
+    plan: Preprocessing, parameters: bytes, features: Matrix, labels: Floats, rounds: int, weights: Floats | None = None
 ) -> Iterator[bytes]:
     """The parameters after each training round of one member that nobody else trains with. Raises `LearnerError`."""
     for training_round in range(1, rounds + 1):

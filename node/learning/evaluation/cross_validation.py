@@ -12,13 +12,13 @@ from node.learning.data.examples import read_rows
 from node.learning.data.features import statistics_of, to_train_on
 from node.learning.data.table import Floats
 from node.learning.evaluation.baseline import train_rounds
-from node.learning.evaluation.predict import judge_rows
+from node.learning.evaluation.predict import evaluate_rows
 from node.learning.spec.recipe import Numeric, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.start_model import begun, prepare_from
 
 
-def judge_fold(recipe: bytes, data: Path, rounds: int, fold: int, folds: int) -> Evaluation:
+def evaluate_fold(recipe: bytes, data: Path, rounds: int, fold: int, folds: int) -> Evaluation:
     """How good a model of `rounds` training rounds is on this fold, counted from 0. Raises `LearnerError`."""
     declared, start = begun(parse_recipe(recipe))
     rows = read_rows(declared, data, labelled=True)
@@ -31,7 +31,7 @@ def judge_fold(recipe: bytes, data: Path, rounds: int, fold: int, folds: int) ->
     plan, parameters = prepare_from(declared, scaling, start)
     features, labels, weights = to_train_on(plan, kept)
     *_, parameters = train_rounds(plan, parameters, features, labels, rounds, weights)
-    return judge_rows(plan, parameters, [held])
+    return evaluate_rows(plan, parameters, [held])
 
 
 def _folds(labels: Floats, folds: int, *, is_number: bool) -> np.ndarray[Any, np.dtype[np.int64]]:

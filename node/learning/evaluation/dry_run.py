@@ -20,7 +20,7 @@ from node.learning.data.split import split_rows
 from node.learning.data.summary import summarise
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.metrics import Evaluation
-from node.learning.evaluation.predict import judge_rows
+from node.learning.evaluation.predict import evaluate_rows
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.recipe import Numeric, Recipe, parse_recipe
 from node.learning.spec.statistics import Blob, Scaling, categories_of, combine, read_blob
@@ -80,7 +80,7 @@ def try_job(recipe: bytes, data: Path, rounds: int, progress: Callable[[int], No
     return Trial(
         rows=summary["rows"],
         trained_on=len(labels),
-        held_out=judge_rows(plan, parameters, [held]),
+        held_out=evaluate_rows(plan, parameters, [held]),
         round_s=round_s,
         told=read_blob(declared, blob),
         update_values=plan.length if declared.start else _values_at_most(declared, scaling),

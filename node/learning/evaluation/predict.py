@@ -16,7 +16,7 @@ from node.learning.data.ranges import outside_model
 from node.learning.data.table import Floats, Rows, as_written
 from node.learning.evaluation.metrics import Evaluation, evaluate, evaluate_classes, evaluate_numbers
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.preprocessing import Preparation, read_preparation
+from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Numeric, Program
 from node.learning.training.model import Predictions, predictions
 from node.tables import TableError, file_source, open_rows, open_writer, parse_read_as, with_output_types
@@ -105,10 +105,10 @@ def score(file: bytes, data: Path) -> tuple[list[int], list[float]]:
 def judge(file: bytes, data: Sequence[Path]) -> Evaluation:
     """How good the model's answers are for all labelled rows of these files. Raises `LearnerError`."""
     plan, parameters = _open(file)
-    return judge_rows(plan, parameters, [read_rows(plan.recipe, path, labelled=True) for path in data])
+    return evaluate_rows(plan, parameters, [read_rows(plan.recipe, path, labelled=True) for path in data])
 
 
-def judge_rows(plan: Preparation, parameters: bytes, tables: Sequence[Rows]) -> Evaluation:
+def evaluate_rows(plan: Preprocessing, parameters: bytes, tables: Sequence[Rows]) -> Evaluation:
     """How good the answers are for all these labelled rows."""
     parts = [_labelled(plan, parameters, rows) for rows in tables]
     truth, found = (np.concatenate(every) for every in zip(*parts, strict=True))
@@ -117,9 +117,9 @@ def judge_rows(plan: Preparation, parameters: bytes, tables: Sequence[Rows]) -> 
     return evaluate_numbers(truth, found) if isinstance(plan.recipe.label, Numeric) else evaluate(truth, found)
 
 
-def _open(file: bytes) -> tuple[Preparation, bytes]:
+def _open(file: bytes) -> tuple[Preprocessing, bytes]:
     preparation, parameters = open_model(file)
-    return read_preparation(preparation), parameters
+    return read_preprocessing(preparation), parameters
 
 
 def _output_columns(file: bytes) -> list[_OutputColumn]:
@@ -148,14 +148,14 @@ def _output_columns(file: bytes) -> list[_OutputColumn]:
     ]
 
 
-def _labelled(plan: Preparation, parameters: bytes, rows: Rows) -> tuple[Floats, Predictions]:
+def _labelled(plan: Preprocessing, parameters: bytes, rows: Rows) -> tuple[Floats, Predictions]:
     assert rows.labels is not None, "labelled rows have labels"
     label = plan.recipe.label
     truth = as_written(label, rows.labels) if isinstance(label, Numeric) else rows.labels
     return truth, _predictions(plan, parameters, rows)
 
 
-def _predictions(plan: Preparation, parameters: bytes, rows: Rows) -> Predictions:
+def _predictions(plan: Preprocessing, parameters: bytes, rows: Rows) -> Predictions:
     """In pieces: a model file of some hundred kilobytes may ask for thousands of values for each row."""
     widest = max(side for tensor in plan.layout for side in tensor.shape)
     step = min(PIECE_ROWS_MAX, max(1, PIECE_VALUES_MAX // widest))

@@ -18,7 +18,7 @@ from onnx import TensorProto, compose, helper, numpy_helper
 
 from node.learning.export.tracing import trace
 from node.learning.spec.modelfile import finite_parameters, open_model
-from node.learning.spec.preprocessing import Preparation, read_preparation
+from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Program
 from node.tables import DATABASE_GAPS, GAP_TEXTS, category_patterns, literal, padded
 
@@ -37,7 +37,7 @@ def write_onnx(file: bytes, data: Path | None = None) -> bytes:
     `data` shows the inputs' shape, where a program reads them itself.
     """
     preparation, parameters = open_model(file)
-    plan = read_preparation(preparation)
+    plan = read_preprocessing(preparation)
     graph = _Graph()
     columns = [part for column in plan.recipe.columns for part in graph.column(plan, column)]
     features = graph.checked(graph.add("Concat", columns, axis=1)) if columns else None
@@ -94,7 +94,7 @@ class _Graph:
         self._checks.append(self.add("Gather", [self.constant([0], np.float32), index]))
         self.nodes[-1].name = reason
 
-    def column(self, plan: Preparation, column: Numeric | Categorical | Boolean) -> list[str]:
+    def column(self, plan: Preprocessing, column: Numeric | Categorical | Boolean) -> list[str]:
         """The features of a column, as `features.features_of` has them."""
         kind = TensorProto.STRING if isinstance(column, Categorical) else TensorProto.DOUBLE
         self.inputs.append(helper.make_tensor_value_info(column.name, kind, ["rows", 1]))
@@ -107,7 +107,7 @@ class _Graph:
                 features, gaps = self._boolean(plan, column)
         return [*features, gaps] if column.indicate_missing else features
 
-    def _numeric(self, plan: Preparation, column: Numeric) -> tuple[list[str], str]:
+    def _numeric(self, plan: Preprocessing, column: Numeric) -> tuple[list[str], str]:
         gaps = self.add("IsNaN", [column.name])
         for mark in _numbers_among(column.missing):
             gaps = self.add("Or", [gaps, self.add("Equal", [column.name, self.constant(mark)])])
@@ -126,7 +126,7 @@ class _Graph:
         values = self.add("Clip", [values, self.constant(-clip), self.constant(clip)])
         return [self._float(self.add("Where", [gaps, self.constant(0), values]))], self._float(gaps)
 
-    def _categorical(self, plan: Preparation, column: Categorical) -> tuple[list[str], str]:
+    def _categorical(self, plan: Preprocessing, column: Categorical) -> tuple[list[str], str]:
         patterns, codes = zip(*_patterns_of(column), strict=True)
         matches = [self.add("RegexFullMatch", [column.name], pattern=pattern) for pattern in patterns]
         first = self.add("ArgMax", [self._float(self.add("Concat", matches, axis=1))], axis=1)
@@ -146,7 +146,7 @@ class _Graph:
         kept = [column.categories.index(category) for category in plan.categories[column.name]]
         return [self._float(equals(*kept))] if kept else [], self._float(equals(_MISSING))
 
-    def _boolean(self, plan: Preparation, column: Boolean) -> tuple[list[str], str]:
+    def _boolean(self, plan: Preprocessing, column: Boolean) -> tuple[list[str], str]:
         zero, one = (self.add("Equal", [column.name, self.constant(number)]) for number in (0, 1))
         is_valid = self.add("Or", [self.add("Or", [zero, one]), self.add("IsNaN", [column.name])])
         self._reject(self.add("Not", [is_valid]), f"Column {column.name}: a value is not 1, 0 or NaN.")
@@ -159,7 +159,7 @@ class _Graph:
         nothing = self.add("Where", [self.add("IsNaN", [column.name]), self.constant(0), self.constant(0)])
         return [self._float(self.add("Add", [feature, nothing]))], self._float(self.add("IsNaN", [column.name]))
 
-    def network(self, plan: Preparation, parameters: bytes, features: str) -> str:
+    def network(self, plan: Preprocessing, parameters: bytes, features: str) -> str:
         """The layers' answers, of shape (rows, answers)."""
         flat = finite_parameters(plan, parameters, "The model")
         tensors, start = {}, 0
@@ -188,7 +188,7 @@ class _Graph:
         self.constants += inner.initializer
         return self.add("Cast", [last.name], to=TensorProto.DOUBLE)
 
-    def answer(self, plan: Preparation, answers: str) -> Any:
+    def answer(self, plan: Preprocessing, answers: str) -> Any:
         """The graph's output: a probability, one for each class, or a number."""
         recipe = plan.recipe
         if recipe.classes:

@@ -9,7 +9,7 @@ from torch import nn
 
 from node.base.ports import LearnerError
 from node.learning.data.examples import read_rows
-from node.learning.spec.preprocessing import Preparation
+from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.training.model import load, scores_of
 
@@ -28,7 +28,7 @@ class _Scores(nn.Module):
         return scores_of(self.network, inputs, self._recipe).reshape(inputs.shape[0], -1)
 
 
-def trace(plan: Preparation, parameters: bytes, data: Path | None, opset: int) -> Any:
+def trace(plan: Preprocessing, parameters: bytes, data: Path | None, opset: int) -> Any:
     """The ONNX model of the program's layers, for any number of rows. Raises `LearnerError`."""
     example = _example(plan, data)
     scores = _Scores(load(plan, parameters), plan.recipe).cpu().eval()
@@ -45,7 +45,7 @@ def trace(plan: Preparation, parameters: bytes, data: Path | None, opset: int) -
     return found.model_proto
 
 
-def _example(plan: Preparation, data: Path | None) -> torch.Tensor:
+def _example(plan: Preprocessing, data: Path | None) -> torch.Tensor:
     """Two rows, because the exporter takes a size of one for fixed. Zeros, so that no real row gets into the file."""
     if not plan.recipe.reads_itself:
         return torch.zeros(2, plan.width)

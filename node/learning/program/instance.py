@@ -14,14 +14,14 @@ from torch import nn
 from node.learning.program.devices import prepare_for
 from node.learning.program.loader import ProgramError, build, listed, require_layout, unload_program, variables_of
 from node.learning.program.snapshot import Snapshot, constants
-from node.learning.spec.preprocessing import Preparation
+from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 
 
 class Instance:
     """A program's module. Outside of training, its unsaved state is as `build_model` left it."""
 
-    def __init__(self, preparation: Preparation) -> None:
+    def __init__(self, preparation: Preprocessing) -> None:
         """Raises `ProgramError`."""
         recipe = preparation.recipe
         self.preparation = preparation
@@ -83,7 +83,7 @@ _current: list[Instance] = []
 """At most one: a process serves one job."""
 
 
-def instance_of(preparation: Preparation) -> Instance:
+def instance_of(preparation: Preprocessing) -> Instance:
     """The module of the preparation's program, built at the first call. Raises `ProgramError`."""
     if not _current or _current[0].preparation != preparation:
         release_instance()

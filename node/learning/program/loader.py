@@ -20,7 +20,7 @@ from torch.utils.data import Dataset, IterableDataset
 from node.base.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SUFFIX
 from node.base.ports import LearnerError
 from node.learning.program.catalog import source_to_run
-from node.learning.spec.preprocessing import Preparation, width_of
+from node.learning.spec.preprocessing import Preprocessing, width_of
 from node.learning.spec.recipe import FILES_VARIABLE, Program, Recipe
 from node.programs.source import run_source, why_it_failed
 
@@ -241,7 +241,7 @@ def _integer_buffers(module: nn.Module) -> list[tuple[str, torch.Tensor]]:
     ]
 
 
-def require_layout(preparation: Preparation, module: nn.Module) -> None:
+def require_layout(preparation: Preprocessing, module: nn.Module) -> None:
     """Raises `ProgramError` where the program builds another model here than the proposer's did."""
     start = preparation.recipe.start
     if start is not None and start.frozen not in frozen_digests(module):

@@ -12,12 +12,12 @@ import safetensors.numpy
 
 from node.base.documents import read_object
 from node.base.ports import LearnerError
-from node.learning.spec.preprocessing import PREPARATION_BYTES_MAX, Preparation, Shapes, Tensor, read_preparation
+from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX, Preprocessing, Shapes, Tensor, read_preprocessing
 from node.learning.spec.recipe import PARAMETERS_MAX, Start
 
 METADATA_KEY: Final = "lepton"
 FROZEN_KEY: Final = "frozen"
-HEADER_BYTES_MAX: Final = 2 * PREPARATION_BYTES_MAX
+HEADER_BYTES_MAX: Final = 2 * PREPROCESSING_BYTES_MAX
 MODEL_FILE_BYTES_MAX: Final = 4 * PARAMETERS_MAX + HEADER_BYTES_MAX
 
 
@@ -29,7 +29,7 @@ def write_model(preparation: bytes, parameters: bytes) -> bytes:
 
     Raises `LearnerError` unless `parameters` are finite and as many as the preparation lays out.
     """
-    plan = read_preparation(preparation)
+    plan = read_preprocessing(preparation)
     flat = finite_parameters(plan, parameters, "The model")
     tensors = {}
     start = 0
@@ -92,7 +92,7 @@ def open_model(file: bytes) -> tuple[bytes, bytes]:
     if not isinstance(metadata, dict) or list(metadata) != [METADATA_KEY]:
         raise LearnerError("The model file carries no preparation; it was not written by this software.")
     preparation = str(metadata[METADATA_KEY]).encode("utf-8", "replace")
-    plan = read_preparation(preparation)
+    plan = read_preprocessing(preparation)
     if header != _places(plan.layout):
         raise LearnerError("The model file does not hold the float32 tensors that its preparation lays out.")
     parameters = file[start:]
@@ -122,7 +122,9 @@ def _places(layout: Iterable[Tensor]) -> dict[str, dict[str, object]]:
     return places
 
 
-def finite_parameters(plan: Preparation, parameters: bytes, owner: str) -> np.ndarray[tuple[int], np.dtype[np.float32]]:
+def finite_parameters(
+    plan: Preprocessing, parameters: bytes, owner: str
+) -> np.ndarray[tuple[int], np.dtype[np.float32]]:
     """The flat vector, read-only. Raises `LearnerError` if its length is wrong or a value is not finite."""
     if len(parameters) != 4 * plan.length:
         raise LearnerError(f"{owner} has {len(parameters)} bytes of parameters; its layout needs {4 * plan.length}.")

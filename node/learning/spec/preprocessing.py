@@ -12,7 +12,7 @@ from typing import Annotated, Final, Literal, Self
 
 from pydantic import Field, ValidationError, model_validator
 
-from node.base.errors import faults_in_words
+from node.base.errors import describe_errors
 from node.base.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
 from node.base.ports import LearnerError
 from node.learning.spec.recipe import (
@@ -21,14 +21,14 @@ from node.learning.spec.recipe import (
     Categorical,
     Logistic,
     Numeric,
-    Part,
     Program,
     Recipe,
+    StrictModel,
     canonical_json,
 )
 from node.learning.spec.statistics import Scaling, categories_of
 
-PREPARATION_BYTES_MAX: Final = 4 * 1024 * 1024
+PREPROCESSING_BYTES_MAX: Final = 4 * 1024 * 1024
 POOLED_CHANNELS_MAX: Final = 2**20
 """Of all BatchNorm layers together; ResNet-50 has 26,560."""
 
@@ -50,14 +50,14 @@ class Tensor:
         return math.prod(self.shape)
 
 
-class Standard(Part):
+class Standard(StrictModel):
     """How a numeric column is standardised: (x - mean) / scale."""
 
     mean: Annotated[float, Field(ge=-2 * VALUE_MAX, le=2 * VALUE_MAX)]
     scale: Annotated[float, Field(gt=0, le=4 * VALUE_MAX)]
 
 
-class Preparation(Part):
+class Preprocessing(StrictModel):
     """What turns raw rows into the model's inputs, and flat parameters into its tensors."""
 
     version: Literal[1]
@@ -131,7 +131,7 @@ def lay_out(recipe: Recipe, width: int) -> tuple[Tensor, ...]:
     return tuple(sorted(tensors, key=lambda tensor: tensor.name))
 
 
-def prepare(recipe: Recipe, scaling: Scaling, tensors: Shapes | None = None) -> Preparation:
+def prepare(recipe: Recipe, scaling: Scaling, tensors: Shapes | None = None) -> Preprocessing:
     """The preparation for a recipe under the members' common scaling. Raises `LearnerError` for a model too large.
 
     `tensors` are a program's: those in the file of its first parameters.
@@ -143,15 +143,15 @@ def prepare(recipe: Recipe, scaling: Scaling, tensors: Shapes | None = None) -> 
         # The proposer built the model before anybody counted: every declared category has a feature.
         categories = all_categories(recipe)
     else:
-        draft = Preparation.model_construct(recipe=recipe, numeric=numeric, categories=categories)
+        draft = Preprocessing.model_construct(recipe=recipe, numeric=numeric, categories=categories)
         try:
             tensors = tuple((tensor.name, tensor.shape) for tensor in lay_out(recipe, draft.width))
         except ValueError as error:
             raise LearnerError(f"The recipe cannot be used: {error}.") from error
     try:
-        return Preparation(version=1, recipe=recipe, numeric=numeric, categories=categories, tensors=tensors)
+        return Preprocessing(version=1, recipe=recipe, numeric=numeric, categories=categories, tensors=tensors)
     except ValidationError as error:
-        raise LearnerError(f"The first parameters do not fit the recipe: {faults_in_words(error)}.") from error
+        raise LearnerError(f"The first parameters do not fit the recipe: {describe_errors(error)}.") from error
 
 
 def all_categories(recipe: Recipe) -> dict[str, tuple[str, ...]]:
@@ -161,13 +161,13 @@ def all_categories(recipe: Recipe) -> dict[str, tuple[str, ...]]:
 
 def width_of(recipe: Recipe) -> int:
     """Features per row where every declared category has one."""
-    return Preparation.model_construct(recipe=recipe, categories=all_categories(recipe)).width
+    return Preprocessing.model_construct(recipe=recipe, categories=all_categories(recipe)).width
 
 
 @lru_cache(maxsize=4)
 def pooled_layers(preparation: bytes) -> tuple[NormLayer, ...]:
     """The layers whose running statistics the job pools. Raises `LearnerError`."""
-    plan = read_preparation(preparation)
+    plan = read_preprocessing(preparation)
     if not plan.recipe.pools_statistics:
         return ()
     lengths = {tensor.name: tensor.length for tensor in plan.layout}
@@ -183,19 +183,19 @@ def pooled_layers(preparation: bytes) -> tuple[NormLayer, ...]:
     return tuple(layers)
 
 
-def write_preparation(preparation: Preparation) -> bytes:
+def write_preprocessing(preparation: Preprocessing) -> bytes:
     """Its canonical JSON."""
     return canonical_json(preparation.model_dump())
 
 
-def read_preparation(data: bytes) -> Preparation:
+def read_preprocessing(data: bytes) -> Preprocessing:
     """The preparation in `data`. Raises `LearnerError` for anything but its canonical form."""
-    if len(data) > PREPARATION_BYTES_MAX:
-        raise LearnerError(f"The preparation has {len(data)} bytes; at most {PREPARATION_BYTES_MAX} are allowed.")
+    if len(data) > PREPROCESSING_BYTES_MAX:
+        raise LearnerError(f"The preparation has {len(data)} bytes; at most {PREPROCESSING_BYTES_MAX} are allowed.")
     try:
-        preparation = Preparation.model_validate_json(data)
+        preparation = Preprocessing.model_validate_json(data)
     except ValidationError as error:
-        raise LearnerError(f"The preparation cannot be used: {faults_in_words(error)}.") from error
-    if write_preparation(preparation) != data:
+        raise LearnerError(f"The preparation cannot be used: {describe_errors(error)}.") from error
+    if write_preprocessing(preparation) != data:
         raise LearnerError("The preparation is not in canonical form.")
     return preparation

@@ -20,7 +20,7 @@ from pydantic import (
     model_validator,
 )
 
-from node.base.errors import faults_in_words
+from node.base.errors import describe_errors
 from node.base.ports import LearnerError
 
 RECIPE_BYTES_MAX: Final = 48 * 1024
@@ -55,7 +55,7 @@ FileName = Annotated[str, StringConstraints(pattern="^[A-Za-z0-9_][A-Za-z0-9_.-]
 Sha256 = Annotated[str, StringConstraints(pattern="^[0-9a-f]{64}$")]
 
 
-class Part(BaseModel):
+class StrictModel(BaseModel):
     """A part of a recipe: immutable, strict in its types, without unknown fields."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True, allow_inf_nan=False)
@@ -72,7 +72,7 @@ class Part(BaseModel):
         return written
 
 
-class Numeric(Part):
+class Numeric(StrictModel):
     """A column of numbers, standardised with the members' common mean and standard deviation."""
 
     added = ("range",)
@@ -95,7 +95,7 @@ class Numeric(Part):
         return self
 
 
-class Categorical(Part):
+class Categorical(StrictModel):
     """A column of names out of a declared list, one feature each."""
 
     kind: Literal["categorical"]
@@ -115,7 +115,7 @@ class Categorical(Part):
         return self
 
 
-class Boolean(Part):
+class Boolean(StrictModel):
     """A column of yes and no: true, false, 1 or 0."""
 
     kind: Literal["boolean"]
@@ -126,20 +126,20 @@ class Boolean(Part):
 Column = Annotated[Numeric | Categorical | Boolean, Field(discriminator="kind")]
 
 
-class Logistic(Part):
+class Logistic(StrictModel):
     """Logistic regression: one weight per feature and a bias, all zero at the start."""
 
     kind: Literal["logistic"]
 
 
-class Perceptron(Part):
+class Perceptron(StrictModel):
     """A multi-layer perceptron with rectified hidden layers of the given widths."""
 
     kind: Literal["mlp"]
     hidden: tuple[Annotated[int, Field(ge=1, le=16_384)], ...] = Field(min_length=1, max_length=8)
 
 
-class Program(Part):
+class Program(StrictModel):
     """A model of the proposer's own: a Python file whose `build_model` gives a `torch.nn.Module`.
 
     The source stands in the recipe, so that the participants approve, and keep, what they run.
@@ -161,7 +161,7 @@ class Program(Part):
 Model = Annotated[Logistic | Perceptron | Program, Field(discriminator="kind")]
 
 
-class Start(Part):
+class Start(StrictModel):
     """The parameters that training begins with, in a file that the proposer gives to the participants."""
 
     sha256: Sha256
@@ -178,7 +178,7 @@ class Start(Part):
     added = ("frozen", "version", "rounds")
 
 
-class Training(Part):
+class Training(StrictModel):
     """How a member trains between two averagings."""
 
     epochs: int = Field(ge=1, le=1000)
@@ -207,7 +207,7 @@ class Training(Part):
         return self
 
 
-class Latest(Part):
+class Latest(StrictModel):
     """Holds out the latest rows, for data in which the future is to be told from the past."""
 
     latest: Text
@@ -217,7 +217,7 @@ class Latest(Part):
 Label = Annotated[Numeric | Categorical, Field(discriminator="kind")]
 
 
-class Recipe(Part):
+class Recipe(StrictModel):
     """Everything that a job fixes about learning."""
 
     added = ("held_out", "start", "weight")
@@ -293,7 +293,7 @@ def parse_recipe(data: bytes) -> Recipe:
     try:
         return Recipe.model_validate_json(data)
     except ValidationError as error:
-        raise LearnerError(f"The recipe cannot be used: {faults_in_words(error)}.") from error
+        raise LearnerError(f"The recipe cannot be used: {describe_errors(error)}.") from error
 
 
 def program_in(document: bytes) -> Program | None:

@@ -18,10 +18,10 @@ from typing import Annotated, Final, Literal
 
 from pydantic import Field, ValidationError
 
-from node.base.errors import faults_in_words
+from node.base.errors import describe_errors
 from node.base.ports import LearnerError
 from node.base.types import OrgId
-from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Part, Recipe, canonical_json
+from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Recipe, StrictModel, canonical_json
 
 BLOB_BYTES_MAX: Final = 1024 * 1024
 VALUES_MIN: Final = 10
@@ -39,7 +39,7 @@ WITHOUT_EFFECT: Final = 0.0, 4 * VALUE_MAX
 BOOLEAN_CATEGORIES: Final = ("false", "true")
 
 
-class Moments(Part):
+class Moments(StrictModel):
     """Where a numeric column's present values lie, roughly."""
 
     mean: Annotated[float, Field(ge=-2 * VALUE_MAX, le=2 * VALUE_MAX)]
@@ -47,7 +47,7 @@ class Moments(Part):
     """The standard deviation; 0, as the mean, where too little varies to be told."""
 
 
-class Blob(Part):
+class Blob(StrictModel):
     """One member's statistics; a column or category that it withholds or lacks is absent."""
 
     version: Literal[2]
@@ -117,7 +117,7 @@ def read_blob(recipe: Recipe, data: bytes) -> Blob:
     try:
         blob = Blob.model_validate_json(data)
     except ValidationError as error:
-        raise ValueError(f"is not in the form of statistics: {faults_in_words(error)}") from error
+        raise ValueError(f"is not in the form of statistics: {describe_errors(error)}") from error
     if canonical_json(blob.model_dump()) != data:
         raise ValueError("is not in canonical form")
     if not set(blob.numeric) <= {column.name for column in recipe.numeric}:

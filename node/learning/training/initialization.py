@@ -7,14 +7,14 @@ import hashlib
 
 import numpy as np
 
-from node.learning.spec.preprocessing import Preparation
+from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Logistic
 
 _BLOCK = 2**18
 _TAG = b"lepton initial parameters 1\0"
 
 
-def initial_parameters(preparation: Preparation) -> bytes:
+def initial_parameters(preparation: Preprocessing) -> bytes:
     """Flat little-endian float32: zero for a logistic model and for biases, else uniform within a power of two.
 
     The bound is the largest power of two within sqrt(6 / inputs) (He et al. 2015, "Delving deep into rectifiers"),

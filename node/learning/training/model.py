@@ -32,7 +32,7 @@ from node.learning.program.loader import (
     training_mode,
 )
 from node.learning.spec.modelfile import finite_parameters
-from node.learning.spec.preprocessing import Preparation
+from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Numeric, Program, Recipe
 from node.learning.training.optimizers import Adam, Optimiser, Sgd
 
@@ -45,7 +45,7 @@ Predictions = np.ndarray[Any, np.dtype[np.float64]]
 class Network(nn.Module):
     """Linear layers with rectifiers between them; with one layer it is a linear model. Answers logits, or a number."""
 
-    def __init__(self, preparation: Preparation) -> None:
+    def __init__(self, preparation: Preprocessing) -> None:
         super().__init__()
         shapes = [tensor.shape for tensor in preparation.layout if len(tensor.shape) == 2]
         # skip_init: the parameters come from the flat vector, never from torch's own chance.
@@ -62,7 +62,7 @@ class Network(nn.Module):
         return answers if answers.shape[1] > 1 else answers.squeeze(1)
 
 
-def load(preparation: Preparation, parameters: bytes) -> nn.Module:
+def load(preparation: Preprocessing, parameters: bytes) -> nn.Module:
     """The network with these parameters. Raises `LearnerError` if they are not finite or not as many as needed."""
     flat = torch.from_numpy(finite_parameters(preparation, parameters, "The base model").copy())
     network: nn.Module
@@ -80,7 +80,7 @@ def load(preparation: Preparation, parameters: bytes) -> nn.Module:
     return network
 
 
-def dump(preparation: Preparation, network: nn.Module) -> bytes:
+def dump(preparation: Preprocessing, network: nn.Module) -> bytes:
     """The network's parameters as the flat vector."""
     tensors = shared_tensors(network)
     for tensor in preparation.layout:
@@ -91,7 +91,7 @@ def dump(preparation: Preparation, network: nn.Module) -> bytes:
 
 
 def train(
-    preparation: Preparation,
+    preparation: Preprocessing,
     base: bytes,
     features: Matrix,
     labels: Floats,
@@ -127,7 +127,7 @@ def train(
     return parameters, loss
 
 
-def _probe(preparation: Preparation, parameters: bytes, features: Matrix) -> torch.Tensor:
+def _probe(preparation: Preprocessing, parameters: bytes, features: Matrix) -> torch.Tensor:
     """The scores of a few rows; the same each time, even if the model draws from torch's generator."""
     network = load(preparation, parameters).eval()
     rows = features[: min(PROBE_ROWS_MAX, preparation.recipe.training.batch_rows or PROBE_ROWS_MAX)]
@@ -179,7 +179,7 @@ def _require_finite(loss: float, where: str) -> None:
         raise LearnerError(f"The loss is not a number in {where}: a lower learning rate is needed.")
 
 
-def predictions(preparation: Preparation, parameters: bytes, features: Matrix) -> Predictions:
+def predictions(preparation: Preprocessing, parameters: bytes, features: Matrix) -> Predictions:
     """Per row, in order: the probability of label 1; or of each class; or the number as the label's column has it."""
     network = load(preparation, parameters).eval()
     recipe = preparation.recipe

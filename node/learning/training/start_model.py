@@ -7,12 +7,12 @@ the proposer draws them.
 import numpy as np
 from pydantic import ValidationError
 
-from node.base.errors import faults_in_words
+from node.base.errors import describe_errors
 from node.base.ports import LearnerError
 from node.learning.program.instance import build_reproducibly
 from node.learning.program.loader import frozen_digests, shared_tensors
 from node.learning.spec.modelfile import is_model, open_model, open_start, require_start, start_of, write_start
-from node.learning.spec.preprocessing import Preparation, prepare, read_preparation
+from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.spec.statistics import Scaling
 from node.learning.training.initialization import initial_parameters
@@ -36,7 +36,7 @@ def begun(recipe: Recipe) -> tuple[Recipe, bytes]:
     return recipe.model_copy(update={"start": start_of(file)}), file
 
 
-def prepare_from(recipe: Recipe, scaling: Scaling, start: bytes) -> tuple[Preparation, bytes]:
+def prepare_from(recipe: Recipe, scaling: Scaling, start: bytes) -> tuple[Preprocessing, bytes]:
     """The preparation and the first parameters; `start` is the file of them, empty where the recipe names none.
 
     Raises `LearnerError`.
@@ -53,11 +53,11 @@ def prepare_from(recipe: Recipe, scaling: Scaling, start: bytes) -> tuple[Prepar
     return prepare(recipe, scaling, tensors), parameters
 
 
-def _go_on_from(recipe: Recipe, model: bytes) -> tuple[Preparation, bytes]:
+def _go_on_from(recipe: Recipe, model: bytes) -> tuple[Preprocessing, bytes]:
     """An earlier model's preparation for this recipe: its parameters belong to the way in which it scaled rows."""
     before, parameters = open_model(model)
-    known = read_preparation(before)
+    known = read_preprocessing(before)
     try:
         return known.model_validate({**dict(known), "recipe": recipe}), parameters
     except ValidationError as error:
-        raise LearnerError(f"The job cannot go on from that model: {faults_in_words(error)}.") from error
+        raise LearnerError(f"The job cannot go on from that model: {describe_errors(error)}.") from error

@@ -30,7 +30,7 @@ from node.learning.worker.messages import Done
 from node.programs.background import command as in_background
 from node.programs.framing import FrameError, cut_body
 from node.programs.process import GONE, ChildProcess
-from node.programs.sandbox import FILES, Confined, ConfinementError, confine, uses_sandbox
+from node.programs.sandbox import FILES, SandboxCommand, SandboxError, confine, uses_sandbox
 
 PROCESSES_MAX: Final = 4
 """Jobs with a process at one time; beyond it, the one that has been idle longest ends."""
@@ -326,7 +326,7 @@ class _Process:
             return self._running
         await self._kill()
         environment = {**child_environment(), **_ENVIRONMENT, **self._how.hardware}
-        walls = Confined(list(self._how.command))
+        walls = SandboxCommand(list(self._how.command))
         try:
             if confined:
                 gpus = [] if self._how.hardware[DEVICE_VARIABLE] == "cpu" else gpu_devices()
@@ -335,7 +335,7 @@ class _Process:
             if self._how.folder is not None:
                 environment[FILES_VARIABLE] = FILES if confined else str(self._how.folder)
             self._running = await ChildProcess.start("learning process", walls.command, environment, walls.descriptors)
-        except ConfinementError as error:
+        except SandboxError as error:
             raise LearnerError(str(error)) from error
         except OSError as error:
             raise LearnerError(f"The learning process cannot be started: {error.strerror}.") from error

@@ -10,10 +10,10 @@ from typing import Annotated, Any, Final, Literal, Self, TypeVar
 
 from pydantic import Field, TypeAdapter, ValidationError, model_validator
 
-from node.base.errors import faults_in_words
+from node.base.errors import describe_errors
 from node.base.metrics import Evaluation
-from node.learning.spec.preprocessing import PREPARATION_BYTES_MAX
-from node.learning.spec.recipe import PARAMETERS_MAX, Part
+from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX
+from node.learning.spec.recipe import PARAMETERS_MAX, StrictModel
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.programs.framing import BODY_BYTES_MAX, FrameError
 
@@ -23,7 +23,7 @@ FAULT_CHARACTERS_MAX: Final = 300
 """The faults name fields, and an unknown field has any name that the process likes."""
 
 
-class ProgressAnswer(Part):
+class ProgressAnswer(StrictModel):
     """A step is done; any number of these come before the last answer."""
 
     kind: Literal["progress"]
@@ -31,7 +31,7 @@ class ProgressAnswer(Part):
     line: str
 
 
-class FailedAnswer(Part):
+class FailedAnswer(StrictModel):
     """The request cannot be carried out."""
 
     kind: Literal["error"]
@@ -39,7 +39,7 @@ class FailedAnswer(Part):
     reason: str
 
 
-class StatisticsAnswer(Part):
+class StatisticsAnswer(StrictModel):
     """The answer to `statistics`. Its part: the blob of statistics."""
 
     kind: Literal["done"]
@@ -50,18 +50,18 @@ class StatisticsAnswer(Part):
     outside: dict[str, str]
 
 
-class StartAnswer(Part):
+class StartAnswer(StrictModel):
     """The answer to `start`. Its part: the file of a program's first parameters."""
 
     kind: Literal["done"]
-    parts: tuple[Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX + PREPARATION_BYTES_MAX)]]
+    parts: tuple[Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX + PREPROCESSING_BYTES_MAX)]]
 
 
-class PrepareAnswer(Part):
+class PrepareAnswer(StrictModel):
     """The answer to `prepare`. Its parts: the preparation and the first parameters."""
 
     kind: Literal["done"]
-    parts: tuple[Annotated[int, Field(ge=0, le=PREPARATION_BYTES_MAX)], int]
+    parts: tuple[Annotated[int, Field(ge=0, le=PREPROCESSING_BYTES_MAX)], int]
     length: int = Field(ge=1, le=PARAMETERS_MAX)
     notes: tuple[str, ...]
 
@@ -76,7 +76,7 @@ Share = Annotated[float, Field(ge=0, le=1)]
 Count = Annotated[int, Field(ge=0, le=ROWS_MAX)]
 
 
-class Figures(Part):
+class EvaluationMessage(StrictModel):
     """The fields of an `Evaluation`."""
 
     auc: Share | None
@@ -96,31 +96,31 @@ class Figures(Part):
         return Evaluation(**self.model_dump())
 
 
-class TrainAnswer(Part):
+class TrainAnswer(StrictModel):
     """The answer to `train`. Its part: the new parameters."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX)]]
     loss: float
-    judged: Figures | None = None
+    judged: EvaluationMessage | None = None
 
 
-class LoadAnswer(Part):
+class LoadAnswer(StrictModel):
     """The answer to `load`."""
 
     kind: Literal["done"]
     parts: tuple[()]
 
 
-class JudgeAnswer(Part):
+class JudgeAnswer(StrictModel):
     """The answer to `judge`."""
 
     kind: Literal["done"]
     parts: tuple[()]
-    judged: Figures | None
+    judged: EvaluationMessage | None
 
 
-class JsonAnswer(Part):
+class JsonAnswer(StrictModel):
     """The answer to a request of a command. Its part: JSON."""
 
     kind: Literal["done"]
@@ -128,7 +128,7 @@ class JsonAnswer(Part):
     notes: tuple[str, ...] = ()
 
 
-class ExportAnswer(Part):
+class ExportAnswer(StrictModel):
     """The answer to `export`. Its part: an ONNX file."""
 
     kind: Literal["done"]
@@ -145,7 +145,7 @@ def read_answer(header: bytes, body_length: int, done: type[Done]) -> ProgressAn
     try:
         answer: ProgressAnswer | FailedAnswer | Done = _reader(done).validate_json(header)
     except ValidationError as error:
-        raise FrameError(faults_in_words(error)[:FAULT_CHARACTERS_MAX]) from error
+        raise FrameError(describe_errors(error)[:FAULT_CHARACTERS_MAX]) from error
     parts: Sequence[int] = answer.parts
     if sum(parts) != body_length:
         raise FrameError("the parts do not fill the body")
@@ -153,6 +153,6 @@ def read_answer(header: bytes, body_length: int, done: type[Done]) -> ProgressAn
 
 
 @cache
-def _reader(done: type[Part]) -> TypeAdapter[Any]:
+def _reader(done: type[StrictModel]) -> TypeAdapter[Any]:
     shape: Any = Annotated[ProgressAnswer | FailedAnswer | done, Field(discriminator="kind")]
     return TypeAdapter(shape)

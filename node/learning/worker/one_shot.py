@@ -7,7 +7,7 @@ from typing import Any, Final, TypeVar
 
 from pydantic import TypeAdapter, ValidationError
 
-from node.base.errors import faults_in_words
+from node.base.errors import describe_errors
 from node.base.ports import LearnerError
 from node.base.types import Digest
 from node.learning.evaluation.dry_run import TRIAL, Trial
@@ -78,5 +78,5 @@ def _checked(form: TypeAdapter[T], found: bytes) -> T:
         return form.validate_json(found)
     except ValidationError as error:
         raise LearnerError(
-            f"The process that ran the program gave no usable answer: {faults_in_words(error)}."
+            f"The process that ran the program gave no usable answer: {describe_errors(error)}."
         ) from error

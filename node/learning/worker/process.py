@@ -19,8 +19,8 @@ from node.learning.data.ranges import unlike_others
 from node.learning.data.summary import summarise
 from node.learning.data.table import Floats, Rows
 from node.learning.evaluation.dry_run import TRIAL, try_job
-from node.learning.evaluation.predict import judge_rows, predict
-from node.learning.spec.preprocessing import Preparation, read_preparation, write_preparation
+from node.learning.evaluation.predict import evaluate_rows, predict
+from node.learning.spec.preprocessing import Preprocessing, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import Recipe, canonical_json, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import train
@@ -39,7 +39,7 @@ class _Warm:
     """The last training rows in numbers, and what they were made from."""
 
     made_from: tuple[bytes, _FileVersion]
-    preparation: Preparation
+    preparation: Preprocessing
     features: Matrix
     labels: Floats
     weights: Floats | None
@@ -91,7 +91,7 @@ class Child:
         declared = parse_recipe(recipe)
         scaling = combine(declared, blobs)
         preparation, initial = prepare_from(declared, scaling, start)
-        parts = [write_preparation(preparation), initial]
+        parts = [write_preprocessing(preparation), initial]
         self._answer(
             {"kind": "done", "length": preparation.length, "notes": [*scaling.notes, *unlike_others(declared, blobs)]},
             parts,
@@ -136,7 +136,7 @@ class Child:
         """The rows as features; read again only if the file or the preparation is another."""
         made_from = (preparation, _version_of(data))
         if self._warm is None or self._warm.made_from != made_from:
-            plan = read_preparation(preparation)
+            plan = read_preprocessing(preparation)
             rows, held_out = set_apart(plan.recipe, self._load(plan.recipe, data), data, split_key)
             self._loaded = None
             self._warm = _Warm(made_from, plan, *to_train_on(plan, rows), held_out)
@@ -167,7 +167,7 @@ def _judged(warm: _Warm, parameters: bytes) -> dict[str, Any] | None:
     """How good a model is on the held-out rows, as the answer has it."""
     if warm.held_out is None or not warm.held_out.count:
         return None
-    return asdict(judge_rows(warm.preparation, parameters, [warm.held_out]))
+    return asdict(evaluate_rows(warm.preparation, parameters, [warm.held_out]))
 
 
 def main() -> None:

@@ -102,7 +102,7 @@ def uses(audit: Audit, audit_rows: list[Row]) -> list[Use]:
         if row.accepted and row.call in _HANDLERS:
             _HANDLERS[row.call](known, row)
     # By key, so that requests come before agreements.
-    for standing in sorted(audit.standings, key=lambda standing: standing.key):
+    for standing in sorted(audit.statuses, key=lambda standing: standing.key):
         _apply_final_state(known, standing.key, standing.value, audit.head.header.time_ms)
     return list(known.values())
 

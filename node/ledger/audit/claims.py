@@ -63,7 +63,7 @@ def claims(audit: Audit, rows: list[Row]) -> list[Claim]:
     If proofs of final states are missing, the result contains a claim that is not whole.
     """
     data = audit.subject.data
-    standing = {standing.key.decode(errors="replace"): standing.value for standing in audit.standings}
+    standing = {standing.key.decode(errors="replace"): standing.value for standing in audit.statuses}
     # Authorisations are not included here, because the members are only known from the state.
     needed = list(standing_keys(audit.subject, rows, ()))
     here = sum(key.decode() in standing for key in needed)

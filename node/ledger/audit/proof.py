@@ -51,7 +51,7 @@ class Audit:
     blocks: tuple[AuditedBlock, ...]
     """Ascending."""
     head: CertifiedHeader
-    standings: tuple[ProvenEntry, ...]
+    statuses: tuple[ProvenEntry, ...]
 
     @property
     def is_windowed(self) -> bool:
@@ -65,10 +65,10 @@ def verify_audit(genesis: Genesis, audit: Audit, verify: Verifier = crypto.verif
     - every header follows from the genesis, and the members at its height signed it;
     - every transaction is in its block with its receipt, appears once, and is within the audit's time range;
     - every transaction concerns the subject, which can only be checked without a time range;
-    - every entry in `standings` matches the last header's state root;
+    - every entry in `statuses` matches the last header's state root;
     - for a data set, the authorisation of each member is included, because nothing else shows that none is missing.
     """
-    if sum(len(block.entries) for block in audit.blocks) > ENTRIES_MAX or len(audit.standings) > STANDINGS_MAX:
+    if sum(len(block.entries) for block in audit.blocks) > ENTRIES_MAX or len(audit.statuses) > STANDINGS_MAX:
         raise Untrusted(f"the audit exceeds the limit of {ENTRIES_MAX} transactions or {STANDINGS_MAX} state entries")
     if bool(audit.subject.data) == bool(audit.subject.org):
         raise Untrusted("an audit must be about either a data set or an organisation")
@@ -83,10 +83,10 @@ def verify_audit(genesis: Genesis, audit: Audit, verify: Verifier = crypto.verif
         _check_block(audit, block, at, seen)
     if not audit.is_windowed:
         _check_concern(audit)
-    keys = [standing.key for standing in audit.standings]
+    keys = [standing.key for standing in audit.statuses]
     if len(set(keys)) < len(keys):
         raise Untrusted("the audit has two state entries with the same key")
-    for standing in audit.standings:
+    for standing in audit.statuses:
         if not verify_key(trusted[-1].header.state_root, standing.key, standing.value, standing.proof):
             raise Untrusted("a state entry does not match the state root of the audit's last block")
     if audit.subject.data:
@@ -104,8 +104,8 @@ def joined(parts: Sequence[Audit]) -> Audit:
         if not is_next or (after.subject, after.base, after.head) != (first.subject, first.base, first.head):
             raise Untrusted("the files are not consecutive parts of one audit")
     blocks = tuple(block for part in parts for block in part.blocks)
-    standings = {standing.key: standing for part in parts for standing in part.standings}
-    whole = replace(first, until_ms=parts[-1].until_ms, blocks=blocks, standings=tuple(standings.values()))
+    statuses = {standing.key: standing for part in parts for standing in part.statuses}
+    whole = replace(first, until_ms=parts[-1].until_ms, blocks=blocks, statuses=tuple(statuses.values()))
     if not whole.is_windowed:
         _check_concern(whole)
     return whole

@@ -34,7 +34,7 @@ class BareButterfly:
     async def start(self, certificates: Mapping[str, bytes]) -> int:
         """Serve to the holders of these certificates; the port."""
         handlers = {
-            "Part": grpc.unary_stream_rpc_method_handler(self._send_part),
+            "Benchmark": grpc.unary_stream_rpc_method_handler(self._send_part),
             "Sum": grpc.unary_stream_rpc_method_handler(self._send_sum),
         }
         self._server, port = await serve(self._own, list(certificates.values()), handlers)
@@ -63,7 +63,7 @@ class BareButterfly:
         parts = [np.empty_like(total) for _ in self._channels]
         asked = self._own.org.encode()
         fetches = zip(self._channels.values(), parts, strict=True)
-        await asyncio.gather(*(self._fetch(opened, "Part", asked, part) for opened, part in fetches))
+        await asyncio.gather(*(self._fetch(opened, "Benchmark", asked, part) for opened, part in fetches))
         for part in parts:
             total += part
         self._sum.set_result(total)

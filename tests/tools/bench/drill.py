@@ -15,7 +15,7 @@ import uvloop
 from node.learning.data.examples import read_rows
 from node.learning.data.features import features_of
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.preprocessing import read_preparation
+from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.model import train
 from tests.tools.bench.crew import Worker
@@ -28,7 +28,7 @@ async def _run(org: str, model: Path, data: Path) -> None:
     torch.set_num_threads(1)
     os.environ[FILES_VARIABLE] = str(data.parent)
     preparation, base = open_model(await asyncio.to_thread(model.read_bytes))
-    plan = read_preparation(preparation)
+    plan = read_preprocessing(preparation)
     rows = read_rows(plan.recipe, data, labelled=True)
     assert rows.labels is not None, "labelled rows have labels"
     features = features_of(plan, rows)

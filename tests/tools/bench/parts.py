@@ -38,7 +38,7 @@ class Place:
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class Benchmark:
     """One part: its figures' names, and how they are taken."""
 
     figures: tuple[str, ...]
@@ -66,8 +66,8 @@ def chosen_parts(name: str | None) -> list[str]:
     return [part for part in PARTS if part == name or part.startswith(f"{name}-")]
 
 
-def _growth(workload: str) -> Part:
-    return Part(
+def _growth(workload: str) -> Benchmark:
+    return Benchmark(
         (f"memory_growth_{workload}",),
         lambda place: measure_growth(place.root, workload, place.count),
         seconds_max=3_600,
@@ -75,72 +75,78 @@ def _growth(workload: str) -> Part:
     )
 
 
-PARTS: Mapping[str, Part] = {
-    "daemon": Part(("daemon_idle_mb",), lambda place: measure_daemon(place.root)),
-    "consensus": Part(
+PARTS: Mapping[str, Benchmark] = {
+    "daemon": Benchmark(("daemon_idle_mb",), lambda place: measure_daemon(place.root)),
+    "consensus": Benchmark(
         ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),
         lambda place: measure_consensus(place.root),
     ),
-    "consensus-training": Part(
+    "consensus-training": Benchmark(
         ("latency_p99_training_over_idle",),
         lambda place: measure_busy(place.root),
         seconds_max=600,
     ),
-    "consensus-traffic": Part(
+    "consensus-traffic": Benchmark(
         ("messages_over_ideal", "bytes_over_ideal"), lambda place: measure_traffic(), seconds_max=600
     ),
-    "consensus-state": Part(("block_cost_1m_over_1k",), lambda place: measure_state(place.root), seconds_max=600),
-    "consensus-syncs": Part(("syncs_per_block",), lambda place: measure_syncs(place.root)),
-    "memory": Part(("memory_growth",), lambda place: measure_memory(place.root), seconds_max=7_200, on_request=True),
+    "consensus-state": Benchmark(("block_cost_1m_over_1k",), lambda place: measure_state(place.root), seconds_max=600),
+    "consensus-syncs": Benchmark(("syncs_per_block",), lambda place: measure_syncs(place.root)),
+    "memory": Benchmark(
+        ("memory_growth",), lambda place: measure_memory(place.root), seconds_max=7_200, on_request=True
+    ),
     "memory-rounds": _growth("rounds"),
     "memory-tasks": _growth("tasks"),
     "memory-transfers": _growth("transfers"),
-    "catchup": Part(("catch_up_over_load", "catch_up_over_load_single"), lambda place: measure_catch_up(place.root)),
-    "training": Part(("round_over_training",), lambda place: measure_training(place.root)),
-    "training-cnn": Part(
+    "catchup": Benchmark(
+        ("catch_up_over_load", "catch_up_over_load_single"), lambda place: measure_catch_up(place.root)
+    ),
+    "training": Benchmark(("round_over_training",), lambda place: measure_training(place.root)),
+    "training-cnn": Benchmark(
         ("cnn_round_over_training",),
         lambda place: measure_training(place.root, "cnn_round_over_training", read_scenario("digits"), 8),
     ),
-    "training-mlp": Part(
+    "training-mlp": Benchmark(
         ("mlp_round_over_training",),
         lambda place: measure_training(place.root, "mlp_round_over_training", perceptron(), 5),
         seconds_max=600,
         needs_sandbox=True,
     ),
-    "scenarios": Part(
+    "scenarios": Benchmark(
         ("together_over_pooled",), lambda place: measure_scenarios(place.root), seconds_max=7_200, on_request=True
     ),
-    "sharing-rules": Part(("decisions_per_s",), lambda place: measure_rulings()),
-    "sharing": Part(
+    "sharing-rules": Benchmark(("decisions_per_s",), lambda place: measure_rulings()),
+    "sharing": Benchmark(
         ("add_over_crypto", "fetch_over_stream", "resident_mb"),
         lambda place: measure_sharing(place.root),
         seconds_max=300,
     ),
-    "compute-daemons": Part(
+    "compute-daemons": Benchmark(
         ("wall_over_work", "empty_items_over_dask", "killed_over_share"),
         lambda place: measure_compute(place.root),
         seconds_max=600,
     ),
-    "compute-plans": Part(
+    "compute-plans": Benchmark(
         ("plan_over_bound", "jain_index"), lambda place: measure_plans(), seconds_max=3_600, on_request=True
     ),
-    "web": Part(
+    "web": Benchmark(
         ("page_kb", "page_over_bare", "viewers_block_p99_over_alone"),
         lambda place: measure_web(place.root),
         seconds_max=400,
     ),
-    "averaging": Part(("averaging_over_stream",), lambda place: measure_averaging(place.root)),
-    "tables": Part(("table_speed_over_pyarrow", "table_mb"), lambda place: measure_tables(place.root, SMALL_MB)),
-    "gigabyte": Part(
+    "averaging": Benchmark(("averaging_over_stream",), lambda place: measure_averaging(place.root)),
+    "tables": Benchmark(("table_speed_over_pyarrow", "table_mb"), lambda place: measure_tables(place.root, SMALL_MB)),
+    "gigabyte": Benchmark(
         ("table_speed_over_pyarrow", "table_mb"),
         lambda place: measure_tables(place.root, LARGE_MB),
         seconds_max=900,
         on_request=True,
     ),
-    "wan-delays": Part(("round_delays",), lambda place: measure_delays(place.root), on_request=True),
-    "wan-model": Part(
+    "wan-delays": Benchmark(("round_delays",), lambda place: measure_delays(place.root), on_request=True),
+    "wan-model": Benchmark(
         ("big_model_over_minimum",), lambda place: measure_big_model(place.root), seconds_max=600, on_request=True
     ),
-    "wan-outbound": Part(("outbound_round_over_direct",), lambda place: measure_outbound(place.root), on_request=True),
-    "wan-cut": Part(("cut_round_over_deadline",), lambda place: measure_cut(place.root), on_request=True),
+    "wan-outbound": Benchmark(
+        ("outbound_round_over_direct",), lambda place: measure_outbound(place.root), on_request=True
+    ),
+    "wan-cut": Benchmark(("cut_round_over_deadline",), lambda place: measure_cut(place.root), on_request=True),
 }

@@ -102,4 +102,4 @@ def _large_state(founding: Founding, keys: int) -> Writes:
     extra = ((f"filler/{number:09d}".encode(), digest("bench", number.to_bytes(8, "big"))) for number in range(keys))
     changes = sorted([*genesis_writes(founding.genesis).state, *extra])
     tree = updated(MemoryState(), changes)
-    return Writes(tuple(changes), tuple(Random(0).sample(tree.pages, len(tree.pages))), tree.crown)
+    return Writes(tuple(changes), tuple(Random(0).sample(tree.pages, len(tree.pages))), tree.top_levels)

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 from rich.console import Console
 
-from node.app.folder.login import Entrance, entrance_of
+from node.app.folder.login import Login, login_of
 from node.app.folder.settings import Folder
 from node.local.plan import deal_rows, member_names, read_scenario
 from node.local.processes import ProcessCluster
@@ -50,21 +50,21 @@ async def measure_web(root: Path) -> list[Figure]:
         await asyncio.to_thread(cluster.found, scenario.name)
         await cluster.start()
         asked = shares[0].org
-        entrance = entrance_of(Folder(cluster.folder(asked)))
-        viewed = await _latencies(cluster, asked, entrance)
+        login = login_of(Folder(cluster.folder(asked)))
+        viewed = await _latencies(cluster, asked, login)
         job_file = scenario.folder / "job.json"
         await propose_and_approve(cluster, job_file, shares, ROUNDS, Screen(Console(quiet=True)))
-        weight, speed = await _page(root, entrance)
+        weight, speed = await _page(root, login)
     finally:
         await asyncio.to_thread(cluster.stop)
     return [weight, speed, viewed]
 
 
-async def _latencies(cluster: ProcessCluster, org: str, entrance: Entrance) -> Figure:
+async def _latencies(cluster: ProcessCluster, org: str, login: Login) -> Figure:
     alone, viewed = list[float](), list[float]()
     for turn in range(TURNS):
         alone += await final_latencies(cluster, org, first=2_000 * turn)
-        async with _viewers(entrance):
+        async with _viewers(login):
             viewed += await final_latencies(cluster, org, first=2_000 * turn + 1_000)
     raw = {
         f"{name}_p{of}_ms": percentile(found, of) * 1000
@@ -74,9 +74,9 @@ async def _latencies(cluster: ProcessCluster, org: str, entrance: Entrance) -> F
     return ratio("viewers_block_p99_over_alone", raw["viewed_p99_ms"], raw["alone_p99_ms"], raw)
 
 
-async def _page(root: Path, entrance: Entrance) -> tuple[Figure, Figure]:
-    port = urlsplit(entrance.address).port or 0
-    async with await Browser.open(port, entrance) as browser:
+async def _page(root: Path, login: Login) -> tuple[Figure, Figure]:
+    port = urlsplit(login.address).port or 0
+    async with await Browser.open(port, login) as browser:
         page = await browser.get("/")
         files = set(re.findall(r'(?:src|href)="(/static/[^"]+)"', page.decode()))
         sizes = [len(page), *[len(await browser.get(file)) for file in files]]
@@ -86,26 +86,26 @@ async def _page(root: Path, entrance: Entrance) -> tuple[Figure, Figure]:
         (hello,) = await crew.gather("port")
         for _ in range(PAGES):
             await asyncio.sleep(PAUSE_S)
-            own.append(await _seconds(port, entrance))
+            own.append(await _seconds(port, login))
             others.append(await _seconds(hello["port"]))
     raw = {"page_p50_ms": median(own) * 1000, "bare_p50_ms": median(others) * 1000}
     weight = Figure("page_kb", sum(sizes) / 1000, {"html_kb": len(page) / 1000, "files": float(len(files))})
     return weight, ratio("page_over_bare", raw["page_p50_ms"], raw["bare_p50_ms"], raw)
 
 
-async def _seconds(port: int, entrance: Entrance | None = None) -> float:
+async def _seconds(port: int, login: Login | None = None) -> float:
     """How long the first page takes, with its connection."""
     since = time.perf_counter()
-    async with await Browser.open(port, entrance) as browser:
+    async with await Browser.open(port, login) as browser:
         await browser.get("/")
     return time.perf_counter() - since
 
 
 @asynccontextmanager
-async def _viewers(entrance: Entrance) -> AsyncIterator[None]:
+async def _viewers(login: Login) -> AsyncIterator[None]:
     """Browsers with the first page open, which is kept current."""
-    port = urlsplit(entrance.address).port or 0
-    browsers = [await Browser.open(port, entrance) for _ in range(VIEWERS)]
+    port = urlsplit(login.address).port or 0
+    browsers = [await Browser.open(port, login) for _ in range(VIEWERS)]
     watching = [asyncio.create_task(browser.watch("/?live")) for browser in browsers]
     try:
         yield
@@ -126,10 +126,10 @@ class Browser:
         self._head = head
 
     @classmethod
-    async def open(cls, port: int, entrance: Entrance | None = None) -> Self:
-        """Connect, signed in at the dashboard of `entrance`."""
+    async def open(cls, port: int, login: Login | None = None) -> Self:
+        """Connect, signed in at the dashboard of `login`."""
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        cookie = "" if entrance is None else f"Cookie: lepton-{port}={entrance.token('visit', 3_600)}\r\n"
+        cookie = "" if login is None else f"Cookie: lepton-{port}={login.token('visit', 3_600)}\r\n"
         return cls(reader, writer, f"Host: 127.0.0.1:{port}\r\n{cookie}")
 
     async def __aenter__(self) -> Self:

@@ -9,7 +9,7 @@ from node.base.types import OrgId
 from node.learning.data.features import statistics_of
 from node.learning.data.table import read_rows
 from node.learning.spec.modelfile import open_model, write_model
-from node.learning.spec.preprocessing import prepare, read_preparation, write_preparation
+from node.learning.spec.preprocessing import prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
 
@@ -57,25 +57,25 @@ def statistics(folder: Path) -> Built:
 
     def work(data: bytes) -> object:
         blobs: Mapping[OrgId, bytes] = {OrgId("ada"): own, OrgId("bob"): data}
-        return write_preparation(prepare(parsed, combine(parsed, blobs)))
+        return write_preprocessing(prepare(parsed, combine(parsed, blobs)))
 
     return [own], lambda data: _refused_in_words(work, data)
 
 
 def _preparation(folder: Path) -> bytes:
     parsed = parse_recipe(_RECIPE)
-    return write_preparation(prepare(parsed, combine(parsed, {OrgId("ada"): _statistics(folder)})))
+    return write_preprocessing(prepare(parsed, combine(parsed, {OrgId("ada"): _statistics(folder)})))
 
 
 def preparation(folder: Path) -> Built:
     """A preparation inside a model file."""
-    return [_preparation(folder)], lambda data: _refused_in_words(read_preparation, data)
+    return [_preparation(folder)], lambda data: _refused_in_words(read_preprocessing, data)
 
 
 def model(folder: Path) -> Built:
     """A model file from another member."""
     plan = _preparation(folder)
-    whole = write_model(plan, bytes(4 * read_preparation(plan).length))
+    whole = write_model(plan, bytes(4 * read_preprocessing(plan).length))
     return [whole], lambda data: _refused_in_words(open_model, data)
 
 

@@ -22,7 +22,7 @@ from node.base.types import (
     Tip,
     Transactions,
 )
-from node.edge.transport.errors import PeerBroke
+from node.edge.transport.errors import ProtocolViolation
 from node.edge.transport.wire import Piece, decode_frame, encode_frame
 from node.engine.replica import BlockStored, CommitBlock, PeerSent, Replica, Started, Submitted
 from node.testing.signing import HeldSigners
@@ -47,7 +47,7 @@ def frame(folder: Path) -> Built:
     def feed(data: bytes) -> bool:
         try:
             decode_frame(data)
-        except PeerBroke:
+        except ProtocolViolation:
             return False
         return True
 

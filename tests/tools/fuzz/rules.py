@@ -7,7 +7,7 @@ import random
 from collections.abc import Callable
 from pathlib import Path
 
-from node.base.expressions import ExpressionError, Fell, Hit, Ladder, Language, Missed
+from node.base.expressions import ConditionList, EvaluationFailed, ExpressionError, Hit, Language, Missed
 from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts.rules import (
     VARIABLES,
@@ -64,8 +64,8 @@ def build(folder: Path) -> tuple[list[bytes], Callable[[bytes], bool]]:
             condition = language.compile(data.decode(errors="replace"))
         except ExpressionError:
             return False
-        alone = Ladder(language, [condition]).climb(values)
-        again = Ladder(language, [never, condition, always]).climb(values)
+        alone = ConditionList(language, [condition]).first_match(values)
+        again = ConditionList(language, [never, condition, always]).first_match(values)
         assert again == _after_false(alone), f"{alone} alone and {again} in a row"
         return True
 
@@ -96,11 +96,11 @@ def _rule_set(chance: random.Random) -> RuleSet:
     )
 
 
-def _after_false(found: Hit | Missed | Fell) -> Hit | Fell:
+def _after_false(found: Hit | Missed | EvaluationFailed) -> Hit | EvaluationFailed:
     match found:
         case Hit(index):
             return Hit(index + 1)
         case Missed():
             return Hit(2)
-        case Fell(index):
-            return Fell(index + 1)
+        case EvaluationFailed(index):
+            return EvaluationFailed(index + 1)

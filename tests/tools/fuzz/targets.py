@@ -29,7 +29,7 @@ from node.base.types import (
     Transaction,
     VersionKey,
 )
-from node.edge.vault import Arrival
+from node.edge.vault import Download
 from node.engine.exchange.requests import Ask
 from node.engine.sync.requests import Offers, SnapshotChunkRequest, SnapshotHeadRequest
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
@@ -133,7 +133,7 @@ def _all() -> list[Target]:
     found = [_codec(f"message-{kind.__name__}", message, kind) for kind in get_args(message)]
     found += [_codec(f"request-{kind.__name__}", kind) for kind in REQUESTS]
     found.append(_codec("snapshot-Offers", Offers))
-    found.append(_codec("arrival", Arrival))
+    found.append(_codec("arrival", Download))
     for kind in (
         Transaction,
         Block,

@@ -153,7 +153,10 @@ class EngineMember:
         self._stack.push_async_callback(log.close)
         inner = await SqliteStore.open(self.folder / LEDGER, founding.chain, genesis_writes(founding.genesis))
         self._stack.push_async_callback(inner.close)
-        store, shelf = NotedStore(inner, self.journal, self.digests), NotedShelf(self.folder / SNAPSHOTS, self.journal)
+        store, snapshot_store = (
+            NotedStore(inner, self.journal, self.digests),
+            NotedShelf(self.folder / SNAPSHOTS, self.journal),
+        )
         self.journal.mark(Acknowledged(0))
         replica = restarted(founding, self.org, inner.chain, log)
         transport = self._network.join(
@@ -180,8 +183,8 @@ class EngineMember:
             verify=founding.verify,
             engine=self.engine,
             fetcher=Fetcher(self.org, noted, clock, tuple, _broken),
-            shelf=shelf,
-            make=lambda cancelled: partial(shelf.make, inner.frozen(), cancelled),
+            snapshot_store=snapshot_store,
+            make=lambda cancelled: partial(snapshot_store.make, inner.frozen(), cancelled),
             prune=inner.prune,
             clock=clock,
             terms=self._terms,

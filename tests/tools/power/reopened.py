@@ -81,22 +81,22 @@ def _first_steps(replica: Replica, founding: Founding, org: OrgId) -> list[Effec
     return effects
 
 
-def _check_snapshots(shelf: SnapshotFiles, founding: Founding, facts: EngineFacts) -> None:
+def _check_snapshots(snapshot_store: SnapshotFiles, founding: Founding, facts: EngineFacts) -> None:
     """What looks whole is whole, and of one that was being fetched the chunks that were kept are there."""
-    for height in shelf.heights():
-        data = shelf.head(height)
+    for height in snapshot_store.heights():
+        data = snapshot_store.head(height)
         assert data is not None, f"the snapshot of {height} has no head"
         head = decode_head(data)
         verify_head(founding.genesis, head, founding.verify)
-        chunks = [shelf.chunk(height, index) for index in range(len(head.parts))]
+        chunks = [snapshot_store.chunk(height, index) for index in range(len(head.parts))]
         for _ in all_writes(head.parts, (chunk for chunk in chunks if chunk is not None)):
             pass
-    data = shelf.incoming()
+    data = snapshot_store.incoming()
     if data is None:
         assert not facts.chunks, "chunks were kept, and their snapshot's head is gone"
         return
     parts = decode_head(data).parts
-    found = dict(shelf.incoming_chunks())
+    found = dict(snapshot_store.incoming_chunks())
     assert facts.chunks <= set(found), f"of the chunks {facts.chunks} that were kept only {set(found)} are there"
     for index in facts.chunks:
         chunk_writes(parts[index], found[index])

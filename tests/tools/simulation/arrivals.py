@@ -73,7 +73,7 @@ def _wait_for_admission(simulation: Simulation) -> None:
 
 
 def _is_candidate(member: SimulatedMember, org: OrgId) -> bool:
-    standing = membership.standing_of(view(member.disk.state, membership.NAME), org)
+    standing = membership.status_of(view(member.disk.state, membership.NAME), org)
     return standing is not None and standing.state is State.CANDIDATE
 
 

@@ -79,8 +79,8 @@ class Disk:
         else:
             before = tuple((key, self.state.get(key)) for key, _ in writes.state)
             pages = tuple((number, self.state.page(number)) for number, _ in writes.pages)
-            crown = tuple((at, self.state.crown.digest(at)) for at, _ in writes.crown)
-            self._undo.append(Writes(before, pages, crown))
+            top_levels = tuple((at, self.state.top_levels.digest(at)) for at, _ in writes.top_levels)
+            self._undo.append(Writes(before, pages, top_levels))
         self._blocks.append(certified)
         self._receipts.append(tuple(receipts))
         for index, receipt in enumerate(receipts):

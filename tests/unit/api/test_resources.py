@@ -2,16 +2,16 @@
 
 import pytest
 
-from node.api.resources import Part
+from node.api.resources import AmountSpec
 from node.app.common.units import AmountError, duration_ms, size_mb
 from node.ledger.contracts.resources import Amount
 
 
 def test_cores_and_gpus_come_with_what_an_item_needs_beside_them():
-    assert Part(cpu=4).amount == Amount(4, 4_000)
-    assert Part(gpu=1).amount == Amount(1, 1_000, 1)
-    assert Part(cpu=1, memory="8 GB").amount == Amount(1, 8_000)
-    assert Part(storage="1 GB").amount == Amount(storage_mb=1_000)
+    assert AmountSpec(cpu=4).amount == Amount(4, 4_000)
+    assert AmountSpec(gpu=1).amount == Amount(1, 1_000, 1)
+    assert AmountSpec(cpu=1, memory="8 GB").amount == Amount(1, 8_000)
+    assert AmountSpec(storage="1 GB").amount == Amount(storage_mb=1_000)
 
 
 def test_units_may_be_spelled_out():

@@ -1,13 +1,13 @@
 """The doctor's tables."""
 
-from node.app.admin.doctor.snapshot import DaemonReading, PeerReading
+from node.app.admin.doctor.snapshot import DaemonInfo, PeerInfo
 from node.cli.common import console
 from node.cli.doctor import peers_table
 
 
 def test_a_peer_cannot_end_status_and_doctor_by_what_it_calls_its_program(capsys):
-    peer = PeerReading("eve", True, 100, software="[/b] [red]1.0")
-    daemon = DaemonReading(100, 0, None, (peer,), {}, 7400, {}, "0.1.0", 93.0)
+    peer = PeerInfo("eve", True, 100, software="[/b] [red]1.0")
+    daemon = DaemonInfo(100, 0, None, (peer,), {}, 7400, {}, "0.1.0", 93.0)
 
     console.print(peers_table(daemon))
 

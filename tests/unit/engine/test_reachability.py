@@ -7,7 +7,7 @@ import pytest
 from node.base.ports import LinkError
 from node.base.types import Instant, OrgId
 from node.core.transfer import ChunkSource
-from node.engine.reachability import EACH_MS, Reaching, ReachRequest
+from node.engine.reachability import EACH_MS, Reachability, ReachRequest
 from node.ledger.contracts.membership import Present
 from tests.tools.links import Links
 from tests.tools.society import Society
@@ -35,9 +35,9 @@ class World:
         self.ada, self.bob = (self.reaching(org) for org in ("ada", "bob"))
         self.links["bob"].serve(self.bob.served())
 
-    def reaching(self, org: str) -> Reaching:
+    def reaching(self, org: str) -> Reachability:
         member = self.links[org]
-        return Reaching(self.society.state, self.clock, member.fetcher, member.connected, self.proves)
+        return Reachability(self.society.state, self.clock, member.fetcher, member.connected, self.proves)
 
     async def proves(self, address: str, certificates: Collection[bytes], timeout_s: float) -> bool:
         self.dialled.append(address)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from node.base.ports import Writes
-from node.base.top_levels import Crown
+from node.base.top_levels import TopLevels
 from node.engine.state_cache import (
     PAGES_KEPT_MAX,
     PAIRS_KEPT_MAX,
@@ -21,7 +21,7 @@ class State:
     def __init__(self) -> None:
         self.values: dict[bytes, bytes] = {}
         self.pages: dict[int, bytes] = {}
-        self.crown = Crown()
+        self.top_levels = TopLevels()
         self.reads = 0
 
     def get(self, key: bytes) -> bytes | None:
@@ -45,7 +45,7 @@ class State:
             self.pages.pop(number, None)
             if page is not None:
                 self.pages[number] = page
-        self.crown.apply(writes.crown)
+        self.top_levels.apply(writes.top_levels)
 
 
 def block(number: int) -> list[tuple[bytes, bytes | None]]:
@@ -112,7 +112,7 @@ def test_roots_over_kept_pages_are_those_over_the_state_itself():
         changes = block(number)
         tree = updated(remembered, changes)
         assert tree == updated(state, changes)
-        writes = Writes(tuple(changes), tree.pages, tree.crown)
+        writes = Writes(tuple(changes), tree.pages, tree.top_levels)
         state.apply(writes)
         remembered.committed(writes)
         assert state_root(remembered) == state_root(state) == tree.root

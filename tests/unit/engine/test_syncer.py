@@ -86,13 +86,13 @@ class SlowFiles(SnapshotFiles):
             self.dropped.set()
 
 
-def sync_of(chain, engine, peer, shelf, *, every=0, make=None):
+def sync_of(chain, engine, peer, snapshot_store, *, every=0, make=None):
     return SnapshotSync(
         genesis=chain.founding.genesis,
         verify=chain.founding.verify,
         engine=engine,
         fetcher=Fetcher(OrgId("ada"), peer, FastClock(), tuple, lambda org, reason: None),
-        shelf=shelf,
+        snapshot_store=snapshot_store,
         make=make,
         prune=None,
         clock=FastClock(),
@@ -161,25 +161,25 @@ async def test_a_snapshot_that_is_given_up_while_its_head_is_written_keeps_no_ow
     chain.extend(chain.founding.transaction("ada", 1, "sharing", "register", Register("d1", chain.founding.chain)))
     head, _ = snapshot_of(chain, CHUNK_BYTES)
     peer, engine = Peer(), Behind(Tip(Height(9), chain.founding.chain, Height(9)))
-    shelf, made = SlowFiles(tmp_path), []
+    snapshot_store, made = SlowFiles(tmp_path), []
 
     def make(cancelled):
         made.append(engine.replica.height)
         return lambda: None
 
-    sync = sync_of(chain, engine, peer, shelf, every=1, make=make)
+    sync = sync_of(chain, engine, peer, snapshot_store, every=1, make=make)
     async with asyncio.timeout(30), asyncio.TaskGroup() as group:
         work = group.create_task(sync.run())
         _, asked = await peer.asked.get()
         asked.set_result(offers_of(head))
         _, opened = await peer.asked.get()
         opened.set_result(encode(head))
-        await asyncio.to_thread(shelf.begun.wait)
+        await asyncio.to_thread(snapshot_store.begun.wait)
         # Blocks were faster.
         engine.replica.height = Height(9)
         await engine.takes_blocks.wait()
-        shelf.may_write.set()
-        await asyncio.to_thread(shelf.dropped.wait)
+        snapshot_store.may_write.set()
+        await asyncio.to_thread(snapshot_store.dropped.wait)
         sync.on_block(Height(9), None)
         work.cancel()
     assert made == [9]

@@ -307,8 +307,8 @@ def test_standings_that_were_left_out_hide_no_fetch_and_no_revocation(
         next(gather(reader, Subject("", "bob"))),
         next(gather(reader, ROWS, from_ms=GENESIS_TIME_MS + 9_000)),
     ):
-        kept = tuple(standing for standing in whole.standings if not standing.key.startswith(b"access/"))
-        hidden = dataclasses.replace(whole, standings=kept)
+        kept = tuple(standing for standing in whole.statuses if not standing.key.startswith(b"access/"))
+        hidden = dataclasses.replace(whole, statuses=kept)
         verify_audit(story.founding.genesis, hidden, verify_hash)
         show_verified(whole, as_json=False)
         assert "NOT complete" not in capsys.readouterr().out
@@ -477,9 +477,9 @@ def test_an_authorisation_that_was_left_out_shows(story: Story, audit: Audit) ->
     assert [claim.what for claim in claims(hidden, rows(hidden)) if not claim.is_whole] == ["authorisations"]
 
     key = b"sharing/grant/ada/rows/cid"
-    kept = tuple(standing for standing in audit.standings if standing.key != key)
+    kept = tuple(standing for standing in audit.statuses if standing.key != key)
     with pytest.raises(Untrusted, match="lacks the authorisation status"):
-        verify_audit(story.founding.genesis, dataclasses.replace(hidden, standings=kept), verify_hash)
+        verify_audit(story.founding.genesis, dataclasses.replace(hidden, statuses=kept), verify_hash)
 
 
 def test_refused_requests_bring_no_agreements_of_others_into_an_audit(tmp_path_factory: pytest.TempPathFactory) -> None:
@@ -494,7 +494,7 @@ def test_refused_requests_bring_no_agreements_of_others_into_an_audit(tmp_path_f
         audit = next(gather(reader, ROWS))
 
     assert drafted.id in [row.transaction for row in rows(audit)]
-    assert f"agreements/agreement/{drafted.id.hex()}".encode() not in [standing.key for standing in audit.standings]
+    assert f"agreements/agreement/{drafted.id.hex()}".encode() not in [standing.key for standing in audit.statuses]
     assert all(claim.is_whole for claim in claims(audit, rows(audit)))
 
 
@@ -502,15 +502,15 @@ def test_a_thousand_requests_before_it_do_not_hide_how_a_request_stands(story: S
     first = next(row for row in rows(audit) if row.call == "access.request")
     crowd = [dataclasses.replace(first, basis=digest("crowd", bytes((n // 256, n % 256)))) for n in range(1_000)]
     found = [*crowd, *rows(audit)]
-    proof = audit.standings[0].proof
+    proof = audit.statuses[0].proof
     theirs = tuple(ProvenEntry(f"access/request/{row.basis.hex()}".encode(), None, proof) for row in crowd)
-    whole = dataclasses.replace(audit, standings=(*theirs, *audit.standings))
+    whole = dataclasses.replace(audit, statuses=(*theirs, *audit.statuses))
     assert all(claim.is_whole for claim in claims(whole, found))
 
     key = f"access/request/{story.asked.id.hex()}".encode()
-    kept = tuple(standing for standing in whole.standings if standing.key != key)
+    kept = tuple(standing for standing in whole.statuses if standing.key != key)
 
-    assert not all(claim.is_whole for claim in claims(dataclasses.replace(whole, standings=kept), found))
+    assert not all(claim.is_whole for claim in claims(dataclasses.replace(whole, statuses=kept), found))
 
 
 def mutations(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
@@ -540,7 +540,7 @@ UNBOUND = {".from_ms", ".until_ms", ".base"}
 
 
 def test_every_changed_field_is_refused(story: Story, audit: Audit) -> None:
-    few = dataclasses.replace(audit, blocks=audit.blocks[:5], standings=audit.standings[:6])
+    few = dataclasses.replace(audit, blocks=audit.blocks[:5], statuses=audit.statuses[:6])
     verify_audit(story.founding.genesis, few, verify_hash)
     tried = 0
     for where, changed in mutations(few):

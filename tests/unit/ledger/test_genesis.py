@@ -19,7 +19,7 @@ from node.base.types import (
 )
 from node.ledger.apply import members_at_head
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.membership import State, card_of, standing_of
+from node.ledger.contracts.membership import State, card_of, status_of
 from node.ledger.errors import InvalidGenesis
 from node.ledger.genesis import genesis_members, genesis_writes, verify_genesis
 from node.ledger.memory import MemoryState
@@ -93,10 +93,10 @@ def test_the_founded_state() -> None:
     assert parameters(state) == founding.body.parameters
     membership = view(state, "membership")
     assert [card_of(membership, org) for org in founding.members.orgs] == list(founding.body.cards)
-    standing = standing_of(membership, OrgId("ada"))
+    standing = status_of(membership, OrgId("ada"))
     assert standing is not None
     assert (standing.state, standing.since) == (State.MEMBER, 1)
-    assert standing_of(membership, OrgId("eve")) is None
+    assert status_of(membership, OrgId("eve")) is None
     assert members_at(state, Height(1)) == founding.members
 
 

@@ -31,7 +31,7 @@ def whole(values: dict[bytes, bytes]) -> MemoryState:
     state = MemoryState()
     changes = tuple(sorted(values.items()))
     made = updated(state, changes)
-    state.apply(Writes(changes, made.pages, made.crown))
+    state.apply(Writes(changes, made.pages, made.top_levels))
     return state
 
 

@@ -10,17 +10,17 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from node.base.ports import Writes
-from node.base.top_levels import CROWN_LEVELS, FIRST_BELOW, Crown
+from node.base.top_levels import FIRST_BELOW, TOP_LEVELS, TopLevels
 from node.base.types import ZERO_DIGEST
 from node.ledger import tree
 from node.ledger.memory import MemoryState
 from node.ledger.tree import (
     StateProof,
-    crown_over,
     hashed,
     prove_key,
     state_root,
     subtree,
+    top_levels_over,
     tree_rows,
     updated,
     verify_key,
@@ -33,7 +33,7 @@ VALUES = st.binary(max_size=3)
 def write(state: MemoryState, changes: dict[bytes, bytes | None]) -> bytes:
     ordered = tuple(sorted(changes.items()))
     made = updated(state, ordered)
-    state.apply(Writes(ordered, made.pages, made.crown))
+    state.apply(Writes(ordered, made.pages, made.top_levels))
     assert made.root == state_root(state)
     return made.root
 
@@ -48,10 +48,10 @@ def rows(state: MemoryState) -> list[tuple[bytes, bytes]]:
     return list(tree_rows(sorted(state.pages.items())))
 
 
-def crown_again(state: MemoryState) -> Crown:
+def crown_again(state: MemoryState) -> TopLevels:
     """As a store computes it when it is opened."""
     pages = sorted(state.pages.items())
-    return crown_over(lambda start: [page for page in pages if page[0] >= start])
+    return top_levels_over(lambda start: [page for page in pages if page[0] >= start])
 
 
 def plain_root(values: dict[bytes, bytes]) -> bytes:
@@ -118,7 +118,7 @@ def test_the_cost_of_a_write_grows_with_the_logarithm_of_the_state() -> None:
     state = rebuilt({b"%d" % at: b"v" for at in range(10_000)})
     made = updated(state, [(b"77", b"new")])
     assert len(made.pages) == 1
-    assert len(made.crown) == CROWN_LEVELS + 1
+    assert len(made.top_levels) == TOP_LEVELS + 1
 
 
 def test_a_small_subtree_takes_little_memory() -> None:
@@ -137,7 +137,7 @@ def test_a_small_subtree_takes_little_memory() -> None:
 def test_the_crown_follows_from_the_pages_below_it() -> None:
     state = rebuilt({b"%d" % at: b"v" for at in range(10_000)})
     again = crown_again(state)
-    assert all(again.parts(index) == state.crown.parts(index) for index in range(FIRST_BELOW))
+    assert all(again.parts(index) == state.top_levels.parts(index) for index in range(FIRST_BELOW))
     assert again.digest(0) == state_root(state)
 
 

@@ -16,14 +16,14 @@ from statistics import median
 from typing import Any
 
 from node.app.admin.doctor.snapshot import (
-    AgreementReading,
-    CardReading,
-    DaemonReading,
-    DiskReading,
-    FolderReading,
-    LedgerReading,
-    PeerReading,
-    PortReading,
+    CardInfo,
+    ConsensusInfo,
+    DaemonInfo,
+    DiskInfo,
+    FolderInfo,
+    LedgerInfo,
+    PeerInfo,
+    PortInfo,
     Snapshot,
 )
 from node.app.common.timestamps import DAY_MS
@@ -68,10 +68,10 @@ async def gather(root: Path) -> Snapshot:
         now_ms=time.time_ns() // 1_000_000,
         org=settings.org,
         listen=settings.listen,
-        folder=FolderReading(
+        folder=FolderInfo(
             _missing(folder), _exposed(folder, settings.passphrase_file), tuple(damaged), folder.votes.exists()
         ),
-        card=None if card is None else _card_reading(card),
+        card=None if card is None else _card_info(card),
         disk=disk,
         ledger=ledger,
         daemon=daemon,
@@ -137,12 +137,12 @@ def _check_genesis(folder: Folder, damaged: list[str]) -> None:
         damaged.append(str(error))
 
 
-def _card_reading(card: Card) -> CardReading:
+def _card_info(card: Card) -> CardInfo:
     body = card.body
-    return CardReading(body.sequence, body.node_key.hex(), _sha256(body.tls_certificate), body.addresses)
+    return CardInfo(body.sequence, body.node_key.hex(), _sha256(body.tls_certificate), body.addresses)
 
 
-def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[LedgerReading | None, DiskReading]:
+def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[LedgerInfo | None, DiskInfo]:
     ledger, blocks, per_day = None, 0, 0.0
     if folder.ledger.exists():
         try:
@@ -157,26 +157,26 @@ def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[Le
     write_ms, failure = _time_writes(folder.root)
     size = sum(path.stat().st_size for path in folder.root.glob(f"{folder.ledger.name}*"))
     free = shutil.disk_usage(folder.root).free
-    return ledger, DiskReading(free, write_ms, failure, size, blocks, per_day)
+    return ledger, DiskInfo(free, write_ms, failure, size, blocks, per_day)
 
 
-def _ledger(reader: SqliteReader, org: OrgId) -> LedgerReading:
+def _ledger(reader: SqliteReader, org: OrgId) -> LedgerInfo:
     members = view(reader, membership.NAME)
     head, parameters, quorums = system.head(reader), system.parameters(reader), system.quorums(reader)
     card = membership.card_of(members, org)
-    return LedgerReading(
+    return LedgerInfo(
         height=head.height,
         head_time_ms=head.time_ms,
         heartbeat_ms=parameters.heartbeat_ms,
         time_tolerance_ms=parameters.time_tolerance_ms,
-        standing=accepted_standing(members, org),
+        standing=accepted_status(members, org),
         votes=org in quorums.next.keys,
         card_sequence=None if card is None else card.body.sequence,
         node_key=key.hex() if (key := quorums.next.keys.get(org)) is not None else None,
         certificates=tuple(_sha256(der) for der in membership.certificates_of(members, org)),
         tls_until_ms={
             name: found.tls_until_ms
-            for name, found in membership.standings(members)
+            for name, found in membership.statuses(members)
             if found.state in (membership.State.CANDIDATE, membership.State.MEMBER)
         },
         queue=tuple(_change(queued.change) for _, queued in membership.queue(members)),
@@ -199,14 +199,16 @@ def _ledger(reader: SqliteReader, org: OrgId) -> LedgerReading:
     )
 
 
-def accepted_standing(members: View, org: OrgId) -> str | None:
+def accepted_status(members: View, org: OrgId) -> str | None:
     """The organisation's standing, including accepted changes that are not in force yet.
 
     Peers disconnect a suspended member before it receives the block in which its suspension comes into force.
     """
-    parting = (queued.change for _, queued in membership.queue(members) if isinstance(queued.change, membership.Part))
+    parting = (
+        queued.change for _, queued in membership.queue(members) if isinstance(queued.change, membership.Departure)
+    )
     accepted = next((change.state for change in parting if change.org == org), None)
-    standing = membership.standing_of(members, org)
+    standing = membership.status_of(members, org)
     state = accepted if accepted is not None or standing is None else standing.state
     return None if state is None else state.name.lower()
 
@@ -226,7 +228,7 @@ def _change(change: membership.Change) -> str:
     match change:
         case membership.Join():
             return f"{change.org} joins"
-        case membership.Part():
+        case membership.Departure():
             return f"{change.org} leaves"
         case membership.Rekey():
             return f"{change.org} changes its node key"
@@ -269,27 +271,27 @@ def _reachable(listen: str) -> str:
     return f"127.0.0.1:{port}" if host in EVERY_INTERFACE else listen
 
 
-async def _dial(address: str) -> PortReading:
+async def _dial(address: str) -> PortInfo:
     """Open a TCP connection and close it again."""
     host, _, port = address.rpartition(":")
     try:
         async with asyncio.timeout(DIAL_TIMEOUT_S):
             _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
     except TimeoutError:
-        return PortReading(address, False, f"no answer within {DIAL_TIMEOUT_S:g} s")
+        return PortInfo(address, False, f"no answer within {DIAL_TIMEOUT_S:g} s")
     except OSError as error:
-        return PortReading(address, False, error.strerror or str(error))
+        return PortInfo(address, False, error.strerror or str(error))
     except ValueError:
         # Users edit `node.toml`, so the address may be malformed.
-        return PortReading(address, False, "it is not host:port, as in 0.0.0.0:7400")
+        return PortInfo(address, False, "it is not host:port, as in 0.0.0.0:7400")
     writer.close()
-    return PortReading(address, True, "open")
+    return PortInfo(address, True, "open")
 
 
-async def _daemon(root: Path) -> tuple[DaemonReading | None, str | None]:
+async def _daemon(root: Path) -> tuple[DaemonInfo | None, str | None]:
     async with OperatorClient(root) as client:
         try:
-            return daemon_reading(await client.status()), None
+            return daemon_info(await client.status()), None
         except DaemonUnreachable:
             # The error's own message says to start the daemon, but it is running, as it holds the lock.
             return None, "it is still starting, or hangs"
@@ -297,9 +299,9 @@ async def _daemon(root: Path) -> tuple[DaemonReading | None, str | None]:
             return None, str(error)[:MESSAGE_CHARACTERS_MAX]
 
 
-def daemon_reading(status: dict[str, Any]) -> DaemonReading:
+def daemon_info(status: dict[str, Any]) -> DaemonInfo:
     """The part of `lepton status --json` that the doctor examines."""
-    return DaemonReading(
+    return DaemonInfo(
         height=status["height"],
         pending=status["pending"],
         agreement=_agreement(status["agreement"]),
@@ -320,16 +322,16 @@ def daemon_reading(status: dict[str, Any]) -> DaemonReading:
     )
 
 
-def _agreement(at: dict[str, Any] | None) -> AgreementReading | None:
+def _agreement(at: dict[str, Any] | None) -> ConsensusInfo | None:
     if at is None:
         return None
     lists = {name: tuple(at[name]) for name in ("members", "prepared", "committed")}
-    return AgreementReading(**{**at, **lists})
+    return ConsensusInfo(**{**at, **lists})
 
 
-def _peer(peer: dict[str, Any]) -> PeerReading:
+def _peer(peer: dict[str, Any]) -> PeerInfo:
     conduct = peer.get("conduct") or {}
-    return PeerReading(
+    return PeerInfo(
         org=peer["org"],
         connected=peer["connected"],
         height=peer["height"],

@@ -5,7 +5,7 @@ from statistics import median_high, median_low
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.quorum import OUTSIDE
-from node.app.admin.doctor.snapshot import PeerReading, Snapshot
+from node.app.admin.doctor.snapshot import PeerInfo, Snapshot
 from node.app.common.units import counted
 
 CLOCK_MS_OFF = 1_000
@@ -152,7 +152,7 @@ def links(seen: Snapshot) -> Iterator[Finding]:
         yield Finding("links", Severity.OK, says)
 
 
-def _refused_by_all(seen: Snapshot, peers: tuple[PeerReading, ...]) -> Iterator[Finding]:
+def _refused_by_all(seen: Snapshot, peers: tuple[PeerInfo, ...]) -> Iterator[Finding]:
     """Detect a revoked TLS key: peers disconnect the member at once, so it may never receive the block that says so."""
     closing = [peer for peer in peers if peer.failure is not None and CERTIFICATE_REFUSED in peer.failure]
     known = seen.ledger is not None and ("tls" in seen.ledger.revoked or seen.ledger.standing in OUTSIDE)

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from node.app.admin.doctor.finding import Finding, Severity
-from node.app.admin.doctor.snapshot import AgreementReading, DaemonReading, Snapshot
+from node.app.admin.doctor.snapshot import ConsensusInfo, DaemonInfo, Snapshot
 
 ROUNDS_USUAL = 1
 """One extra round is normal when its proposer is away; more mean that something is wrong."""
@@ -51,7 +51,7 @@ def quorum(seen: Snapshot) -> Iterator[Finding]:
     yield from _lateness(seen)
 
 
-def _without_own_vote(at: AgreementReading, present: list[str], missing: list[str]) -> Finding:
+def _without_own_vote(at: ConsensusInfo, present: list[str], missing: list[str]) -> Finding:
     """The finding if this member does not vote, so that the others must reach the quorum without it."""
     spare = len(present) - 1 - at.quorum
     says = (
@@ -65,7 +65,7 @@ def _without_own_vote(at: AgreementReading, present: list[str], missing: list[st
     return Finding("quorum", Severity.OK, f"{says}; {spare} more may fail")
 
 
-def _stuck(seen: Snapshot, at: AgreementReading, present: list[str]) -> Finding:
+def _stuck(seen: Snapshot, at: ConsensusInfo, present: list[str]) -> Finding:
     """The finding if enough members are connected, but they do not agree on a block."""
     silent = [org for org in present if org != seen.org and at.rounds.get(org) is None]
     behind = [org for org in present if org != seen.org and 0 <= at.rounds.get(org, at.round) < at.round]
@@ -92,7 +92,7 @@ def _stuck(seen: Snapshot, at: AgreementReading, present: list[str]) -> Finding:
     return Finding("quorum", Severity.PROBLEM, "; ".join(parts), advice)
 
 
-def _heights(daemon: DaemonReading, at: AgreementReading) -> Iterator[Finding]:
+def _heights(daemon: DaemonInfo, at: ConsensusInfo) -> Iterator[Finding]:
     """Members that are behind, or claim a height that the chain has not reached.
 
     Faulty members, fewer than a third, may claim any height. So the highest claims, as many as a quorum can do

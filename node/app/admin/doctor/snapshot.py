@@ -7,7 +7,7 @@ from node.ledger.protocol import LATEST
 
 
 @dataclass(frozen=True, slots=True)
-class FolderReading:
+class FolderInfo:
     """The member's files."""
 
     missing: tuple[str, ...] = ()
@@ -21,7 +21,7 @@ class FolderReading:
 
 
 @dataclass(frozen=True, slots=True)
-class DiskReading:
+class DiskInfo:
     """The disk under the folder."""
 
     free_bytes: int
@@ -36,7 +36,7 @@ class DiskReading:
 
 
 @dataclass(frozen=True, slots=True)
-class LedgerReading:
+class LedgerInfo:
     """What this member's database says about it and the network."""
 
     height: int
@@ -74,7 +74,7 @@ class LedgerReading:
 
 
 @dataclass(frozen=True, slots=True)
-class CardReading:
+class CardInfo:
     """The member's signed card, from `card.json`: its public keys, certificate and addresses."""
 
     sequence: int
@@ -85,7 +85,7 @@ class CardReading:
 
 
 @dataclass(frozen=True, slots=True)
-class PortReading:
+class PortInfo:
     """An address, and whether this machine can connect to it."""
 
     address: str
@@ -94,7 +94,7 @@ class PortReading:
 
 
 @dataclass(frozen=True, slots=True)
-class PeerReading:
+class PeerInfo:
     """One peer, as the running daemon sees it."""
 
     org: str
@@ -115,7 +115,7 @@ class PeerReading:
 
 
 @dataclass(frozen=True, slots=True)
-class AgreementReading:
+class ConsensusInfo:
     """The state of consensus on the next block, as the running daemon sees it."""
 
     height: int
@@ -134,13 +134,13 @@ class AgreementReading:
 
 
 @dataclass(frozen=True, slots=True)
-class DaemonReading:
+class DaemonInfo:
     """The part of the daemon's status that the doctor examines."""
 
     height: int
     pending: int
-    agreement: AgreementReading | None
-    peers: tuple[PeerReading, ...]
+    agreement: ConsensusInfo | None
+    peers: tuple[PeerInfo, ...]
     refused: dict[str, int]
     listening: int
     held: dict[str, tuple[str, ...]]
@@ -167,17 +167,17 @@ class Snapshot:
     now_ms: int
     org: str
     listen: str
-    folder: FolderReading
-    card: CardReading | None
-    disk: DiskReading
-    ledger: LedgerReading | None
+    folder: FolderInfo
+    card: CardInfo | None
+    disk: DiskInfo
+    ledger: LedgerInfo | None
     """None before the first start, or if it cannot be read (then `folder.damaged` contains the reason)."""
-    daemon: DaemonReading | None
+    daemon: DaemonInfo | None
     daemon_failure: str | None
     """Why a running daemon does not answer; None if it answers or does not run."""
-    own_ports: tuple[PortReading, ...]
+    own_ports: tuple[PortInfo, ...]
     """The addresses on the card."""
-    listen_port: PortReading
+    listen_port: PortInfo
     """The address in `listen`; open if something answers there."""
     unconfined_because: str | None = None
     """Why this machine can't confine other people's programs; None if it can."""

@@ -1,7 +1,7 @@
 """Functions that read the ledger for the operator, one module for each topic.
 
 Each takes the committed state and the caller's arguments, and returns what the command prints with `--json`. They run
-in the event loop that also votes, so they must limit how many entries they read. Add new ones to `READINGS`.
+in the event loop that also votes, so they must limit how many entries they read. Add new ones to `QUERIES`.
 """
 
 import inspect
@@ -20,10 +20,10 @@ from node.app.daemon.queries.tasks import read_basis, read_resources, read_tasks
 from node.base.ports import StateReader
 from node.operator import OperatorRefusal
 
-Reading = Callable[..., Any]
+Query = Callable[..., Any]
 """Called as `reading(state, **arguments)`; raises `OperatorRefusal` if the requested entry does not exist."""
 
-READINGS: Mapping[str, Reading] = {
+QUERIES: Mapping[str, Query] = {
     "access": read_access,
     "agreements": read_agreements,
     "contract": read_contract,
@@ -42,9 +42,9 @@ READINGS: Mapping[str, Reading] = {
 
 def read(topic: str, state: StateReader, arguments: Mapping[str, Any]) -> Any:
     """Read a topic. Raises `OperatorRefusal` for an unknown topic or wrong arguments."""
-    reading = READINGS.get(topic)
+    reading = QUERIES.get(topic)
     if reading is None:
-        raise OperatorRefusal(f"this daemon does not know the topic {topic!r}; it has {', '.join(sorted(READINGS))}")
+        raise OperatorRefusal(f"this daemon does not know the topic {topic!r}; it has {', '.join(sorted(QUERIES))}")
     try:
         inspect.signature(reading).bind(state, **arguments)
     except TypeError as error:

@@ -15,15 +15,15 @@ from node.ledger.contracts.membership import (
     Admit,
     Adopt,
     Change,
+    Departure,
     Join,
+    MemberStatus,
     Motion,
     OpenMotion,
-    Part,
     Rekey,
     Remove,
     Replace,
     Revoke,
-    Standing,
     Suspend,
     Upgrade,
 )
@@ -42,7 +42,7 @@ def read_membership(state: StateReader) -> dict[str, Any]:
         "height": now.height,
         "quorum": members.quorum,
         "members": [
-            _member(entries, members, org, standing, now.time_ms) for org, standing in membership.standings(entries)
+            _member(entries, members, org, standing, now.time_ms) for org, standing in membership.statuses(entries)
         ],
         "motions": [_motion(id_.hex(), found, members, now.time_ms) for id_, found in membership.open_motions(entries)],
         "waiting": [
@@ -51,7 +51,7 @@ def read_membership(state: StateReader) -> dict[str, Any]:
         ],
         "faults": [
             _fault(fault)
-            for org, _ in membership.standings(entries)
+            for org, _ in membership.statuses(entries)
             for fault in islice(evidence.faults(view(state, evidence.NAME), org), FAULTS_SHOWN_MAX)
         ],
     }
@@ -70,7 +70,7 @@ def _fault(fault: Fault) -> dict[str, Any]:
     }
 
 
-def _member(entries: View, members: MemberSet, org: Any, standing: Standing, time_ms: int) -> dict[str, Any]:
+def _member(entries: View, members: MemberSet, org: Any, standing: MemberStatus, time_ms: int) -> dict[str, Any]:
     card = membership.card_of(entries, org)
     assert card is not None, "an organisation with a standing has a card"
     in_force = members.keys.get(org)
@@ -134,7 +134,7 @@ def _change(change: Change) -> str:
     match change:
         case Join():
             return "joins"
-        case Part(_, state):
+        case Departure(_, state):
             return state.name.lower()
         case Rekey():
             return "new node key"

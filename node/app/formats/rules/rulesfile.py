@@ -55,7 +55,7 @@ _TOML_PLACE = re.compile(r"\(at line (\d+), column (\d+)\)")
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble:
+class FileProblem:
     """An error in a file."""
 
     code: str
@@ -183,7 +183,7 @@ def read_rules(path: Path) -> RulesFile:
     return RulesFile(path, source, _rule_set(found), tuple(found.case))
 
 
-def check_rules(file: RulesFile) -> tuple[Compiled | None, Sequence[Trouble]]:
+def check_rules(file: RulesFile) -> tuple[Compiled | None, Sequence[FileProblem]]:
     """Compile the rules. Returns None and all errors if there are any."""
     troubles = _condition_troubles(file)
     if troubles:
@@ -191,14 +191,14 @@ def check_rules(file: RulesFile) -> tuple[Compiled | None, Sequence[Trouble]]:
     try:
         compiled = compile_rules(file.rules)
     except BrokenRules as broken:
-        return None, [Trouble(broken.code, broken.reason, broken.line)]
+        return None, [FileProblem(broken.code, broken.reason, broken.line)]
     long = [one for one in file.cases if one.line is not None and not 0 <= one.line <= len(file.rules.lines)]
     return compiled, [
-        Trouble("bad-case", f"case {one.name!r} expects line {one.line}, which does not exist") for one in long
+        FileProblem("bad-case", f"case {one.name!r} expects line {one.line}, which does not exist") for one in long
     ]
 
 
-def _condition_troubles(file: RulesFile) -> list[Trouble]:
+def _condition_troubles(file: RulesFile) -> list[FileProblem]:
     """Errors in all conditions, so that the author can correct them together."""
     language = condition_language(tuple(date.name for date in file.rules.dates))
     troubles = []
@@ -207,7 +207,7 @@ def _condition_troubles(file: RulesFile) -> list[Trouble]:
             language.compile(line.when)
         except ExpressionError as error:
             spot = spot_of(file.source, number, line.when, error.place)
-            troubles.append(Trouble(f"rule-{error.reason.value}", error.words, number, spot))
+            troubles.append(FileProblem(f"rule-{error.reason.value}", error.words, number, spot))
     return troubles
 
 

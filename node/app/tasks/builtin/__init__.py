@@ -16,23 +16,23 @@ TASK_PROGRAMS: Final = Catalog(
     {
         "search": [
             "f8140ab19b24fbe76d836a3e2e72fc9efeed77680bb1385fda944d26b780a84c",
-            "78cd03b939b98a0c249f065815f8515ae68e45e19e3517a34011c6d3bec4b22d",
+            "e61a127b455c001cdbdb2fd1abf7f36b9e817e4d94b77a718132a9baef7c758d",
         ],
         "validate": [
             "798089e03f3cf79f11f3af886e846a71cf608280a59d7518be80a2a402cabe5e",
-            "dbaca5368bf380189ae2c403bc263b04b0df938afd0d63cff2c480e35896c511",
+            "5f32732f6d01a6dc25429def60103e38999a6320dd9ab9b592bcc6c12bf71188",
         ],
         "predict": [
             "1abf7c2263adc5555627faa3d1f609af141373dc5552b8498b17aaee00e5be66",
-            "719a411e670e8e7317e70bd6d754078def0d571904bedeea3dabcdd7366e0ec9",
+            "17ac1af501c04d4d7997df5d603df8a1b08cf538592c2e771fb16cde5826c08c",
         ],
         "statistics": [
             "d2c1f68040b910f630bd496053a95ff26b0f1ca26425224ecce6c122f3e07b74",
-            "ad53ca2de0754f38950e3e1afb5db2dc51b2a4cc4e37d0a8fab6141d8ad19626",
+            "b7bbcd67b2d75c034524b56b4b794e3a097722d34123f420dbbe54c30061a90c",
         ],
         "check": [
             "a8044b9de7ebf2b8f7e8ac9b60836e73d2f2edff42dde014094ac5570af2dbb0",
-            "4a4c23157718b074e05d2b149b50e874232a120b455790cbecb30c8fdc2d0b6c",
+            "feb20de4a64bf796ca499e59dc3874060c5f56a4418fbe13aae711a302a0bc6a",
         ],
     },
 )

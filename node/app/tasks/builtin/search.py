@@ -29,7 +29,7 @@ from typing import Any
 
 from node.app.tasks.builtin.inputs import RESULTS, InputError, figures, job_in, require_no_program, table_in
 from node.app.tasks.builtin.trials import key_of, propose
-from node.learning.evaluation.cross_validation import judge_fold
+from node.learning.evaluation.cross_validation import evaluate_fold
 
 DEFAULT = {"training.learning_rate": {"least": 0.001, "most": 0.3, "log": True}}
 FOLDS = 4
@@ -94,7 +94,7 @@ def _tried(settings: dict[str, Any], data: str | None, config: dict[str, Any]) -
             part = part[name]
         part[last] = value
     require_no_program(recipe)
-    found = judge_fold(json.dumps(recipe).encode(), table_in(data, config), rounds, 0, FOLDS)
+    found = evaluate_fold(json.dumps(recipe).encode(), table_in(data, config), rounds, 0, FOLDS)
     return {"settings": settings, **figures(found, data)}
 
 

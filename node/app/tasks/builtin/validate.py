@@ -14,7 +14,7 @@ import json
 from typing import Any
 
 from node.app.tasks.builtin.inputs import figures, job_in, table_in
-from node.learning.evaluation.cross_validation import judge_fold
+from node.learning.evaluation.cross_validation import evaluate_fold
 
 FOLDS = 5
 
@@ -29,7 +29,7 @@ def run(item: Any, data: str | None, config: dict[str, Any]) -> list[dict[str, A
     recipe, rounds = job_in(config)
     text, table, folds = json.dumps(recipe).encode(), table_in(data, config), config.get("folds", FOLDS)
     chosen = [item] if data is None else range(folds)
-    return [{"fold": fold, **figures(judge_fold(text, table, rounds, fold, folds), data)} for fold in chosen]
+    return [{"fold": fold, **figures(evaluate_fold(text, table, rounds, fold, folds), data)} for fold in chosen]
 
 
 def combine(results: list[list[dict[str, Any]]], config: dict[str, Any]) -> dict[str, Any]:

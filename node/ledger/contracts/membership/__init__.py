@@ -8,7 +8,7 @@ later, at most max(1, floor((n - 1) / 3)) of them with each block.
 key                              value
 ===============================  ==================================================================================
 ``card/<organisation>``          `Card`: the newest
-``standing/<organisation>``      `Standing`: candidate, member, suspended or removed
+``standing/<organisation>``      `MemberStatus`: candidate, member, suspended or removed
 ``candidate/<organisation>``     empty; exists while the organisation is a candidate
 ``certificates/<organisation>``  `Certificates`: the newest, and for a while the previous one
 ``overlap/<time>/<org>``         empty; when the previous certificate stops being valid
@@ -52,8 +52,8 @@ from node.ledger.contracts.membership.store import (
     open_motions,
     queue,
     replaced_key,
-    standing_of,
-    standings,
+    status_of,
+    statuses,
     take_upgrade,
 )
 from node.ledger.contracts.membership.types import (
@@ -61,11 +61,12 @@ from node.ledger.contracts.membership.types import (
     Adopt,
     Certificates,
     Change,
+    Departure,
     Join,
     Leave,
+    MemberStatus,
     Motion,
     OpenMotion,
-    Part,
     Present,
     Queued,
     Ready,
@@ -74,7 +75,6 @@ from node.ledger.contracts.membership.types import (
     Remove,
     Replace,
     Revoke,
-    Standing,
     State,
     Support,
     Suspend,
@@ -90,11 +90,12 @@ __all__ = [
     "Adopt",
     "Certificates",
     "Change",
+    "Departure",
     "Join",
     "Leave",
+    "MemberStatus",
     "Motion",
     "OpenMotion",
-    "Part",
     "Present",
     "Queued",
     "Ready",
@@ -103,7 +104,6 @@ __all__ = [
     "Remove",
     "Replace",
     "Revoke",
-    "Standing",
     "State",
     "Support",
     "Suspend",
@@ -129,8 +129,8 @@ __all__ = [
     "open_motions",
     "queue",
     "replaced_key",
-    "standing_of",
-    "standings",
+    "status_of",
+    "statuses",
     "suspend_now",
     "take_changes",
     "take_upgrade",

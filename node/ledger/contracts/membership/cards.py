@@ -5,7 +5,7 @@ from node.ledger.cards import card_fault
 from node.ledger.contracts.contract import Context, Rejected, WritableView
 from node.ledger.contracts.membership import store
 from node.ledger.contracts.membership.changes import accept_change, coming_members
-from node.ledger.contracts.membership.types import Certificates, KnownKey, Present, Rekey, Standing, State
+from node.ledger.contracts.membership.types import Certificates, KnownKey, MemberStatus, Present, Rekey, State
 
 TLS_OVERLAP_MS = 3_600_000
 """How long, by block time, a replaced TLS certificate stays valid, so that all members can learn the new one."""
@@ -51,7 +51,7 @@ def check_card(context: Context, card: Card) -> None:
         raise Rejected("bad-card", f"The ledger has card {last} of it; number the new one {last + 1}.")
     if any(store.is_revoked(context, body.org, key) for key in store.keys_of(body)):
         raise Rejected("revoked-key", "A key of this card was revoked; make a new one.")
-    standing = store.standing_of(context, body.org)
+    standing = store.status_of(context, body.org)
     if known is not None and standing is not None and body.node_key != known.body.node_key:
         _check_rekey(context, body.org)
 
@@ -60,9 +60,9 @@ def take_card(context: Context, card: Card) -> None:
     """Make a checked card the organisation's newest. A new node key is queued, and comes into force later."""
     body = card.body
     keep_card(context, card, context.time_ms)
-    standing = store.standing_of(context, body.org)
+    standing = store.status_of(context, body.org)
     if standing is not None:
-        context.store(f"standing/{body.org}", Standing(standing.state, standing.since, body.tls_until_ms))
+        context.store(f"standing/{body.org}", MemberStatus(standing.state, standing.since, body.tls_until_ms))
     if _changes_key_in_force(context, body):
         accept_change(context, Rekey(body.org, body.node_key))
     context.emit("card", body.org.encode())
@@ -104,7 +104,7 @@ def end_overlaps(membership: WritableView, time_ms: int) -> None:
 def found_member(membership: WritableView, card: Card) -> None:
     """Write the entries of a founder."""
     keep_card(membership, card, 0)
-    store.set_standing(membership, card.body.org, State.MEMBER, Height(1))
+    store.set_status(membership, card.body.org, State.MEMBER, Height(1))
 
 
 def _check_rekey(context: Context, org: OrgId) -> None:

@@ -10,7 +10,7 @@ from typing import assert_never
 from node.base.types import Height, Member, MemberSet
 from node.ledger.contracts.contract import Context, View, WritableView
 from node.ledger.contracts.membership import store
-from node.ledger.contracts.membership.types import Change, Join, Part, Rekey, State
+from node.ledger.contracts.membership.types import Change, Departure, Join, Rekey, State
 
 
 def changes_max(members: MemberSet) -> int:
@@ -25,7 +25,7 @@ def apply_changes(members: MemberSet, changes: Iterable[Change]) -> MemberSet:
         match change:
             case Join(org, node_key) | Rekey(org, node_key):
                 keys[org] = node_key
-            case Part(org, _):
+            case Departure(org, _):
                 del keys[org]
             case _:
                 assert_never(change)
@@ -51,9 +51,9 @@ def take_changes(membership: WritableView, members: MemberSet, height: Height) -
         membership.delete(key)
         match queued.change:
             case Join(org, _):
-                store.set_standing(membership, org, State.MEMBER, Height(height + 1))
-            case Part(org, state):
-                store.set_standing(membership, org, state, Height(height + 1))
+                store.set_status(membership, org, State.MEMBER, Height(height + 1))
+            case Departure(org, state):
+                store.set_status(membership, org, state, Height(height + 1))
             case Rekey(org, _):
                 if (replaced := members.keys.get(org)) is not None:
                     membership.put(f"replaced/{org}", replaced)

@@ -10,7 +10,7 @@ from node.ledger.contracts.membership.types import Join, Leave, Ready, Recovered
 
 def ready(context: Context, call: Ready) -> None:
     """The method `ready`."""
-    standing = store.standing_of(context, context.org)
+    standing = store.status_of(context, context.org)
     if standing is None or standing.state is not State.CANDIDATE:
         raise Rejected("not-a-candidate", "Only a candidate tells that it is ready.")
     if context.org in coming_members(context, context.frame.next_members).keys:

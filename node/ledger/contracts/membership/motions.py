@@ -11,9 +11,9 @@ from node.ledger.contracts.membership.changes import accept_change, coming_membe
 from node.ledger.contracts.membership.types import (
     Admit,
     Adopt,
+    Departure,
     Motion,
     OpenMotion,
-    Part,
     Remove,
     Replace,
     Revoke,
@@ -79,7 +79,7 @@ def suspend_now(context: Context, org: OrgId) -> bool:
     """Suspend a member without a motion. Returns False if it is not a member, or the last one."""
     if _refusal_to_part(context, org) is not None:
         return False
-    accept_change(context, Part(org, State.SUSPENDED))
+    accept_change(context, Departure(org, State.SUSPENDED))
     return True
 
 
@@ -123,7 +123,7 @@ def _check(context: Context, motion: Motion) -> None:
     """Raise `Rejected` for a motion that could not take effect now, so that nobody votes on it in vain."""
     match motion:
         case Admit(card):
-            standing = store.standing_of(context, card.body.org)
+            standing = store.status_of(context, card.body.org)
             if standing is not None and standing.state in (State.CANDIDATE, State.MEMBER):
                 raise Rejected("already-admitted", "The organisation is in the network; it presents new cards itself.")
             if standing is not None and standing.state is State.REMOVED:
@@ -136,7 +136,7 @@ def _check(context: Context, motion: Motion) -> None:
             if refusal := _refusal_to_part(context, org):
                 raise Rejected(*refusal)
         case Remove(org):
-            standing = store.standing_of(context, org)
+            standing = store.status_of(context, org)
             if standing is None or standing.state is State.REMOVED:
                 raise Rejected("not-a-member", "There is no such organisation in the network to remove.")
             leaves_set = standing.state is State.MEMBER or org in _coming(context)
@@ -171,9 +171,9 @@ def _pass(context: Context, motion: Motion) -> None:
         case Admit(card):
             if store.card_of(context, card.body.org) != card:
                 take_card(context, card)
-            store.set_standing(context, card.body.org, State.CANDIDATE, context.next_height)
+            store.set_status(context, card.body.org, State.CANDIDATE, context.next_height)
         case Suspend(org):
-            accept_change(context, Part(org, State.SUSPENDED))
+            accept_change(context, Departure(org, State.SUSPENDED))
         case Remove(org):
             part(context, org)
         case Revoke(org, key):
@@ -191,9 +191,9 @@ def _pass(context: Context, motion: Motion) -> None:
 def part(context: Context, org: OrgId) -> None:
     """Remove an organisation from the network: through the queue if it votes or soon will, else at once."""
     if org in _coming(context):
-        accept_change(context, Part(org, State.REMOVED))
+        accept_change(context, Departure(org, State.REMOVED))
     else:
-        store.set_standing(context, org, State.REMOVED, context.next_height)
+        store.set_status(context, org, State.REMOVED, context.next_height)
 
 
 def _revoke(context: Context, org: OrgId, key: PublicKey) -> None:

@@ -10,9 +10,9 @@ from node.ledger.contracts.membership.types import (
     Certificates,
     Change,
     KnownKey,
+    MemberStatus,
     OpenMotion,
     Queued,
-    Standing,
     State,
 )
 
@@ -60,15 +60,15 @@ def card_of(membership: View, org: OrgId) -> Card | None:
     return membership.load(Card, f"card/{org}")
 
 
-def standing_of(membership: View, org: OrgId) -> Standing | None:
+def status_of(membership: View, org: OrgId) -> MemberStatus | None:
     """The organisation's standing; None if it was never admitted."""
-    return membership.load(Standing, f"standing/{org}")
+    return membership.load(MemberStatus, f"standing/{org}")
 
 
-def standings(membership: View) -> Iterator[tuple[OrgId, Standing]]:
+def statuses(membership: View) -> Iterator[tuple[OrgId, MemberStatus]]:
     """All organisations that were ever admitted, sorted by name."""
     for key, value in membership.scan("standing/"):
-        yield OrgId(key.removeprefix("standing/")), decode(Standing, value)
+        yield OrgId(key.removeprefix("standing/")), decode(MemberStatus, value)
 
 
 def candidates(membership: View) -> tuple[OrgId, ...]:
@@ -78,7 +78,7 @@ def candidates(membership: View) -> tuple[OrgId, ...]:
 
 def may_connect(membership: View, org: OrgId) -> bool:
     """Whether the organisation is a member in force or a candidate."""
-    standing = standing_of(membership, org)
+    standing = status_of(membership, org)
     return standing is not None and standing.state in (State.CANDIDATE, State.MEMBER)
 
 
@@ -153,11 +153,11 @@ def has_queue(membership: View) -> bool:
     return next(membership.scan("queue/"), None) is not None
 
 
-def set_standing(membership: WritableView, org: OrgId, state: State, since: Height) -> None:
+def set_status(membership: WritableView, org: OrgId, state: State, since: Height) -> None:
     """Set an organisation's state. Its card must be on the ledger."""
     card = card_of(membership, org)
     assert card is not None, f"{org} has a standing and so a card"
-    membership.store(f"standing/{org}", Standing(state, since, card.body.tls_until_ms))
+    membership.store(f"standing/{org}", MemberStatus(state, since, card.body.tls_until_ms))
     if state is State.CANDIDATE:
         membership.put(f"candidate/{org}", b"")
     else:

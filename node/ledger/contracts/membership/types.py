@@ -21,7 +21,7 @@ class State(enum.IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class MemberStatus:
     """An organisation's state. It decides which of its transactions are accepted."""
 
     state: State
@@ -172,7 +172,7 @@ class Join:
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class Departure:
     """The member leaves the set."""
 
     org: OrgId
@@ -188,7 +188,7 @@ class Rekey:
     node_key: PublicKey
 
 
-Change = Join | Part | Rekey
+Change = Join | Departure | Rekey
 """One accepted change of the member set, waiting for its block."""
 
 

@@ -8,7 +8,17 @@ from dataclasses import dataclass
 from functools import lru_cache
 from itertools import pairwise
 
-from node.base.expressions import Condition, ExpressionError, Fell, Hit, Ladder, Language, Missed, Number, Reason
+from node.base.expressions import (
+    Condition,
+    ConditionList,
+    EvaluationFailed,
+    ExpressionError,
+    Hit,
+    Language,
+    Missed,
+    Number,
+    Reason,
+)
 from node.base.types import Digest, is_data_name
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.rules.facts import VARIABLES, Facts, values_of
@@ -52,7 +62,7 @@ class Compiled:
     """A checked and compiled contract."""
 
     rules: RuleSet
-    ladder: Ladder
+    ladder: ConditionList
 
     @property
     def cost(self) -> int:
@@ -64,14 +74,14 @@ class Compiled:
         values = values_of(facts)
         for date in self.rules.dates:
             values[f"dates.{date.name}"] = date.time_ms
-        match self.ladder.climb(values):
+        match self.ladder.first_match(values):
             case Hit(index):
                 line = self.rules.lines[index]
                 return Decision(line.then, contract, version, index + 1, _CODES[line.then], line.words)
             case Missed():
                 rest = self.rules.otherwise
                 return Decision(rest.then, contract, version, 0, _CODES[rest.then], rest.words)
-            case Fell(index):
+            case EvaluationFailed(index):
                 words = "the condition came to neither true nor false, which refuses"
                 return Decision(Outcome.REFUSE, contract, version, index + 1, UNDECIDED, words)
 
@@ -97,7 +107,7 @@ def compile_rules(rules: RuleSet) -> Compiled:
         except ExpressionError as error:
             reason = f"The condition of line {number} is refused: {error.sentence}."
             raise BrokenRules(f"rule-{error.reason.value}", reason, number, error) from error
-    ladder = Ladder(language, conditions)
+    ladder = ConditionList(language, conditions)
     if ladder.cost > COST_MAX:
         reason = f"The conditions may take {ladder.cost} steps together, {COST_MAX} at most are allowed."
         raise BrokenRules(f"rule-{Reason.TOO_COSTLY.value}", reason)

@@ -72,7 +72,6 @@ from node.ledger.contracts.tasks.types import (
     Decline,
     ItemRange,
     Judge,
-    Judgement,
     Progress,
     Propose,
     Report,
@@ -84,6 +83,7 @@ from node.ledger.contracts.tasks.types import (
     Task,
     TaskEvent,
     TaskState,
+    Verdict,
 )
 
 COST_OF_LOOKING = 1_000
@@ -271,7 +271,7 @@ def _examples() -> Examples:
         yield Call(org, "take", Take((), (task,), 9))
     yield Call("bob", "take", Take((Report(task, 0, nothing),), (task,), 9))
     yield Call("cid", "take", Take((Report(task, 1, nothing),), (), 0))
-    yield Call("ada", "judge", Judge(task, (Judgement(0, OrgId("bob"), 5, ""),)))
+    yield Call("ada", "judge", Judge(task, (Verdict(0, OrgId("bob"), 5, ""),)))
     yield Call("dot", "decline", Decline(task, "no"))
 
 
@@ -295,7 +295,6 @@ __all__ = [
     "Due",
     "ItemRange",
     "Judge",
-    "Judgement",
     "Next",
     "Progress",
     "Propose",
@@ -309,6 +308,7 @@ __all__ = [
     "Task",
     "TaskEvent",
     "TaskState",
+    "Verdict",
     "active",
     "due",
     "held",

@@ -14,7 +14,7 @@ from node.ledger.contracts.contract import Context, View
 from node.ledger.contracts.resources import core_ms, pay
 from node.ledger.contracts.tasks import store
 from node.ledger.contracts.tasks.store import RangeId
-from node.ledger.contracts.tasks.types import ItemRange, Judgement, Run, Task, TaskState
+from node.ledger.contracts.tasks.types import ItemRange, Run, Task, TaskState, Verdict
 
 SHARE_PARTS = 4
 RANGE_MS_MIN = 1_000
@@ -118,7 +118,7 @@ def accept(context: Context, place: RangeId, task: Task, found: ItemRange, run: 
         end(context, id_, task, TaskState.DONE, "")
 
 
-def refuse(context: Context, id_: Digest, task: Task, judged: Judgement) -> None:
+def refuse(context: Context, id_: Digest, task: Task, judged: Verdict) -> None:
     """End the member's part in the task. What it works on is for others at once, and so are the `again` ranges."""
     org, now = judged.runner, context.time_ms
     for mine in list(store.held(context, org, id_)):

@@ -87,7 +87,7 @@ class Take:
 
 
 @dataclass(frozen=True, slots=True)
-class Judgement:
+class Verdict:
     """What the task's owner found of a reported range."""
 
     start: int
@@ -105,7 +105,7 @@ class Judge:
     """`judge`: accept or refuse reported ranges."""
 
     task: Digest
-    judgements: tuple[Judgement, ...]
+    judgements: tuple[Verdict, ...]
 
 
 @dataclass(frozen=True, slots=True)

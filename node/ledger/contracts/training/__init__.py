@@ -9,7 +9,7 @@ key                          value
 ``proposed/<job>``           `Proposed`: terms and proposer, which never change
 ``job/<job>``                `Job`: state, weights, absent members, last model
 ``round/<job>/<number>``     `TrainingRound`
-``figures/<job>/<number>``   `Figures` of this training round's model, from members with enough held-out rows
+``figures/<job>/<number>``   `RoundMetrics` of this training round's model, from members with enough held-out rows
 ``early/<job>``              `EarlyCommits`: commitments to the next training round, while this one closes
 ``best/<job>``               `Version`: the best model so far; only where there are figures
 ``gain/<job>``               `Version`: the last one that was better than those before; patience counts from it
@@ -36,8 +36,8 @@ from node.ledger.contracts.training.phases import awaited_in, next_round, stand_
 from node.ledger.contracts.training.quorums import decisive_reports, round_quorum, upgrade_helps
 from node.ledger.contracts.training.rounds import (
     commit,
+    commit_evaluated,
     commit_from,
-    commit_judged,
     companions,
     have,
     late,
@@ -75,14 +75,12 @@ from node.ledger.contracts.training.types import (
     Commitment,
     Complaint,
     EarlyCommit,
-    FigureBy,
-    Figures,
+    EvaluatedCommit,
     Have,
     HaveBy,
     JobEvent,
     JobState,
     JobTerms,
-    JudgedCommit,
     Late,
     LeafRange,
     LeafTerms,
@@ -97,6 +95,8 @@ from node.ledger.contracts.training.types import (
     Present,
     Reduced,
     Refuse,
+    ReportedMetric,
+    RoundMetrics,
     Stop,
     TrainingRound,
     Unable,
@@ -128,7 +128,7 @@ TRAINING = Contract(
         "present": Method(Present, present),
         "leave": Method(Leave, leave),
         "commit": Method(Commit, commit, companions),
-        "commit-judged": Method(JudgedCommit, commit_judged, companions),
+        "commit-judged": Method(EvaluatedCommit, commit_evaluated, companions),
         "commit-from": Method(CommitFrom, commit_from, companions),
         "late": Method(Late, late),
         "missing": Method(Missing, missing),
@@ -159,15 +159,13 @@ __all__ = [
     "Commitment",
     "Complaint",
     "EarlyCommit",
-    "FigureBy",
-    "Figures",
+    "EvaluatedCommit",
     "Have",
     "HaveBy",
     "JobEvent",
     "JobState",
     "JobTerms",
     "JobView",
-    "JudgedCommit",
     "Late",
     "LeafRange",
     "LeafTerms",
@@ -182,6 +180,8 @@ __all__ = [
     "Present",
     "Reduced",
     "Refuse",
+    "ReportedMetric",
+    "RoundMetrics",
     "Stop",
     "TrainingRound",
     "Unable",

@@ -10,7 +10,7 @@ from node.base.metrics import STEPS
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.store import best_key, emit, figures_key, gain_key, holds_out_key, patience_key
-from node.ledger.contracts.training.types import FigureBy, Figures, Patience, Version
+from node.ledger.contracts.training.types import Patience, ReportedMetric, RoundMetrics, Version
 
 TRIMMED_MIN = 4
 """From so many members on, the highest and the lowest change do not count, so that no single one decides."""
@@ -20,9 +20,9 @@ def record_figure(context: Context, id_: Digest, training_round: int, org: OrgId
     """Record a member's figure of this training round's model."""
     check_figure(steps)
     key = figures_key(id_, training_round)
-    found = context.load(Figures, key)
+    found = context.load(RoundMetrics, key)
     reported = () if found is None else found.reported
-    context.store(key, Figures((*reported, FigureBy(org, steps))))
+    context.store(key, RoundMetrics((*reported, ReportedMetric(org, steps))))
 
 
 def check_figure(steps: int) -> None:
@@ -73,5 +73,5 @@ def _is_no_worse(new: Mapping[OrgId, int], best: Mapping[OrgId, int]) -> bool:
 
 
 def _figures_of(context: Context, id_: Digest, version: Version | None) -> dict[OrgId, int]:
-    found = None if version is None else context.load(Figures, figures_key(id_, version.training_round))
+    found = None if version is None else context.load(RoundMetrics, figures_key(id_, version.training_round))
     return {} if found is None else {figure.org: figure.steps for figure in found.reported}

@@ -43,10 +43,10 @@ from node.ledger.contracts.training.types import (
     Complaint,
     EarlyCommit,
     EarlyCommits,
+    EvaluatedCommit,
     Have,
     HaveBy,
     JobState,
-    JudgedCommit,
     Late,
     Leave,
     LeftOut,
@@ -83,7 +83,7 @@ def _check_commitment(open_: OpenRound, asked: Commit) -> None:
         raise Rejected("bad-clipped", "no more values are clipped than the model has")
 
 
-def commit_judged(context: Context, asked: JudgedCommit) -> None:
+def commit_evaluated(context: Context, asked: EvaluatedCommit) -> None:
     """Commit as `commit` does, and report how good the model is from which the caller trained."""
     if asked.commit.training_round == 0:
         raise Rejected("bad-figure", "there is no model yet to be judged")
@@ -107,7 +107,7 @@ def commit_from(context: Context, asked: CommitFrom) -> None:
     if asked.figure is None:
         commit(context, asked.commit)
     else:
-        commit_judged(context, JudgedCommit(asked.commit, asked.figure))
+        commit_evaluated(context, EvaluatedCommit(asked.commit, asked.figure))
 
 
 def _commit_early(open_: OpenRound, asked: CommitFrom) -> None:
@@ -298,14 +298,16 @@ def have(context: Context, asked: Have) -> None:
     open_.save()
 
 
-def companions(view: View, asked: Commit | JudgedCommit | CommitFrom | Prepared | Reduced | Have) -> frozenset[OrgId]:
+def companions(
+    view: View, asked: Commit | EvaluatedCommit | CommitFrom | Prepared | Reduced | Have
+) -> frozenset[OrgId]:
     """Members expected to submit the same call soon, as all finish a phase at about the same time."""
     if isinstance(asked, CommitFrom):
         closing = training_round(view, asked.commit.job, asked.commit.training_round - 1)
         if closing is not None and closing.phase is Phase.CLOSING:
             kept = view.load(EarlyCommits, early_key(asked.commit.job)) or EarlyCommits(())
             return frozenset(closing.cohort) - {early.org for early in kept.made}
-    if isinstance(asked, JudgedCommit | CommitFrom):
+    if isinstance(asked, EvaluatedCommit | CommitFrom):
         asked = asked.commit
     number = 0 if isinstance(asked, Prepared) else asked.training_round
     round_ = training_round(view, asked.job, number)

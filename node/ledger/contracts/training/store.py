@@ -13,7 +13,6 @@ from node.ledger.contracts.training.types import (
     Approval,
     EarlyCommit,
     EarlyCommits,
-    Figures,
     Job,
     JobEvent,
     JobState,
@@ -23,6 +22,7 @@ from node.ledger.contracts.training.types import (
     Patience,
     Phase,
     Proposed,
+    RoundMetrics,
     TrainingRound,
     Version,
     leaf_count,
@@ -156,9 +156,9 @@ def training_rounds(view: View, id_: Digest) -> Iterator[TrainingRound]:
         yield decode(TrainingRound, value)
 
 
-def figures_of(view: View, id_: Digest, number: int) -> Figures | None:
+def figures_of(view: View, id_: Digest, number: int) -> RoundMetrics | None:
     """What the members reported of a training round's model; None if nobody did."""
-    return view.load(Figures, figures_key(id_, number))
+    return view.load(RoundMetrics, figures_key(id_, number))
 
 
 def _job_view(view: View, id_: Digest, proposed: Proposed, found: Job) -> JobView:

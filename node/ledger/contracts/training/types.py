@@ -155,7 +155,7 @@ class Commit:
 
 
 @dataclass(frozen=True, slots=True)
-class JudgedCommit:
+class EvaluatedCommit:
     """`commit-judged`: as `commit`, with how good the model is from which the caller trained."""
 
     commit: Commit
@@ -173,7 +173,7 @@ class CommitFrom:
     commit: Commit
     base: Digest
     figure: int | None
-    """How good the base is: see `JudgedCommit`. None if nobody is told."""
+    """How good the base is: see `EvaluatedCommit`. None if nobody is told."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -412,7 +412,7 @@ class TrainingRound:
 
 
 @dataclass(frozen=True, slots=True)
-class FigureBy:
+class ReportedMetric:
     """One member's figure of a model."""
 
     org: OrgId
@@ -420,10 +420,10 @@ class FigureBy:
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class RoundMetrics:
     """The members' figures of one training round's model, in order of arrival."""
 
-    reported: tuple[FigureBy, ...]
+    reported: tuple[ReportedMetric, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,16 +5,16 @@ from dataclasses import replace
 import pytest
 
 from node.app.admin.doctor import Severity, examine
-from node.app.admin.doctor.gather import accepted_standing, gather, revoked_keys
+from node.app.admin.doctor.gather import accepted_status, gather, revoked_keys
 from node.app.admin.doctor.snapshot import (
-    AgreementReading,
-    CardReading,
-    DaemonReading,
-    DiskReading,
-    FolderReading,
-    LedgerReading,
-    PeerReading,
-    PortReading,
+    CardInfo,
+    ConsensusInfo,
+    DaemonInfo,
+    DiskInfo,
+    FolderInfo,
+    LedgerInfo,
+    PeerInfo,
+    PortInfo,
     Snapshot,
 )
 from node.app.common.timestamps import DAY_MS
@@ -31,16 +31,16 @@ ORGS = ("ada", "bob", "cid", "dot")
 
 
 def peer(org, **changes):
-    good = PeerReading(
+    good = PeerInfo(
         org, True, 100, dialled=True, since_s=60.0, heard_s=0.5, clock_ahead_ms=-1, version=1, software="0.1.0"
     )
     return replace(good, **changes)
 
 
-AGREEMENT = AgreementReading(
+AGREEMENT = ConsensusInfo(
     101, 0, "bob", 3, ORGS, wanted=False, proposed=False, executed=False, prepared=(), committed=(), rounds={}
 )
-DAEMON = DaemonReading(
+DAEMON = DaemonInfo(
     height=100,
     pending=0,
     agreement=AGREEMENT,
@@ -51,7 +51,7 @@ DAEMON = DaemonReading(
     version="0.1.0",
     memory_mb=93.0,
 )
-LEDGER = LedgerReading(
+LEDGER = LedgerInfo(
     height=100,
     head_time_ms=NOW_MS - 5_000,
     heartbeat_ms=600_000,
@@ -65,15 +65,15 @@ LEDGER = LedgerReading(
     queue=(),
     motions=0,
 )
-OPEN = PortReading("127.0.0.1:7400", True, "open")
-CLOSED = PortReading("ada.example:7400", False, "Connection refused")
+OPEN = PortInfo("127.0.0.1:7400", True, "open")
+CLOSED = PortInfo("ada.example:7400", False, "Connection refused")
 HEALTHY = Snapshot(
     now_ms=NOW_MS,
     org="ada",
     listen="0.0.0.0:7400",
-    folder=FolderReading(),
-    card=CardReading(1, KEY, CERTIFICATE, ("127.0.0.1:7400",)),
-    disk=DiskReading(64 << 30, 0.5, None, 1 << 20, 100, 144.0),
+    folder=FolderInfo(),
+    card=CardInfo(1, KEY, CERTIFICATE, ("127.0.0.1:7400",)),
+    disk=DiskInfo(64 << 30, 0.5, None, 1 << 20, 100, 144.0),
     ledger=LEDGER,
     daemon=DAEMON,
     daemon_failure=None,
@@ -139,15 +139,15 @@ P, W, N = Severity.PROBLEM, Severity.WARNING, Severity.NOTE
 STUCK = {"round": 4, "wanted": True, "rounds": {"ada": 4, "bob": 4, "cid": 1}}
 TABLE = {
     "key file missing": (
-        replace(HEALTHY, folder=FolderReading(missing=("keys/node.key",))),
+        replace(HEALTHY, folder=FolderInfo(missing=("keys/node.key",))),
         "folder",
         P,
         "keys/node.key",
     ),
-    "genesis missing": (replace(HEALTHY, folder=FolderReading(missing=("genesis.json",))), "folder", P, "genesis.json"),
-    "key exposed": (replace(HEALTHY, folder=FolderReading(exposed=("keys/tls.key",))), "folder", P, "keys/tls.key"),
-    "database damaged": (replace(HEALTHY, folder=FolderReading(damaged=("it is damaged",))), "folder", P, "damaged"),
-    "no vote log": (replace(HEALTHY, folder=FolderReading(vote_log=False)), "folder", W, "vote log"),
+    "genesis missing": (replace(HEALTHY, folder=FolderInfo(missing=("genesis.json",))), "folder", P, "genesis.json"),
+    "key exposed": (replace(HEALTHY, folder=FolderInfo(exposed=("keys/tls.key",))), "folder", P, "keys/tls.key"),
+    "database damaged": (replace(HEALTHY, folder=FolderInfo(damaged=("it is damaged",))), "folder", P, "damaged"),
+    "no vote log": (replace(HEALTHY, folder=FolderInfo(vote_log=False)), "folder", W, "vote log"),
     "not running": (replace(HEALTHY, daemon=None, listen_port=CLOSED), "daemon", P, "does not run"),
     "hangs": (replace(HEALTHY, daemon=None, daemon_failure="no answer in time"), "daemon", P, "no answer in time"),
     "much memory": (daemon(memory_mb=4_000.0), "daemon", W, "4000 MB"),
@@ -356,12 +356,12 @@ def test_who_is_outside_does_not_take_its_closed_links_for_a_network_that_stands
 
 def test_a_suspended_member_is_told_so_from_the_last_block_that_its_peers_gave_it():
     society, dot = Society(ORGS), OrgId("dot")
-    before = accepted_standing(society.view, dot)
+    before = accepted_status(society.view, dot)
     society.pass_motion(Suspend(dot))
 
     assert before == "member"
     assert society.standing("dot").state is State.MEMBER
-    assert accepted_standing(society.view, dot) == "suspended"
+    assert accepted_status(society.view, dot) == "suspended"
 
 
 def test_one_card_is_advised_for_all_revoked_keys():

@@ -11,7 +11,7 @@ from node.learning.data.examples import read_rows
 from node.learning.data.features import to_train_on
 from node.learning.evaluation.baseline import train_alone, train_rounds
 from node.learning.spec.modelfile import open_model, write_model
-from node.learning.spec.preprocessing import read_preparation, write_preparation
+from node.learning.spec.preprocessing import read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.learning.training.start_model import prepare_from
 
@@ -47,7 +47,7 @@ def terms_after(model, model_round, data):
     job = {
         **{"name": "Illness", "purpose": "tests", "participants": ["east"], "rounds": 10, "minimum": 1},
         **{"deadline_ms": 5000, "weight_cap": 1, "model": "00", "model_path": path, "model_round": model_round},
-        "recipe": read_preparation(open_model(model)[0]).recipe.model_dump(),
+        "recipe": read_preprocessing(open_model(model)[0]).recipe.model_dump(),
     }
     return continued(job, Folder(data.parent), None)
 
@@ -57,7 +57,7 @@ def train_on(model, model_round, data, rounds):
     plan, parameters = prepare_from(declared, None, model)
     features, labels, _ = to_train_on(plan, read_rows(declared, data, labelled=True))
     *_, parameters = train_rounds(plan, parameters, features, labels, rounds)
-    return write_model(write_preparation(plan), parameters)
+    return write_model(write_preprocessing(plan), parameters)
 
 
 def values(model):

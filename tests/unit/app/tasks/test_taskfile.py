@@ -3,11 +3,11 @@
 import pytest
 
 from node.api import Member
-from node.app.common.units import AmountError, duration_ms, in_words_mb, in_words_ms, size_mb
+from node.app.common.units import AmountError, duration_ms, format_duration, format_mb, size_mb
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.taskfile import TaskFileError, prepare, read_task_file
-from node.engine.tasks import Shelf
+from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.spec.recipe import Program
 
@@ -21,7 +21,7 @@ def prepared(root, text):
     (root / "model.bin").write_bytes(b"model")
     (root / "task.toml").write_text(f'program = "mine.py"\n{text}')
     terms = prepare(root, root / "task.toml", read_task_file(root / "task.toml"), {})
-    return terms, read_inputs(Shelf(root / "tasks").input(terms.inputs.hex()).read_bytes())
+    return terms, read_inputs(TaskStore(root / "tasks").input(terms.inputs.hex()).read_bytes())
 
 
 def test_items_are_a_number_or_a_list(tmp_path):
@@ -50,7 +50,7 @@ def test_a_table_is_cut_and_every_item_gets_its_piece(tmp_path):
 
     assert terms.items == 3
     assert set(inputs.files_of(2, 1)) == {"model.bin", "rows-00002.csv"}
-    piece = Shelf(tmp_path / "tasks").input(inputs.files["rows-00002.csv"]).read_text()
+    piece = TaskStore(tmp_path / "tasks").input(inputs.files["rows-00002.csv"]).read_text()
     assert len(piece.splitlines()) == 1 + 5
 
 
@@ -81,7 +81,7 @@ def test_what_a_task_file_lacks_is_said(tmp_path, text, said):
 def test_times_and_sizes():
     assert [duration_ms(text) for text in ("90 s", "30min", "1.5 h")] == [90_000, 1_800_000, 5_400_000]
     assert [size_mb(text) for text in ("500 MB", "16GB", "2 TB")] == [500, 16_000, 2_000_000]
-    assert (in_words_ms(5_400_000), in_words_mb(16_000)) == ("1.5 h", "16 GB")
+    assert (format_duration(5_400_000), format_mb(16_000)) == ("1.5 h", "16 GB")
     for text in ("", "5", "5 weeks", "-5 h", "GB"):
         with pytest.raises(AmountError):
             duration_ms(text)
@@ -92,7 +92,7 @@ def test_pieces_of_a_table_keep_text_that_looks_like_a_formula(tmp_path):
 
     _, inputs = prepared(tmp_path, 'files = ["posts.csv"]\nsplit = "rows:10"\n')
 
-    piece = Shelf(tmp_path / "tasks").input(inputs.files["posts-00000.csv"]).read_text()
+    piece = TaskStore(tmp_path / "tasks").input(inputs.files["posts-00000.csv"]).read_text()
     assert piece.splitlines()[1].replace('"', "") == "@user,1"
 
 

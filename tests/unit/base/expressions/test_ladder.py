@@ -4,20 +4,31 @@ from collections.abc import Mapping
 
 import pytest
 
-from node.base.expressions import Fell, Hit, Ladder, Language, Missed, Number, Text, Texts, Truth, Value
+from node.base.expressions import (
+    ConditionList,
+    EvaluationFailed,
+    Hit,
+    Language,
+    Missed,
+    Number,
+    Text,
+    Texts,
+    Truth,
+    Value,
+)
 
 LANGUAGE = Language({"who": Text(10), "n": Number(), "items": Texts(3, 5), "on": Truth()})
 VALUES: Mapping[str, Value] = {"who": "ada", "n": 7, "items": ("a", "b"), "on": True}
 
 
-def climb(*texts: str, values: Mapping[str, Value] = VALUES) -> Hit | Missed | Fell:
-    return Ladder(LANGUAGE, [LANGUAGE.compile(text) for text in texts]).climb(values)
+def first_match(*texts: str, values: Mapping[str, Value] = VALUES) -> Hit | Missed | EvaluationFailed:
+    return ConditionList(LANGUAGE, [LANGUAGE.compile(text) for text in texts]).first_match(values)
 
 
 def test_the_first_true_one_decides() -> None:
-    assert climb("n > 8", 'who == "ada"', "true") == Hit(1)
-    assert climb("n > 8", "!on") == Missed()
-    assert climb() == Missed()
+    assert first_match("n > 8", 'who == "ada"', "true") == Hit(1)
+    assert first_match("n > 8", "!on") == Missed()
+    assert first_match() == Missed()
 
 
 @pytest.mark.parametrize("index", [0, 1, 15, 16, 17, 31, 32, 49])
@@ -25,7 +36,7 @@ def test_any_of_many(index: int) -> None:
     texts = [f"n == {1000 + number}" for number in range(50)]
     texts[index] = "n == 7 // a comment ends with its line"
 
-    assert climb(*texts) == Hit(index)
+    assert first_match(*texts) == Hit(index)
 
 
 @pytest.mark.parametrize(
@@ -37,14 +48,14 @@ def test_an_error_ends_the_search(text: str, index: int) -> None:
     texts = ["n == 1"] * 21
     texts[index] = text
 
-    assert climb(*texts, "true") == Fell(index)
+    assert first_match(*texts, "true") == EvaluationFailed(index)
 
 
 def test_what_is_not_there_ends_the_search() -> None:
     without = {name: value for name, value in VALUES.items() if name != "items"}
 
-    assert climb("on && 'a' in items", "true", values=without) == Fell(0)
-    assert climb("on || 'a' in items", "true", values=without) == Hit(0)
+    assert first_match("on && 'a' in items", "true", values=without) == EvaluationFailed(0)
+    assert first_match("on || 'a' in items", "true", values=without) == Hit(0)
 
 
 @pytest.mark.parametrize(
@@ -61,11 +72,11 @@ def test_what_is_not_there_ends_the_search() -> None:
     ],
 )
 def test_a_value_that_is_too_large_or_of_another_kind_decides_nothing(values: Mapping[str, Value]) -> None:
-    assert climb('who == "x" || n == 1 || on || "a" in items', "true", values=values) == Fell(0)
+    assert first_match('who == "x" || n == 1 || on || "a" in items', "true", values=values) == EvaluationFailed(0)
 
 
 def test_conditions_nested_as_deep_as_can_be_decide_in_a_row_too() -> None:
     # Together they would go beyond the library's bound; one after the other they do not.
     deep = "(" * 25 + "n == 8" + ")" * 25
 
-    assert climb(*[deep] * 20, "n == 7") == Hit(20)
+    assert first_match(*[deep] * 20, "n == 7") == Hit(20)

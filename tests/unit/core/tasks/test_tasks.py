@@ -5,7 +5,7 @@ from node.base.types import Digest, OrgId
 from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, RunRange, Submission, Worker, pools
 from node.core.tasks.lender import IDLE_MS
 from node.ledger.contracts.resources import RESOURCES, Amount, Apply, Offer
-from node.ledger.contracts.tasks import TASKS, Judge, Judgement, Propose, RangeId, Report, Stop, Take
+from node.ledger.contracts.tasks import TASKS, Judge, Propose, RangeId, Report, Stop, Take, Verdict
 from node.testing.contract_bench import ContractBench
 from tests.tools.lending import plan_over_bound
 
@@ -91,11 +91,11 @@ def test_an_owner_checks_one_result_of_a_member_before_it_accepts_any():
     (first,) = owner.look(made.state, own, time_ms=made.time_ms)
     assert isinstance(first, Collect)
     assert first.is_checked
-    owner.judged(first.due, Judgement(0, BOB, 5, ""))
+    owner.judged(first.due, Verdict(0, BOB, 5, ""))
     judge, second = owner.look(made.state, own, time_ms=made.time_ms)
 
     assert isinstance(judge, Submission)
-    assert judge.payload.judgements == (Judgement(0, BOB, 5, ""),)
+    assert judge.payload.judgements == (Verdict(0, BOB, 5, ""),)
     assert isinstance(second, Collect)
 
 
@@ -144,7 +144,7 @@ def test_a_task_whose_price_would_overflow_an_account_is_declined():
     costly, _ = made.call("ada", "propose", Propose("t", RESULT, RESULT, 1, (), "", Amount(1 << 40), HOUR_MS, HOUR_MS))
     made.call("cid", "take", Take((), (costly,), 1))
     made.call("cid", "take", Take((Report(costly, 0, RESULT),), (), 0))
-    made.call("ada", "judge", Judge(costly, (Judgement(0, CID, (1 << 23) - 1, ""),)))
+    made.call("ada", "judge", Judge(costly, (Verdict(0, CID, (1 << 23) - 1, ""),)))
     rest, _ = made.call("ada", "propose", Propose("t", RESULT, RESULT, 1, (), "", Amount(18_325_193), HOUR_MS, HOUR_MS))
     made.call("cid", "take", Take((), (rest,), 1))
     id_, _ = made.call("ada", "propose", Propose("t", RESULT, RESULT, 9, (), "", Amount(1, 1), HOUR_MS, HOUR_MS))

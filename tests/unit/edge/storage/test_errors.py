@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.edge.storage.errors import StoreError, StoreForeign, cannot_write, database_trouble
+from node.edge.storage.errors import StoreError, StoreForeign, cannot_write, database_error
 
 PATH = Path("ledger.sqlite")
 
@@ -33,7 +33,7 @@ def test_a_full_disk_is_told_from_a_broken_one(number, advice):
 def test_sqlites_trouble_is_named_by_its_cause(code, kind, advice):
     error = sqlite3.OperationalError("words of SQLite")
     error.sqlite_errorcode = code
-    told = database_trouble(PATH, error)
+    told = database_error(PATH, error)
 
     assert type(told) is kind
     assert advice in str(told)

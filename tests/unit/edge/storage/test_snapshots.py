@@ -101,7 +101,7 @@ async def test_names_that_one_member_chose_to_fall_into_one_part_keep_nobody_fro
     values = {key: value for key, value in genesis_writes(founding.genesis).state if value is not None}
     values |= {b"%d" % number: bytes(3 << 19) for number in CROWDED}
     tree = updated(MemoryState(), values.items())
-    writes = Writes(tuple(sorted(values.items())), tree.pages, tree.crown)
+    writes = Writes(tuple(sorted(values.items())), tree.pages, tree.top_levels)
     store = await SqliteStore.open(tmp_path / "ledger.sqlite", founding.chain, writes)
     reader = SqliteReader(tmp_path / "ledger.sqlite")
     parts, chunks = zip(*state_chunks(tmp_path / "scratch", reader), strict=True)

@@ -107,7 +107,7 @@ async def test_the_state_is_the_one_in_memory(written: tuple[SqliteStore, Memory
 async def test_the_crown_is_found_again_from_the_pages(written: tuple[SqliteStore, MemoryChain]) -> None:
     store, chain = written
     reader = SqliteReader(store._path)
-    assert reader.crown is not store.state.crown
+    assert reader.top_levels is not store.state.top_levels
     assert state_root(reader) == state_root(store.state) == state_root(chain.state)
     reader.close()
 

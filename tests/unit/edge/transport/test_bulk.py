@@ -20,7 +20,7 @@ A, B = OrgId("a"), OrgId("b")
 MIB = 1 << 20
 
 
-class Shelf:
+class TaskStore:
     """Serves `count` chunks of 1 MiB by number, and tells how far it came."""
 
     def __init__(self) -> None:
@@ -86,7 +86,7 @@ async def take_all(fetch, first: asyncio.Event) -> None:
 
 @pytest.fixture
 def shelf():
-    return Shelf()
+    return TaskStore()
 
 
 @pytest.mark.parametrize(("asker", "answerer"), [(0, 1), (1, 0)])

@@ -12,7 +12,7 @@ from node.base.ports import LinkError
 from node.base.types import OrgId
 from node.edge.storage.identity import make_tls_secret
 from node.edge.transport import JoinRefused, JoinServer, TlsKey, certificate_at, introduction, show_card
-from node.edge.transport.allowance import Allowance, Rate, beyond_share
+from node.edge.transport.allowance import Allowance, Rate, select_evictions
 from node.edge.transport.credentials import channel_options, to_pem
 from node.edge.transport.join import CARD_BYTES_MAX, EACH
 from node.edge.transport.limits import CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_MS, STRANGERS_PER_NETWORK_MAX
@@ -197,7 +197,7 @@ def test_whoever_has_the_most_loses_the_oldest_first():
     items = ["a1", "b1", "a2", "a3", "c1", "a4"]
 
     def lost(each_max, all_max):
-        return sorted(beyond_share(items, lambda item: item[0], each_max=each_max, all_max=all_max))
+        return sorted(select_evictions(items, lambda item: item[0], each_max=each_max, all_max=all_max))
 
     assert lost(4, 6) == []
     assert lost(4, 4) == ["a1", "a2"]

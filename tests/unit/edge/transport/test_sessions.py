@@ -11,7 +11,7 @@ from node.base.ports import LinkError
 from node.base.types import OrgId
 from node.edge.transport.bulk import BulkSession
 from node.edge.transport.control import ControlSession
-from node.edge.transport.errors import PeerBroke, PeerTooSlow
+from node.edge.transport.errors import PeerTooSlow, ProtocolViolation
 from node.edge.transport.lane import Lane
 from node.edge.transport.limits import (
     CHEAP_FRAMES_AT_ONCE,
@@ -149,7 +149,7 @@ async def test_what_the_bulk_protocol_does_not_allow_ends_the_session(frames):
     wire, serve = Wire(), Endless()
     wire.play(*frames)
 
-    assert isinstance(await end_of(bulk(wire, serve)), PeerBroke)
+    assert isinstance(await end_of(bulk(wire, serve)), ProtocolViolation)
     assert serve.running == 0
 
 
@@ -171,7 +171,7 @@ async def test_an_answer_beyond_its_bounds_ends_the_session_and_the_fetch(pieces
     await wire.sent("request")
     wire.play(*pieces)
 
-    assert isinstance(await running, PeerBroke)
+    assert isinstance(await running, ProtocolViolation)
     with pytest.raises(LinkError, match="b disconnected"):
         await rest_of(first, fetch)
 
@@ -242,7 +242,7 @@ async def test_requests_without_end_that_are_taken_back_at_once_end_the_session(
         wire.play(Frame(request=Request(number=number, body=b"")), Frame(cancel=Cancel(number=number)))
     wire.play(None)
 
-    assert isinstance(await end_of(bulk(wire)), PeerBroke)
+    assert isinstance(await end_of(bulk(wire)), ProtocolViolation)
 
 
 async def test_credits_of_nothing_without_end_end_the_session():
@@ -250,7 +250,7 @@ async def test_credits_of_nothing_without_end_end_the_session():
     wire.play(Frame(request=Request(number=1, body=b"")))
     wire.play(*[Frame(credit=Credit(number=1, bytes=0))] * (2 * CHEAP_FRAMES_AT_ONCE), None)
 
-    assert isinstance(await end_of(bulk(wire)), PeerBroke)
+    assert isinstance(await end_of(bulk(wire)), ProtocolViolation)
 
 
 @pytest.mark.parametrize("late", [Piece(1, b"x"), Piece(1, b"", last=True), Frame(refusal=RefusalFrame(number=1))])
@@ -259,7 +259,7 @@ async def test_frames_without_end_of_a_fetch_that_was_left_end_the_session(late)
     await fetch.aclose()
     wire.play(*[late] * (2 * CHEAP_FRAMES_AT_ONCE), None)
 
-    assert isinstance(await running, PeerBroke)
+    assert isinstance(await running, ProtocolViolation)
 
 
 async def test_a_refusal_of_any_text_is_one_line():
@@ -323,7 +323,7 @@ async def test_a_frame_of_too_much_or_nothing_ends_the_session(frame):
     )
     wire.play(frame)
 
-    assert isinstance(await end_of(session), PeerBroke)
+    assert isinstance(await end_of(session), ProtocolViolation)
     assert heard == []
 
 
@@ -334,7 +334,7 @@ async def test_a_frame_of_far_too_many_messages_takes_no_memory_for_each():
 
     tracemalloc.start()
     try:
-        assert isinstance(await end_of(session), PeerBroke)
+        assert isinstance(await end_of(session), ProtocolViolation)
         assert tracemalloc.get_traced_memory()[1] < 1 << 20
     finally:
         tracemalloc.stop()

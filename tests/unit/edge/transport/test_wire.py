@@ -6,7 +6,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from node._proto.link_pb2 import Chunk, Frame, Hello
-from node.edge.transport.errors import PeerBroke
+from node.edge.transport.errors import ProtocolViolation
 from node.edge.transport.wire import Piece, decode_frame, encode_frame, ending
 
 NUMBERS = st.integers(0, 2**64 - 1)
@@ -49,7 +49,7 @@ def test_any_bytes_mean_what_they_mean_to_protobuf(raw):
     try:
         expected = Frame.FromString(raw)
     except DecodeError:
-        with pytest.raises(PeerBroke):
+        with pytest.raises(ProtocolViolation):
             decode_frame(raw)
         return
 

@@ -194,8 +194,8 @@ def test_a_chunk_from_elsewhere_is_stored_where_its_digest_says_so_and_nothing_e
 ) -> None:
     place, sealed = ChunkPlace(str(tmp_path / "chunks") if is_local else PLACE), os.urandom(size)
     digest, other = Digest(named(sealed).digest()), Digest(named(b"another").digest())
-    assert place.put_if_true(digest, memoryview(sealed))
-    assert not place.put_if_true(other, memoryview(sealed))
+    assert place.put_if_valid(digest, memoryview(sealed))
+    assert not place.put_if_valid(other, memoryview(sealed))
     assert place.missing([digest, other], size) == [1]
     assert place.get(digest, size) == sealed
     if is_local:

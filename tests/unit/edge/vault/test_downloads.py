@@ -7,41 +7,41 @@ import pytest
 
 from node.base.types import Digest
 from node.edge.storage import write_atomically
-from node.edge.vault import Arrival, Arrivals, Copies, Copy, Envelopes, VaultError
+from node.edge.vault import Copies, Copy, Download, Downloads, Envelopes, VaultError
 from node.edge.vault.downloads import ARRIVALS_MAX, ENVELOPES_MAX
 
 WRITE = partial(write_atomically, mode=0o600)
 
 
 def arrival(number, **given):
-    return Arrival(Digest(number.to_bytes(2, "big") * 16), Digest(b"\x02" * 32), "bob/rows", number, "", **given)
+    return Download(Digest(number.to_bytes(2, "big") * 16), Digest(b"\x02" * 32), "bob/rows", number, "", **given)
 
 
 def test_arrivals_are_those_that_the_disk_has(tmp_path):
-    arrivals = Arrivals(tmp_path, WRITE)
+    arrivals = Downloads(tmp_path, WRITE)
     for number in (3, 1, 2):
         arrivals.keep(arrival(number))
     arrivals.keep(arrival(2, stopped="revoked"))
     arrivals.forget(arrival(3).fetch)
 
     assert arrivals.all() == [arrival(1), arrival(2, stopped="revoked")]
-    assert Arrivals(tmp_path, WRITE).all() == arrivals.all()
+    assert Downloads(tmp_path, WRITE).all() == arrivals.all()
 
 
 def test_an_arrival_that_cannot_be_read_is_left_out(tmp_path):
-    arrivals = Arrivals(tmp_path, WRITE)
+    arrivals = Downloads(tmp_path, WRITE)
     arrivals.keep(arrival(1))
     arrivals.keep(arrival(2))
     next(tmp_path.rglob(f"{arrival(1).fetch.hex()}.arrival")).write_bytes(b"torn")
 
-    assert Arrivals(tmp_path, WRITE).all() == [arrival(2)]
+    assert Downloads(tmp_path, WRITE).all() == [arrival(2)]
 
 
 def test_what_the_disk_refuses_is_on_no_list(tmp_path):
     def refuse(path, content):
         raise OSError("full")
 
-    arrivals, copies = Arrivals(tmp_path, refuse), Copies(tmp_path, refuse)
+    arrivals, copies = Downloads(tmp_path, refuse), Copies(tmp_path, refuse)
     with pytest.raises(OSError, match="full"):
         arrivals.keep(arrival(1))
     with pytest.raises(OSError, match="full"):
@@ -52,7 +52,7 @@ def test_what_the_disk_refuses_is_on_no_list(tmp_path):
 
 
 def test_a_new_one_takes_the_place_of_the_oldest_that_was_stopped_and_left_nothing(tmp_path):
-    arrivals = Arrivals(tmp_path, WRITE)
+    arrivals = Downloads(tmp_path, WRITE)
     for number in range(ARRIVALS_MAX):
         arrivals.keep(arrival(number, stopped="revoked"))
     # Its chunks are still to be deleted.
@@ -60,12 +60,12 @@ def test_a_new_one_takes_the_place_of_the_oldest_that_was_stopped_and_left_nothi
 
     arrivals.keep(arrival(ARRIVALS_MAX))
 
-    kept = [found.version for found in Arrivals(tmp_path, WRITE).all()]
+    kept = [found.version for found in Downloads(tmp_path, WRITE).all()]
     assert sorted(kept) == [0, *range(2, ARRIVALS_MAX + 1)]
 
 
 def test_too_many_are_refused_and_one_may_still_change(tmp_path):
-    arrivals = Arrivals(tmp_path, lambda path, content: None)
+    arrivals = Downloads(tmp_path, lambda path, content: None)
     for number in range(ARRIVALS_MAX):
         arrivals.keep(arrival(number))
     arrivals.keep(arrival(7, envelope=b"key"))

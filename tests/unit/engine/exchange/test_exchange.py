@@ -12,7 +12,7 @@ from node.base.codec import encode
 from node.base.ports import BulkRefused
 from node.base.types import Digest, OrgId
 from node.core.transfer import ChunkSource
-from node.engine.exchange import PIECE_BYTES, File, Liars, Search
+from node.engine.exchange import PIECE_BYTES, CorruptSources, File, Search
 from node.engine.exchange.requests import ask_for
 from tests.tools.links import Archive, Links, PartsRequest, Text
 
@@ -118,7 +118,7 @@ async def test_a_search_ends_when_everybody_lied():
     for org in ("bob", "cid"):
         links[org].serve(Archive([b"lie"]).served())
 
-    with pytest.raises(Liars, match="another text"):
+    with pytest.raises(CorruptSources, match="another text"):
         await links["ada"].fetcher.fetch(Search(Text(b"one"), lambda: [BOB, CID]))
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from node.base.types import Digest, OrgId
 from node.edge.vault import ChunkPlace
-from node.engine.exchange import File, Liars, Search
+from node.engine.exchange import CorruptSources, File, Search
 from node.engine.transfer.requests import Keeping
 from node.engine.transfer.target import Goal
 from tests.tools.links import Archive, Links, PartsRequest
@@ -51,7 +51,7 @@ async def test_a_finished_fetch_frees_its_piece(way):
     if way == "relayed":
         links.cut.add(("ada", "bob"))
 
-    with suppress(Liars):
+    with suppress(CorruptSources):
         await links["ada"].fetcher.fetch(Search(piece, lambda: [BOB]))
     reference = weakref.ref(piece)
     del piece

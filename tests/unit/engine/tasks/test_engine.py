@@ -16,13 +16,13 @@ from node.base.types import Digest, OrgId
 from node.base.work import ItemResult, Resources, WorkError
 from node.edge.compute.local import LocalEngine
 from node.edge.telemetry import SystemClock
-from node.engine.tasks import Inputs, Leaving, Parts, Shelf, TaskEngine
+from node.engine.tasks import Inputs, Leaving, TaskDependencies, TaskEngine, TaskStore
 from node.engine.tasks.requests import TaskInput
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.resources import RESOURCES, Amount, Offer
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
-from node.ledger.contracts.tasks import TASKS, Judge, Judgement, Propose, RangeId, Report, Source, Stop, Take
+from node.ledger.contracts.tasks import TASKS, Judge, Propose, RangeId, Report, Source, Stop, Take, Verdict
 from node.ledger.system import HEAD_KEY, Head
 from node.testing.contract_bench import ContractBench
 from tests.tools.links import LinkedMember, Links
@@ -75,8 +75,8 @@ class TaskMembers:
         """Implements `Clock` with the bench's time."""
         return SystemClock().now()._replace(wall_ms=self.bench.time_ms)
 
-    def shelf(self, org):
-        return Shelf(self.folder / org)
+    def task_store(self, org):
+        return TaskStore(self.folder / org)
 
     def call(self, org, method, payload, contract=TASKS):
         """Execute a call in a block of its own. Returns the transaction's id."""
@@ -88,15 +88,15 @@ class TaskMembers:
 
     def propose(self, items, source="", files=None, org="ada", sources=(), run_at_most_ms=HOUR_MS):
         """Propose a task with these files, given as bytes by name."""
-        shelf = self.shelf(org)
-        kept = {name: shelf.keep_input(content) for name, content in (files or {}).items()}
+        task_store = self.task_store(org)
+        kept = {name: task_store.keep_input(content) for name, content in (files or {}).items()}
         inputs = Inputs(name="p", source=source, files=kept, items=None if isinstance(items, int) else items)
-        digests = inputs.program.digest, shelf.keep_input(inputs.model_dump_json().encode())
+        digests = inputs.program.digest, task_store.keep_input(inputs.model_dump_json().encode())
         count = items if isinstance(items, int) else len(items)
         program, document = (Digest(bytes.fromhex(one)) for one in digests)
         terms = Propose("t", program, document, count, sources, "", NEEDS, HOUR_MS, run_at_most_ms)
         id_ = self.call(org, "propose", terms)
-        shelf.begin(id_)
+        task_store.begin(id_)
         return id_
 
     def start(self, org, work=None, why_not=lambda _id, _task: None):
@@ -117,7 +117,7 @@ class TaskMembers:
         member = self.links.members[org] = LinkedMember(self.links, OrgId(org), SystemClock())
         log = self.logs.setdefault(org, []).append
         engine = self.engines[org] = TaskEngine(
-            Parts(
+            TaskDependencies(
                 *(OrgId(org), self.bench.state, self, member.fetcher, self._work[-1], self.folder / org, submit),
                 *(why_not, None, Leaving(1 << 20, False), log),
             )
@@ -153,7 +153,7 @@ class TaskMembers:
         return value
 
     async def result(self, id_, org="ada"):
-        return await self.until(lambda: self.shelf(org).end(id_))
+        return await self.until(lambda: self.task_store(org).end(id_))
 
 
 @pytest.fixture
@@ -193,15 +193,15 @@ async def test_a_lender_fails_a_range_outside_the_task_also_after_a_restart(memb
     members.call("cid", "take", Take((), (id_,), 1))
     members.call("cid", "take", Take((Report(id_, 0, SOME),), (id_,), 1))
     members.call("cid", "take", Take((Report(id_, 1, SOME),), (), 0))
-    members.call("ada", "judge", Judge(id_, (Judgement(0, OrgId("cid"), 1, ""),)))
-    members.call("ada", "judge", Judge(id_, (Judgement(1, OrgId("cid"), 0, "wrong", ((start, 1),)),)))
+    members.call("ada", "judge", Judge(id_, (Verdict(0, OrgId("cid"), 1, ""),)))
+    members.call("ada", "judge", Judge(id_, (Verdict(1, OrgId("cid"), 0, "wrong", ((start, 1),)),)))
     members.call("bob", "take", Take((), (id_,), 1))
     place = RangeId(id_, start)
     assert list(tasks.held(members.bench.view, "bob")) == [place]
 
     members.start("bob")
     await members.until(lambda: tasks.item_range(members.bench.view, place).runs[0].result)
-    assert f"The task has no items {start}" in members.shelf("bob").run_result(place).read_text()
+    assert f"The task has no items {start}" in members.task_store("bob").run_result(place).read_text()
     await members.stop("bob")
     start_owner_and_lender(members)
 
@@ -257,7 +257,7 @@ async def test_a_bug_in_deciding_about_one_task_declines_it(members):
 
 async def test_damaged_results_fail_the_task_and_a_full_disk_ends_the_engine(members):
     id_ = members.propose(1)
-    (members.shelf("ada").results(id_) / "0000007").write_text("damaged")
+    (members.task_store("ada").results(id_) / "0000007").write_text("damaged")
     owner = Echo()
     members.start("ada", owner)
     assert "could not be combined" in (await members.result(id_))["error"]
@@ -303,9 +303,11 @@ async def test_nobody_is_blamed_for_a_result_that_the_owner_cannot_reproduce(mem
     start_owner_and_lender(members, processes)
     id_ = members.propose(2, source)
 
-    await members.until(lambda: members.shelf("ada").end(id_) or tasks.runner(members.bench.view, id_, "bob").refused)
+    await members.until(
+        lambda: members.task_store("ada").end(id_) or tasks.runner(members.bench.view, id_, "bob").refused
+    )
 
-    end = members.shelf("ada").end(id_)
+    end = members.task_store("ada").end(id_)
     assert (end["error"], end["runners"], end["unreproducible"]) == (None, {"bob": 2}, True)
 
 
@@ -358,7 +360,9 @@ async def test_a_lender_deletes_the_inputs_when_the_task_is_over(members, ending
         members.bench.time_ms += 2 * HOUR_MS
     seen.set()
 
-    await members.until(lambda: not has_marker(members, "bob") and not members.shelf("bob").received(id_, "").exists())
+    await members.until(
+        lambda: not has_marker(members, "bob") and not members.task_store("bob").received(id_, "").exists()
+    )
     assert tasks.is_active(members.bench.view, id_) == ending.startswith("overdue")
 
 
@@ -375,7 +379,7 @@ async def test_files_go_only_to_members_that_run_items(members):
     grant = members.call("bob", "authorize", Authorize("bob/rows", OrgId("ada")), SHARING)
     plain = members.propose(9, files={"rows.csv": MARKER})
     on_data = members.propose(1, files={"rows.csv": MARKER}, sources=(Source("bob/rows", grant),))
-    file = members.shelf("ada").keep_input(MARKER)
+    file = members.task_store("ada").keep_input(MARKER)
     document = tasks.task(members.bench.view, on_data).terms.inputs.hex()
 
     for id_ in (plain, on_data):
@@ -388,12 +392,12 @@ async def test_files_go_only_to_members_that_run_items(members):
 
 
 async def test_a_task_cannot_read_a_lenders_file_by_naming_its_digest(members):
-    secret = members.shelf("bob").keep_input(MARKER)
+    secret = members.task_store("bob").keep_input(MARKER)
     inputs = Inputs(name="p", source="", files={"stolen": secret})
     digests = map(
-        bytes.fromhex, (inputs.program.digest, members.shelf("ada").keep_input(inputs.model_dump_json().encode()))
+        bytes.fromhex, (inputs.program.digest, members.task_store("ada").keep_input(inputs.model_dump_json().encode()))
     )
-    members.shelf("ada").input(secret).write_bytes(b"ada does not have it")
+    members.task_store("ada").input(secret).write_bytes(b"ada does not have it")
     lender = Echo()
     lender.value_of, members.takers = lambda work, item: work.files["stolen"].read_text(), {"bob"}
     members.start("ada", Echo(cores=0))
@@ -429,7 +433,7 @@ async def test_nothing_stays_in_memory_of_tasks_that_have_ended(members):
         await members.result(members.propose([number, number], files={"f": b"%d" % number}))
         # One that bob declines, and whose document he never gets.
         declined = members.propose([number] * 3)
-        members.shelf("ada").input(tasks.task(members.bench.view, declined).terms.inputs.hex()).unlink()
+        members.task_store("ada").input(tasks.task(members.bench.view, declined).terms.inputs.hex()).unlink()
         await members.until(lambda: tasks.runner(members.bench.view, declined, "bob").declined)
         members.call("ada", "stop", Stop(declined, ""))
         await members.result(declined)
@@ -444,4 +448,4 @@ async def test_nothing_stays_in_memory_of_tasks_that_have_ended(members):
 
     # Locks and counters by member remain.
     await members.until(lambda: held() <= empty + 5)
-    assert members.shelf("bob").stored_tasks() == set()
+    assert members.task_store("bob").stored_tasks() == set()

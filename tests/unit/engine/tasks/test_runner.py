@@ -12,7 +12,7 @@ from node.edge.compute.local import LocalEngine
 from node.engine.tasks.documents import Inputs
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.runner import Leaving, Place, RangeRunner
-from node.engine.tasks.store import Shelf
+from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, RangeId, Source, Task
 
@@ -24,7 +24,7 @@ class Hospital:
     """The member bob, with one data set."""
 
     def __init__(self, folder):
-        self.shelf, self.log, self._rows = Shelf(folder), [], folder / "rows.csv"
+        self.task_store, self.log, self._rows = TaskStore(folder), [], folder / "rows.csv"
         self._rows.write_text("Ann Smith\n" * 100)
 
     def opened(self, key, data):
@@ -33,17 +33,19 @@ class Hospital:
     async def run(self, body, bytes_max=1 << 20, pool=MACHINE):
         """Run ada's program, and return the result that she can fetch."""
         inputs = Inputs(name="p", source=f"import random, shutil\ndef run(item, data, config):\n    {body}")
-        digests = map(bytes.fromhex, (inputs.program.digest, self.shelf.keep_input(inputs.model_dump_json().encode())))
+        digests = map(
+            bytes.fromhex, (inputs.program.digest, self.task_store.keep_input(inputs.model_dump_json().encode()))
+        )
         task = Task(OrgId("ada"), Propose("p", *digests, 1, (Source("bob/rows", None),), "", MACHINE, 1, 60_000), 0)
-        self.shelf.keep_received(RANGE.task, task.terms.inputs.hex(), inputs.model_dump_json().encode())
+        self.task_store.keep_received(RANGE.task, task.terms.inputs.hex(), inputs.model_dump_json().encode())
         engine = LocalEngine(Resources(), confines=lambda _program: False)
-        store = InputStore(BOB, self.shelf, None, lambda _id: task)
-        runner = RangeRunner(BOB, engine, store, self.shelf, self, Leaving(bytes_max, False), self.log.append)
+        store = InputStore(BOB, self.task_store, None, lambda _id: task)
+        runner = RangeRunner(BOB, engine, store, self.task_store, self, Leaving(bytes_max, False), self.log.append)
         try:
             await runner.run(RANGE, 1, task, Place("own", pool), lambda _ms: None)
         finally:
             await engine.close()
-        return self.shelf.run_result(RANGE).read_text()
+        return self.task_store.run_result(RANGE).read_text()
 
 
 @pytest.fixture
@@ -61,17 +63,17 @@ async def test_an_error_that_quotes_a_row_stays_with_the_data(hospital):
 
 async def test_files_beyond_the_limit_cannot_be_fetched(hospital):
     assert "500 may leave bob" in await hospital.run(COPY, bytes_max=500)
-    assert not hospital.shelf.run_file(RANGE, 0, "rows.csv").exists()
+    assert not hospital.task_store.run_file(RANGE, 0, "rows.csv").exists()
 
 
 async def test_the_operator_sees_files_and_withholds_them_with_the_result(hospital):
-    shelf, file = hospital.shelf, hospital.shelf.run_file(RANGE, 0, "rows.csv")
-    shelf.keep_run(RANGE, (await hospital.run(COPY)).encode(), is_held=True)
-    (shown,) = shelf.to_review(RANGE)
+    task_store, file = hospital.task_store, hospital.task_store.run_file(RANGE, 0, "rows.csv")
+    task_store.keep_run(RANGE, (await hospital.run(COPY)).encode(), is_held=True)
+    (shown,) = task_store.to_review(RANGE)
     assert list(map(Path, shown["files"])) == [file]
     assert file.exists()
 
-    shelf.withhold(RANGE)
+    task_store.withhold(RANGE)
 
     assert not file.exists()
 

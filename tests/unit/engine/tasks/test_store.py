@@ -6,85 +6,85 @@ import os
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId
 from node.engine.tasks.documents import Outcome, Results, read_results
-from node.engine.tasks.store import SWEPT_AFTER_S, Shelf
+from node.engine.tasks.store import SWEPT_AFTER_S, TaskStore
 from node.ledger.contracts.tasks import RangeId
 
 TASK = Digest(digest("task"))
 VALUE = Results(items=[Outcome(seconds=1, value=5)])
 
 
-def keep(shelf, start, org, *files):
+def keep(task_store, start, org, *files):
     """Keep a range of one item, which wrote these files."""
-    stage = shelf.new_stage()
+    stage = task_store.new_stage()
     for name in files:
-        shelf.stage_file(stage, start, name, org.encode())
-    shelf.stage_results(stage, OrgId(org), read_results(VALUE.model_dump_json().encode(), 1))
-    shelf.keep_results(RangeId(TASK, start), 1, stage)
+        task_store.stage_file(stage, start, name, org.encode())
+    task_store.stage_results(stage, OrgId(org), read_results(VALUE.model_dump_json().encode(), 1))
+    task_store.keep_results(RangeId(TASK, start), 1, stage)
 
 
-def files_of(shelf):
-    return {f"{path.parent.name}/{path.name}": path.read_text() for path in shelf.results(TASK).glob("files/*/*")}
+def files_of(task_store):
+    return {f"{path.parent.name}/{path.name}": path.read_text() for path in task_store.results(TASK).glob("files/*/*")}
 
 
 def test_what_ended_tasks_left_is_deleted_after_a_while(tmp_path):
-    shelf = Shelf(tmp_path)
-    old, needed, new = (shelf.keep_input(name) for name in (b"old", b"needed", b"new"))
+    task_store = TaskStore(tmp_path)
+    old, needed, new = (task_store.keep_input(name) for name in (b"old", b"needed", b"new"))
     for place in (RangeId(TASK, 0), RangeId(TASK, 1)):
-        shelf.keep_run(place, b"result", is_held=False)
-    for path in [*tmp_path.glob("runs/*"), shelf.input(old), shelf.input(needed)]:
+        task_store.keep_run(place, b"result", is_held=False)
+    for path in [*tmp_path.glob("runs/*"), task_store.input(old), task_store.input(needed)]:
         os.utime(path, (0, path.stat().st_mtime - 2 * SWEPT_AFTER_S))
 
-    shelf.sweep({needed}, {RangeId(TASK, 1)})
+    task_store.sweep({needed}, {RangeId(TASK, 1)})
 
-    assert [shelf.input(one).exists() for one in (old, needed, new)] == [False, True, True]
-    assert [shelf.run_result(RangeId(TASK, start)).exists() for start in (0, 1)] == [False, True]
+    assert [task_store.input(one).exists() for one in (old, needed, new)] == [False, True, True]
+    assert [task_store.run_result(RangeId(TASK, start)).exists() for start in (0, 1)] == [False, True]
 
 
 def test_what_a_liar_did_is_forgotten_and_the_rest_stays(tmp_path):
-    shelf = Shelf(tmp_path)
+    task_store = TaskStore(tmp_path)
     for start, org in enumerate(("ada", "bob", "bob-2", "bob")):
-        keep(shelf, start, org, "plot")
+        keep(task_store, start, org, "plot")
 
-    assert shelf.forget_results(TASK, OrgId("bob")) == [(1, 1), (3, 1)]
+    assert task_store.forget_results(TASK, OrgId("bob")) == [(1, 1), (3, 1)]
 
-    assert [runner for _, runner, _ in shelf.collected(TASK)] == ["ada", "bob-2"]
-    assert files_of(shelf) == {"0/plot": "ada", "2/plot": "bob-2"}
+    assert [runner for _, runner, _ in task_store.collected(TASK)] == ["ada", "bob-2"]
+    assert files_of(task_store) == {"0/plot": "ada", "2/plot": "bob-2"}
 
 
 def test_a_held_result_leaves_when_it_is_released_and_not_when_it_is_withheld(tmp_path):
-    shelf = Shelf(tmp_path)
+    task_store = TaskStore(tmp_path)
     given, kept = RangeId(TASK, 0), RangeId(TASK, 1)
     for place in (given, kept):
-        shelf.keep_run(place, VALUE.model_dump_json().encode(), is_held=True)
-    assert shelf.waiting() == [given, kept]
+        task_store.keep_run(place, VALUE.model_dump_json().encode(), is_held=True)
+    assert task_store.waiting() == [given, kept]
 
-    shelf.release(given)
-    shelf.withhold(kept)
+    task_store.release(given)
+    task_store.withhold(kept)
 
-    assert shelf.waiting() == []
-    assert b'"value":5' in shelf.run_result(given).read_bytes()
-    assert b"withheld" in shelf.run_result(kept).read_bytes()
+    assert task_store.waiting() == []
+    assert b'"value":5' in task_store.run_result(given).read_bytes()
+    assert b"withheld" in task_store.run_result(kept).read_bytes()
 
 
 def test_a_range_that_two_members_ran_counts_once(tmp_path):
-    shelf = Shelf(tmp_path)
+    task_store = TaskStore(tmp_path)
 
     for org in ("ada", "bob"):
-        keep(shelf, 0, org, f"{org}.txt")
+        keep(task_store, 0, org, f"{org}.txt")
 
-    assert [(start, runner) for start, runner, _ in shelf.collected(TASK)] == [(0, "bob")]
-    assert files_of(shelf) == {"0/bob.txt": "bob"}
+    assert [(start, runner) for start, runner, _ in task_store.collected(TASK)] == [(0, "bob")]
+    assert files_of(task_store) == {"0/bob.txt": "bob"}
 
 
 def test_results_that_an_earlier_release_stored_are_read(tmp_path):
-    shelf = Shelf(tmp_path)
-    shelf.begin(TASK)
+    task_store = TaskStore(tmp_path)
+    task_store.begin(TASK)
     (tmp_path / "results" / ".DS_Store").touch()
     stored = '{"items":[{"seconds":1.0,"value":5,"failure":null,"files":{}}],"runner":"bob"}'
-    (shelf.results(TASK) / "0000003").write_text(stored)
-    assert shelf.unfinished() == {TASK}
+    (task_store.results(TASK) / "0000003").write_text(stored)
+    assert task_store.unfinished() == {TASK}
     end = {"state": "done", "items": {"all": 3, "done": 1}, "failures": [{}], "combining_failed": None}
-    (shelf.results(TASK) / "result.json").write_text(json.dumps(end))
+    (task_store.results(TASK) / "result.json").write_text(json.dumps(end))
 
-    assert list(shelf.collected(TASK)) == [(3, "bob", VALUE.items)]
-    assert shelf.end(TASK)["error"] == "1 of 3 items have no result; 1 of 3 items failed"
+    assert list(task_store.collected(TASK)) == [(3, "bob", VALUE.items)]
+    assert task_store.end(TASK)["error"] == "1 of 3 items have no result; 1 of 3 items failed"

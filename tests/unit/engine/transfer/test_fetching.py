@@ -15,7 +15,7 @@ from node.base.types import OrgId, PublicKey
 from node.base.types.envelopes import Binding, VersionKey, envelope_digest, seal_version_key
 from node.edge.storage import FileSealer, write_atomically
 from node.edge.telemetry import SystemClock
-from node.edge.vault import Arrival, Arrivals, ChunkPlace, Envelopes, Vault, chunk_digest, chunks_root
+from node.edge.vault import ChunkPlace, Download, Downloads, Envelopes, Vault, chunk_digest, chunks_root
 from node.engine.exchange import Fetcher
 from node.engine.transfer.fetching import FetchStatus, Stopped, VersionFetcher
 from node.engine.transfer.keys import Keys
@@ -55,8 +55,8 @@ class Granted:
 
         secret = KEY.private_bytes_raw()
         self.vault = Vault(folder, BOB, (secret,), public, FileSealer(secret), write)
-        clock, arrivals = SystemClock(), Arrivals(folder, WRITE)
-        self.arrival = Arrival(fetch.id, self.asked.id, DATA, 1, "download", encode(envelope))
+        clock, arrivals = SystemClock(), Downloads(folder, WRITE)
+        self.arrival = Download(fetch.id, self.asked.id, DATA, 1, "download", encode(envelope))
         arrivals.keep(self.arrival)
         fetcher = Fetcher(BOB, cast(Transport, cast(Any, Alone())), clock, lambda: (secret,), lambda org, reason: None)
         keys = Keys(BOB, society.state, clock, fetcher, Envelopes(folder, WRITE, received=True))

@@ -16,7 +16,7 @@ from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.core.transfer import RUN_CHUNKS_MAX
 from node.edge.telemetry import SystemClock
 from node.edge.vault import ChunkPlace, chunk_digest, chunks_root
-from node.engine.exchange import Fetcher, Liars
+from node.engine.exchange import CorruptSources, Fetcher
 from node.engine.exchange.requests import Ask, relay_info
 from node.engine.transfer.fetching import ask_digests
 from node.engine.transfer.requests import ChunksRequest, Fetching
@@ -48,11 +48,11 @@ class SlowPlace(ChunkPlace):
         super().__init__(str(folder))
         self.begun, self.let, self.stored = Event(), Event(), 0
 
-    def put_if_true(self, digest: Digest, sealed: bytes | memoryview) -> bool:
+    def put_if_valid(self, digest: Digest, sealed: bytes | memoryview) -> bool:
         if chunk_digest(sealed) == digest:
             self.begun.set()
             assert self.let.wait(10)
-        is_true = super().put_if_true(digest, sealed)
+        is_true = super().put_if_valid(digest, sealed)
         self.stored += is_true
         return is_true
 
@@ -86,7 +86,7 @@ async def test_nothing_is_stored_after_a_transfer_has_ended(tmp_path):
     digests = [chunk_digest(chunk) for chunk in CHUNKS]
     goal = Goal(Fetching(Digest(bytes(32))), digests, place, lambda: [BOB])
 
-    with pytest.raises(Liars, match="all that have it lied"):
+    with pytest.raises(CorruptSources, match="all that have it lied"):
         await pull(goal, LiesLater(place), blamed)
 
     assert (faults, place.stored) == ([BOB], 1)

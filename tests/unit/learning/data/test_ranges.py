@@ -14,7 +14,7 @@ from node.learning.data.ranges import NOTES_MAX, outside_model, outside_recipe, 
 from node.learning.data.table import Rows, transformed
 from node.learning.evaluation.baseline import train_alone
 from node.learning.evaluation.predict import predict
-from node.learning.spec.preprocessing import Preparation, prepare
+from node.learning.spec.preprocessing import Preprocessing, prepare
 from node.learning.spec.recipe import Recipe, canonical_json, parse_recipe
 from node.learning.spec.statistics import Scaling, write_blob
 from node.learning.worker.process import Child
@@ -41,7 +41,7 @@ def rows(declared: Recipe, values: list[float]) -> Rows:
     return Rows(len(values), {"income": transformed(declared.columns[0], np.array(values))}, {}, None, ())
 
 
-def model(declared: Recipe, mean: float, scale: float) -> Preparation:
+def model(declared: Recipe, mean: float, scale: float) -> Preprocessing:
     return prepare(declared, Scaling({"income": (mean, scale)}, {}))
 
 

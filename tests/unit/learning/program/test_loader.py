@@ -16,7 +16,7 @@ from node.learning.program.catalog import shipped
 from node.learning.program.devices import SMALL_VALUES_MAX, prepare_for
 from node.learning.program.loader import ProgramError, build, put_tensors, shared_tensors
 from node.learning.spec.modelfile import open_model, open_start, start_of
-from node.learning.spec.preprocessing import pooled_layers, read_preparation, write_preparation
+from node.learning.spec.preprocessing import pooled_layers, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, RECIPE_BYTES_MAX, THREADS_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import load
@@ -123,7 +123,7 @@ def test_a_file_of_first_parameters_that_lies_about_itself_is_refused():
 def test_the_model_file_carries_the_program(data):
     preparation, _ = open_model(train_alone(recipe(ADAPTED), [data], 1))
 
-    assert read_preparation(preparation).recipe.model.source == ADAPTED
+    assert read_preprocessing(preparation).recipe.model.source == ADAPTED
 
 
 @pytest.mark.parametrize(
@@ -330,10 +330,10 @@ def load_data(path, config):
 
 @pytest.mark.parametrize(("version", "layers"), [(1, ()), (2, (NormLayer(mean=29, variance=33, channels=4),))])
 def test_only_new_jobs_pool_their_batchnorm_statistics(data, version, layers):
-    plan = read_preparation(open_model(train_alone(recipe(ADAPTED), [data], 1))[0])
+    plan = read_preprocessing(open_model(train_alone(recipe(ADAPTED), [data], 1))[0])
     declared = plan.recipe.model_copy(update={"start": plan.recipe.start.model_copy(update={"version": version})})
 
-    preparation = write_preparation(plan.model_copy(update={"recipe": declared}))
+    preparation = write_preprocessing(plan.model_copy(update={"recipe": declared}))
 
     assert pooled_layers(preparation) == layers
     assert (b'"version":2' in preparation) == (version == 2)

@@ -15,7 +15,7 @@ from node.learning.evaluation.predict import predict
 from node.learning.program import instance, snapshot
 from node.learning.program.loader import ProgramError, build, frozen_digests, variables_of
 from node.learning.spec.modelfile import write_model
-from node.learning.spec.preprocessing import write_preparation
+from node.learning.spec.preprocessing import write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import load, predictions
@@ -184,7 +184,7 @@ def evaluated_and_saved(parts, data, **start_fields):
     assert trained != parameters
     evaluated = predictions(plan, trained, features)
     instance.restart_program()
-    return evaluated, predict(write_model(write_preparation(plan), trained), data)
+    return evaluated, predict(write_model(write_preprocessing(plan), trained), data)
 
 
 @pytest.mark.parametrize("case", UNSAVED)

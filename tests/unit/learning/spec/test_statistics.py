@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from node.base.ports import LearnerError
 from node.base.types import OrgId
-from node.learning.spec.preprocessing import prepare, read_preparation, write_preparation
+from node.learning.spec.preprocessing import prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import PARAMETERS_MAX, Recipe, canonical_json, parse_recipe
 from node.learning.spec.statistics import BLOB_BYTES_MAX, Moments, combine, mean_and_scale, moments, write_blob
 
@@ -106,12 +106,12 @@ def test_every_order_of_members_prepares_the_same_bytes():
     blobs = {A: blob([0.1, 0.7] * 9), B: blob([1e9, 3.3] * 7), C: blob([-2.5e-7] * 11)}
 
     made = {
-        write_preparation(prepare(recipe(), combine(recipe(), dict(order))))
+        write_preprocessing(prepare(recipe(), combine(recipe(), dict(order))))
         for order in itertools.permutations(blobs.items())
     }
 
     assert len(made) == 1
-    assert write_preparation(read_preparation(next(iter(made)))) == next(iter(made))
+    assert write_preprocessing(read_preprocessing(next(iter(made)))) == next(iter(made))
 
 
 @pytest.mark.parametrize("mean", [99.656, 184.554, 342.613, 511.162, 828.755])
@@ -192,7 +192,7 @@ def test_the_largest_honest_and_dishonest_statistics_still_prepare():
 
     preparation = prepare(recipe(), combine(recipe(), extremes))
 
-    assert read_preparation(write_preparation(preparation)) == preparation
+    assert read_preprocessing(write_preprocessing(preparation)) == preparation
 
 
 def test_the_smallest_spread_still_prepares():
@@ -211,7 +211,7 @@ def test_no_statistics_at_all_and_a_model_too_large_are_refused():
 
 
 def test_a_preparation_of_any_other_form_is_refused():
-    good = write_preparation(prepare(recipe(), combine(recipe(), {A: blob([1.0, 2.0] * 10)})))
+    good = write_preprocessing(prepare(recipe(), combine(recipe(), {A: blob([1.0, 2.0] * 10)})))
 
     for bad in (
         b"",
@@ -224,4 +224,4 @@ def test_a_preparation_of_any_other_form_is_refused():
     ):
         assert bad != good
         with pytest.raises(LearnerError):
-            read_preparation(bad)
+            read_preprocessing(bad)

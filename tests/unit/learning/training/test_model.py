@@ -24,7 +24,7 @@ from node.learning.data.table import read_rows, read_table
 from node.learning.evaluation.baseline import train_alone
 from node.learning.evaluation.predict import predict, score
 from node.learning.spec.modelfile import open_model, write_model
-from node.learning.spec.preprocessing import Preparation, prepare, read_preparation, write_preparation
+from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import WITHOUT_EFFECT, Scaling, combine
 from node.learning.training.initialization import initial_parameters
@@ -60,7 +60,7 @@ def data(tmp_path: Path) -> Path:
     return path
 
 
-def planned(data: Path, **changes: Any) -> tuple[Preparation, np.ndarray, np.ndarray]:
+def planned(data: Path, **changes: Any) -> tuple[Preprocessing, np.ndarray, np.ndarray]:
     declared = parse_recipe(recipe(**changes))
     rows = read_rows(declared, data, labelled=True)
     plan = prepare(declared, combine(declared, {OrgId("a"): statistics_of(declared, rows)}))
@@ -178,7 +178,7 @@ def update_of(data: Path, rows: list[tuple[int, str, int]], plan: bytes) -> list
     """What a member with these rows adds to a model of zeros: the bias, then the weights."""
     data.write_text("age,sex,ill\n" + "".join(f"{age},{sex},{ill}\n" for age, sex, ill in rows))
     answers: list[tuple[dict[str, Any], list[bytes]]] = []
-    base = bytes(4 * read_preparation(plan).length)
+    base = bytes(4 * read_preprocessing(plan).length)
 
     Child(lambda header, parts: answers.append((header, parts))).serve(
         {"do": "train", "data": str(data), "training_round": 1, "org": "a"}, [plan, base]
@@ -189,7 +189,7 @@ def update_of(data: Path, rows: list[tuple[int, str, int]], plan: bytes) -> list
 
 def test_an_update_does_not_tell_who_of_a_members_rows_is_the_only_one_with_a_label(data):
     training = {"epochs": 1, "batch_rows": None, "positive_weight": 10_000.0}
-    plan = write_preparation(planned(data, training=training)[0])
+    plan = write_preprocessing(planned(data, training=training)[0])
     people = [(20 + row, "fm"[row % 2]) for row in range(30)]
 
     for ill in (people[3], people[28]):
@@ -230,7 +230,7 @@ def test_so_few_rows_that_an_update_would_tell_each_of_them_are_refused(data, il
 
 
 def test_an_update_of_a_few_rows_does_not_tell_the_value_of_one(data):
-    plan = write_preparation(planned(data, training={"epochs": 1, "batch_rows": None})[0])
+    plan = write_preprocessing(planned(data, training={"epochs": 1, "batch_rows": None})[0])
 
     bias, *weights = update_of(data, [(40 + row, "f" if row else "m", 0) for row in range(5)], plan)
 
@@ -274,7 +274,7 @@ def test_a_base_that_does_not_fit_is_refused(data, base):
 
 def test_the_model_file_is_deterministic_and_opens_to_what_went_in(data):
     plan, _, _ = planned(data, model=HIDDEN)
-    preparation, parameters = write_preparation(plan), trained(data, model=HIDDEN)[0]
+    preparation, parameters = write_preprocessing(plan), trained(data, model=HIDDEN)[0]
 
     file = write_model(preparation, parameters)
 
@@ -333,7 +333,7 @@ def hostile_files(preparation: bytes, parameters: bytes) -> dict[str, bytes]:
 
 def test_a_crafted_model_file_is_refused_in_words(data):
     plan, _, _ = planned(data)
-    files = hostile_files(write_preparation(plan), trained(data)[0])
+    files = hostile_files(write_preprocessing(plan), trained(data)[0])
 
     for name, file in files.items():
         with pytest.raises(LearnerError) as refusal:
@@ -345,7 +345,7 @@ def test_a_model_of_the_wrong_length_is_not_written(data):
     plan, _, _ = planned(data)
 
     with pytest.raises(LearnerError, match="its layout needs"):
-        write_model(write_preparation(plan), bytes(4))
+        write_model(write_preprocessing(plan), bytes(4))
 
 
 def test_raw_rows_are_scored_in_order_from_csv_and_parquet_without_label(data, tmp_path):
@@ -375,7 +375,7 @@ def test_a_model_of_thousands_of_features_for_each_row_is_applied_in_pieces(tmp_
     plan = prepare(parse_recipe(recipe(columns=columns)), Scaling({}, names))
     weights = np.zeros(plan.length, "<f4")
     weights[1 + plan.width - 1] = 1
-    file = write_model(write_preparation(plan), weights.tobytes())
+    file = write_model(write_preprocessing(plan), weights.tobytes())
     raw = tmp_path / "raw.csv"
     raw.write_text(",".join(names) + "\n" + "1,2,3,4,5,6\n" * 29_999 + "1,2,3,4,5,\n")
 
@@ -395,7 +395,7 @@ def test_alone_trains_without_a_column_that_this_owner_lacks(data):
     file = train_alone(recipe(training={"epochs": 50}), [data, data], 2)
 
     preparation, _ = open_model(file)
-    assert read_preparation(preparation).numeric["age"].scale == WITHOUT_EFFECT[1]
+    assert read_preprocessing(preparation).numeric["age"].scale == WITHOUT_EFFECT[1]
     assert predict(file, data)[0] < 0.5 < predict(file, data)[1]
 
 

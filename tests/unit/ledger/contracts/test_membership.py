@@ -157,7 +157,7 @@ class Counted(MemoryState):
     def __init__(self, state: MemoryState) -> None:
         super().__init__()
         self.apply(Writes(tuple(state.values.items()), tuple(state.pages.items())))
-        self.crown = state.crown
+        self.top_levels = state.top_levels
         self.bytes_read = 0
 
     def get(self, key: bytes) -> bytes | None:

@@ -9,10 +9,10 @@ from hypothesis.strategies import integers, lists, sampled_from
 from node.base.types import Digest, MemberSet, OrgId, Transaction
 from node.ledger.contracts.membership import (
     Admit,
+    Departure,
     Join,
     Leave,
     Motion,
-    Part,
     Present,
     Rekey,
     Remove,
@@ -22,7 +22,7 @@ from node.ledger.contracts.membership import (
     Suspend,
     motion_id,
     queue,
-    standings,
+    statuses,
 )
 from node.ledger.system import quorums
 from tests.tools.society import Society
@@ -125,10 +125,10 @@ class Membership(RuleBasedStateMachine):
     def check_quorums(self, members: MemberSet, accepted: list[object]) -> None:
         """Nobody is put out of the set but by its own word or a quorum of the set in force."""
         for change in accepted:
-            assert isinstance(change, Join | Part | Rekey)
+            assert isinstance(change, Join | Departure | Rekey)
             about = [names for (subject, _), names in self.said.items() if subject == change.org]
             decided = any(len(names & set(members.orgs)) >= members.quorum for names in about)
-            suspended = isinstance(change, Part) and change.state is State.SUSPENDED
+            suspended = isinstance(change, Departure) and change.state is State.SUSPENDED
             assert decided or (change.org in self.own and not suspended)
 
     @invariant()
@@ -137,7 +137,7 @@ class Membership(RuleBasedStateMachine):
 
     @invariant()
     def standings_say_who_votes(self) -> None:
-        voting = {name for name, standing in standings(self.society.view) if standing.state is State.MEMBER}
+        voting = {name for name, standing in statuses(self.society.view) if standing.state is State.MEMBER}
         assert voting == set(self.society.members.orgs)
 
     @invariant()

@@ -14,10 +14,10 @@ from node.ledger.contracts.training import (
     Approve,
     Commit,
     CommitFrom,
+    EvaluatedCommit,
     Have,
     JobState,
     JobTerms,
-    JudgedCommit,
     Late,
     LeafTerms,
     Leave,
@@ -949,7 +949,7 @@ class JudgedWorld(World):
             if figure is None:
                 self.call(org, "commit", commitment)
             else:
-                self.call(org, "commit-judged", JudgedCommit(commitment, figure))
+                self.call(org, "commit-judged", EvaluatedCommit(commitment, figure))
 
 
 def test_the_result_is_the_best_model_and_not_the_last():
@@ -1022,17 +1022,17 @@ def test_no_job_waits_for_nothing_or_for_ever(patience):
 
 def test_a_figure_lies_between_its_bounds_and_there_is_none_of_the_preparation():
     world = World().approve_all()
-    assert world.refused("m0", "commit-judged", JudgedCommit(world.commitment("m0"), 25)) == "bad-figure"
+    assert world.refused("m0", "commit-judged", EvaluatedCommit(world.commitment("m0"), 25)) == "bad-figure"
 
     trained = World().to_training()
     for figure in (-1, 51):
-        assert trained.refused("m0", "commit-judged", JudgedCommit(trained.commitment("m0"), figure)) == "bad-figure"
+        assert trained.refused("m0", "commit-judged", EvaluatedCommit(trained.commitment("m0"), figure)) == "bad-figure"
 
 
 def test_a_member_that_vanishes_while_the_last_model_is_judged_changes_nothing():
     world = JudgedWorld(4, rounds=1, minimum=4).to_training().train([25, 25, 25, 25])
     for org in world.orgs[:3]:
-        world.call(org, "commit-judged", JudgedCommit(world.commitment(org), 30))
+        world.call(org, "commit-judged", EvaluatedCommit(world.commitment(org), 30))
     for org in world.orgs[:3]:
         world.call(org, "late", world.late("m3"))
 
