@@ -103,11 +103,19 @@ def ask(
 
 
 def publish(
-    member: MemberFolder, call: Callable[[Member], Awaitable[Outcome]], *, yes: bool = False, json: bool
+    member: MemberFolder,
+    call: Callable[[Member], Awaitable[Outcome]],
+    *,
+    yes: bool = False,
+    json: bool,
+    done: str | Callable[[Outcome], str] = "",
 ) -> Outcome:
-    """Make a call that publishes a transaction, and print its outcome. Raises `NotAccepted` if it was refused."""
+    """Publish a transaction and print its outcome. Raises `NotAccepted` if the ledger rejects it.
+
+    `done` says what happened and what comes next; it may be a function of the outcome.
+    """
     outcome = ask(member, call, yes=yes, json=json)
-    report(outcome, as_json=json)
+    report(outcome, as_json=json, done=done if isinstance(done, str) else done(outcome))
     return outcome
 
 
@@ -116,8 +124,8 @@ def say(words: str) -> None:
     typer.echo(f"note: {legible(words, lines=False)}", err=True)
 
 
-def report(outcome: Outcome, *, as_json: bool) -> None:
-    """Print a transaction's outcome."""
+def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
+    """Print a transaction's outcome, after the summary `done`."""
     if as_json:
         print_json(
             {
@@ -133,7 +141,11 @@ def report(outcome: Outcome, *, as_json: bool) -> None:
     for note in outcome.notes:
         say(note)
     if not as_json:
-        console.print(f"accepted at height {outcome.height}: transaction {outcome.transaction.hex()}")
+        if done:
+            console.print(legible(done), markup=False, highlight=False, soft_wrap=True)
+        # Scripts read the id from this line.
+        receipt = f"accepted at height {outcome.height}: transaction {outcome.transaction.hex()}"
+        console.print(receipt, style="dim", highlight=False, soft_wrap=True)
 
 
 def write_out(path: Path, text: str, *, private: bool = False) -> None:
