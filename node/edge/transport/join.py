@@ -159,7 +159,7 @@ async def introduction(address: str, certificate: bytes, chain: bytes) -> tuple[
     """The genesis file and the founders' newest cards, from the member at this address. Raises `LinkError`."""
     credentials = grpc.ssl_channel_credentials(root_certificates=to_pem(certificate))
     options = [*channel_options(certificate), ("grpc.max_receive_message_length", INTRODUCTION_BYTES_MAX)]
-    async with grpc.aio.secure_channel(address, credentials, options=options) as channel:
+    async with grpc.aio.secure_channel(f"dns:///{address}", credentials, options=options) as channel:
         stub = join_pb2_grpc.JoinStub(channel)  # type: ignore[no-untyped-call]
         try:
             reply = await stub.Introduce(join_pb2.NetworkAsked(chain=chain), timeout=CALL_TIMEOUT_S)
@@ -171,7 +171,9 @@ async def introduction(address: str, certificate: bytes, chain: bytes) -> tuple[
 async def show_card(address: str, certificate: bytes, card: bytes) -> str:
     """Send a card to the member with this address and certificate (DER). Returns its answer. Raises `LinkError`."""
     credentials = grpc.ssl_channel_credentials(root_certificates=to_pem(certificate))
-    async with grpc.aio.secure_channel(address, credentials, options=channel_options(certificate)) as channel:
+    async with grpc.aio.secure_channel(
+        f"dns:///{address}", credentials, options=channel_options(certificate)
+    ) as channel:
         stub = join_pb2_grpc.JoinStub(channel)  # type: ignore[no-untyped-call]
         try:
             reply = await stub.Show(join_pb2.CardShown(card=card), timeout=CALL_TIMEOUT_S)
