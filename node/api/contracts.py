@@ -14,7 +14,7 @@ from node.operator import Outcome
 if TYPE_CHECKING:
     # Imported where they are used, because building the file's schema takes time.
     from node.app.formats.rules.cases import CaseResult
-    from node.app.formats.rules.rulesfile import RulesFile
+    from node.app.formats.rules.rulesfile import FileProblem, RulesFile
     from node.ledger.contracts.rules import Compiled
 
 

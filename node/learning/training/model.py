@@ -16,7 +16,6 @@ import torch
 from torch import nn
 
 from node.base.ports import LearnerError
-from node.learning.batchnorm import adjusted_for_pooling
 from node.learning.data.batches import Batches
 from node.learning.data.features import Matrix
 from node.learning.data.table import Floats, as_written
@@ -34,6 +33,7 @@ from node.learning.program.loader import (
 from node.learning.spec.modelfile import finite_parameters
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Numeric, Program, Recipe
+from node.learning.training.batchnorm import adjusted_for_pooling
 from node.learning.training.optimizers import Adam, Optimiser, Sgd
 
 PROBE_ROWS_MAX: Final = 32

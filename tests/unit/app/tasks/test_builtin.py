@@ -27,7 +27,7 @@ from node.base.work import WorkProgram
 from node.learning.evaluation.baseline import train_alone
 from node.tables import file_source, open_rows, with_types
 
-HEART = Path(__file__).parents[3] / "node/local/scenarios/heart"
+HEART = Path(__file__).parents[4] / "node/local/scenarios/heart"
 HOSPITALS = [HEART / f"{name}.csv" for name in ("cleveland", "budapest", "long_beach", "zurich_basel")]
 
 

@@ -2,6 +2,7 @@
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -10,11 +11,11 @@ from node.app.folder.settings import Settings
 from node.app.tasks.builtin import statistics
 from node.app.tasks.engines import engine_of
 from node.base.work import WorkRange
-from node.learning.program.loader import functions_of
+from node.learning.program.loader import variables_of
 from node.learning.spec.recipe import FILES_VARIABLE
 from tests.unit.app.tasks.released_programs import released_task, released_training
 
-ROWS = Path(__file__).parents[3] / "node/local/scenarios/heart/cleveland.csv"
+ROWS = Path(__file__).parents[4] / "node/local/scenarios/heart/cleveland.csv"
 CLUSTER = {"cluster": "distributed.LocalCluster", "arguments": {"n_workers": 1}, "cpu": 1, "memory_mb": 2048}
 
 
@@ -45,7 +46,11 @@ async def test_an_engine_runs_the_current_task_program(tmp_path, compute):
 )
 def test_released_tensors_give_the_released_outputs(monkeypatch, tmp_path, name, shape, tensors, logits):
     monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
-    model = functions_of(released_training(name))["build_model"]({"inputs": 3, "outputs": 2}).double().eval()
+    model = (
+        variables_of(SimpleNamespace(model=released_training(name)))["build_model"]({"inputs": 3, "outputs": 2})
+        .double()
+        .eval()
+    )
     with torch.no_grad():
         for parameter in model.parameters():
             parameter.copy_(_wave(parameter.shape))

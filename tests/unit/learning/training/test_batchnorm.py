@@ -6,7 +6,7 @@ import pytest
 import torch
 from torch import nn
 
-from node.learning.batchnorm import adjusted_for_pooling
+from node.learning.training.batchnorm import adjusted_for_pooling
 
 
 @pytest.mark.parametrize("steps", [1, 20])
