@@ -71,6 +71,8 @@ async def propose_and_approve(
     for share, outcome in zip(shares, approvals, strict=True):
         _require(outcome, f"{share.org} could not approve the job")
     screen.say(f"Job {proposed.transaction.hex()[:16]} approved by {counted(len(shares), 'member')}.")
+    if any(outcome.notes for outcome in approvals):
+        screen.say("Notes on the data:")
     for share, outcome in zip(shares, approvals, strict=True):
         for note in outcome.notes:
             screen.note(share.org, note)
