@@ -7,7 +7,7 @@ from typing import Self
 
 from node.api.member import Member
 from node.api.session import run_in_thread
-from node.local.plan import deal_rows, member_names, read_scenario, write_job
+from node.local.plan import member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ProcessCluster
 
 
@@ -60,7 +60,7 @@ class Practice:
         members = member_names(scenario, self._count)
         cluster = ProcessCluster(self.folder, [org for org, _ in members])
         cluster.found(scenario.name)
-        deal_rows(scenario, members, self.folder, seed=0)
+        partition_rows(scenario, members, self.folder, seed=0)
         return cluster
 
     async def __aenter__(self) -> Self:

@@ -61,10 +61,10 @@ def spawn(
     Example: lepton spawn --scenario drives
     """
     # Imported here because it loads torch, which would slow down every other command.
-    from node.local.command import Wanted, spawn
+    from node.local.command import SpawnOptions, spawn
 
     dir_source = None if context.parent is None else context.parent.get_parameter_source("dir")
     if dir is None and dir_source is not None and dir_source.name == "COMMANDLINE":
         # `lepton --dir X spawn`: the global --dir normally names a member's folder, but here the network's.
         dir = context.obj.dir
-    raise typer.Exit(spawn(Wanted(scenario, members, rounds, seed, keep, dir, json)))
+    raise typer.Exit(spawn(SpawnOptions(scenario, members, rounds, seed, keep, dir, json)))

@@ -16,15 +16,15 @@ from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
 from node.learning.spec.recipe import program_in
 from node.local.comparison import Comparison, measure
-from node.local.plan import Scenario, deal_rows, member_names, read_scenario, write_job
+from node.local.plan import Scenario, member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
-from node.local.run import Ended, let_programs_run, propose_and_approve, settle, watch
+from node.local.run import Ended, allow_unsandboxed_programs, propose_and_approve, settle, watch
 from node.local.screen import Screen, counted, print_line, short_path, show_figures
 from node.local.signals import until_signalled
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class SpawnOptions:
     """The command's options. None selects the scenario's default."""
 
     scenario: str
@@ -36,12 +36,12 @@ class Wanted:
     json: Path | None
 
 
-def spawn(wanted: Wanted) -> int:
+def spawn(wanted: SpawnOptions) -> int:
     """Create the network, train, and show the results. Returns the exit code. Raises `ExplainedError`."""
     return asyncio.run(until_signalled(_run(wanted), "spawn"))
 
 
-async def _run(options: Wanted) -> int:
+async def _run(options: SpawnOptions) -> int:
     started = time.monotonic()
     scenario = read_scenario(options.scenario)
     members = member_names(scenario, options.members)
@@ -57,10 +57,10 @@ async def _run(options: Wanted) -> int:
             screen.say(scenario.title)
             screen.step("Creating the network")
             scenario, job_file = write_job(scenario, root, options.seed)
-            shares = await asyncio.to_thread(deal_rows, scenario, members, root, options.seed)
+            shares = await asyncio.to_thread(partition_rows, scenario, members, root, options.seed)
             await asyncio.to_thread(cluster.found, scenario.name)
             if program_in(json.dumps(scenario.recipe).encode()) is not None:
-                let_programs_run(cluster)
+                allow_unsandboxed_programs(cluster)
             screen.step("Starting the members")
             await cluster.start()
             screen.say(f"Started {counted(len(members), 'member')} in {short_path(root)}")
@@ -69,7 +69,7 @@ async def _run(options: Wanted) -> int:
             login = login_of(Folder(cluster.folder(cluster.orgs[0])))
             screen.say(f"Watch the training in the dashboard:\n{login.link()}")
             if options.keep:
-                say_how_to_talk(console, cluster)
+                print_member_commands(console, cluster)
             await watch(cluster, job, rounds, screen)
             ended = await settle(cluster, job)
             screen.say(f"Finished {counted(ended.job['training_round'], 'round')} of federated training.")
@@ -105,7 +105,7 @@ def require_writable(file: Path) -> None:
         raise ClusterError(f"{file} cannot be written; choose another file with --json")
 
 
-def say_how_to_talk(console: Console, cluster: ProcessCluster) -> None:
+def print_member_commands(console: Console, cluster: ProcessCluster) -> None:
     """Print the commands for using a network that stays running."""
     script = Path(sys.executable).with_name("lepton")
     lepton = short_path(script) if script.exists() else f"{sys.executable} -m node.cli"
@@ -118,7 +118,7 @@ def say_how_to_talk(console: Console, cluster: ProcessCluster) -> None:
 
 def _report(
     console: Console,
-    options: Wanted,
+    options: SpawnOptions,
     scenario: Scenario,
     rounds: int,
     cluster: ProcessCluster,

@@ -154,7 +154,7 @@ def member_names(scenario: Scenario, count: int | None) -> list[tuple[str, str]]
     return named
 
 
-def deal_rows(scenario: Scenario, members: list[tuple[str, str]], root: Path, seed: int) -> list[Share]:
+def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Path, seed: int) -> list[Share]:
     """Write each member's training rows to its folder, and its test rows to `root/held_out`.
 
     Raises `ClusterError`, `LearnerError`.

@@ -33,7 +33,7 @@ class Ended:
     model_path: str
 
 
-def let_programs_run(cluster: ProcessCluster) -> None:
+def allow_unsandboxed_programs(cluster: ProcessCluster) -> None:
     """Let the members run the user's own program even if this machine has no sandbox."""
     for org in cluster.orgs:
         with Folder(cluster.folder(org)).settings.open("a") as settings:

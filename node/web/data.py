@@ -7,18 +7,18 @@ from starlette.requests import Request
 from node.api import Member
 from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
-from node.web.pages import Shown
+from node.web.pages import PageData
 
 OPERATIONS = tuple(operation.name.lower() for operation in Operation)
 
 
-async def data(member: Member, request: Request) -> Shown:
+async def data(member: Member, request: Request) -> PageData:
     """The page `/data`."""
     status, sets, requests, agreements, network = await asyncio.gather(
         member.status(), member.data.list(), member.requests.list(), member.agreements.list(), member.network.members()
     )
     org = status["org"]
-    return Shown(
+    return PageData(
         "data.html",
         "Data",
         {
@@ -34,16 +34,16 @@ async def data(member: Member, request: Request) -> Shown:
     )
 
 
-async def request(member: Member, request: Request) -> Shown:
+async def request(member: Member, request: Request) -> PageData:
     """The page `/requests/ID`."""
     access, status = await asyncio.gather(member.requests.get(request.path_params["request"]), member.status())
     releases_rows = Operation[access["operation"].upper()] in ROW_OPERATIONS
-    return Shown(
+    return PageData(
         "request.html", access["data"], {"request": access, "org": status["org"], "releases_rows": releases_rows}
     )
 
 
-async def agreement(member: Member, request: Request) -> Shown:
+async def agreement(member: Member, request: Request) -> PageData:
     """The page `/agreements/ID`."""
     terms, status = await asyncio.gather(member.agreements.get(request.path_params["agreement"]), member.status())
-    return Shown("agreement.html", terms["title"], {"agreement": terms, "org": status["org"]})
+    return PageData("agreement.html", terms["title"], {"agreement": terms, "org": status["org"]})

@@ -11,35 +11,35 @@ from starlette.requests import Request
 
 from node.api import InvalidArgument, Member
 from node.base.environment import child_environment
-from node.web.pages import Shown
+from node.web.pages import PageData
 
 LISTED = 50
 
 
-async def blocks(member: Member, request: Request) -> Shown:
+async def blocks(member: Member, request: Request) -> PageData:
     """The page `/history`."""
-    return Shown("blocks.html", "History", {"blocks": await member.ledger.blocks(LISTED)})
+    return PageData("blocks.html", "History", {"blocks": await member.ledger.blocks(LISTED)})
 
 
-async def block(member: Member, request: Request) -> Shown:
+async def block(member: Member, request: Request) -> PageData:
     """The page `/history/blocks/HEIGHT`."""
     height = request.path_params["height"]
-    return Shown("block.html", "Block", {"block": await member.ledger.block(height)}, is_live=False)
+    return PageData("block.html", "Block", {"block": await member.ledger.block(height)}, is_live=False)
 
 
-async def transaction(member: Member, request: Request) -> Shown:
+async def transaction(member: Member, request: Request) -> PageData:
     """The page `/history/transactions/ID`."""
     id_ = request.path_params["transaction"]
-    return Shown(
+    return PageData(
         "transaction.html", "Transaction", {"id": id_, "tx": await member.ledger.transaction(id_)}, is_live=False
     )
 
 
-async def audit(member: Member, request: Request) -> Shown:
+async def audit(member: Member, request: Request) -> PageData:
     """The page `/history/audit`, for a data set or an organisation that the query names."""
     subject = {name: request.query_params.get(name, "").strip() for name in ("data", "org")}
     report = None if not any(subject.values()) else json.loads(await run_audit(request.app.state.folder, subject))
-    return Shown("audit.html", "Data access audit", {"subject": subject, "audit": report}, is_live=False)
+    return PageData("audit.html", "Data access audit", {"subject": subject, "audit": report}, is_live=False)
 
 
 async def run_audit(folder: Path, subject: Mapping[str, str], *options: str) -> bytes:

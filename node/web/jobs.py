@@ -7,25 +7,25 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.base.errors import ExplainedError
-from node.web.pages import Shown
+from node.web.pages import PageData
 
 GRID_ROUNDS_MAX = 60
 """The width of the contributor grid. Longer jobs show only their latest rounds."""
 
 
-async def job_list(member: Member, request: Request) -> Shown:
+async def job_list(member: Member, request: Request) -> PageData:
     """The page `/jobs`."""
-    return Shown("jobs.html", "Training jobs", {"jobs": await member.jobs.list()})
+    return PageData("jobs.html", "Training jobs", {"jobs": await member.jobs.list()})
 
 
-async def job_detail(member: Member, request: Request) -> Shown:
+async def job_detail(member: Member, request: Request) -> PageData:
     """The page `/jobs/ID`."""
     id_ = request.path_params["job"]
     job, versions, status, data = await asyncio.gather(
         member.jobs.get(id_), member.models.list(id_), member.status(), member.data.list()
     )
     is_worked_on = status["worked_on"] == job["id"]
-    return Shown(
+    return PageData(
         "job.html",
         job["name"],
         {

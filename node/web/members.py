@@ -7,14 +7,14 @@ from starlette.requests import Request
 from node.api import Member
 from node.api.shapes import Membership
 from node.app.formats.invites import code_of
-from node.web.pages import Shown
+from node.web.pages import PageData
 
 
-async def members(member: Member, request: Request) -> Shown:
+async def members(member: Member, request: Request) -> PageData:
     """The page `/members`."""
     network, status = await asyncio.gather(member.network.members(), member.status())
     facts = {"network": network, "org": status["org"], "applicants": await applicants(member, network)}
-    return Shown("members.html", "Members", facts)
+    return PageData("members.html", "Members", facts)
 
 
 async def applicants(member: Member, network: Membership) -> list[dict[str, str]]:

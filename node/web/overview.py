@@ -8,17 +8,17 @@ from node.api import Member
 from node.api.shapes import Membership, Status
 from node.web.attention import needs
 from node.web.members import applicants
-from node.web.pages import Shown
+from node.web.pages import PageData
 
 ACTIVE = ("proposed", "preparing", "training")
 
 
-async def now(member: Member, request: Request) -> Shown:
+async def now(member: Member, request: Request) -> PageData:
     """The page `/`."""
     # Sequential on purpose: these run in the daemon's process, where tasks would only queue behind other work.
     status, jobs, network = await member.status(), await member.jobs.list(), await member.network.members()
     requests, agreements = await member.requests.list(), await member.agreements.list()
-    return Shown(
+    return PageData(
         "now.html",
         status["org"],
         {

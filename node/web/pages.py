@@ -37,7 +37,7 @@ YEAR_S = 365 * 24 * 3_600
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class PageData:
     """A template and the values to render it with."""
 
     template: str
@@ -48,7 +48,7 @@ class Shown:
     """Whether the page gets live updates."""
 
 
-View = Callable[[Member, Request], Awaitable[Shown]]
+View = Callable[[Member, Request], Awaitable[PageData]]
 """Loads a page's data. Raises `ExplainedError`."""
 
 
@@ -96,7 +96,7 @@ class Pages:
         self, request: Request, template: str, title: str, facts: Mapping[str, Any], status: int = 200
     ) -> Response:
         """Render an uncached page."""
-        shown = Shown(template, title, facts, is_live=False)
+        shown = PageData(template, title, facts, is_live=False)
         return self._full_page(request, self._rendered(shown, language_of(request)), status)
 
     def notice(self, request: Request, status: int, text: str) -> Response:
@@ -133,7 +133,7 @@ class Pages:
     async def _read(self, view: View, request: Request, language: str) -> _Content:
         return self._rendered(await view(self._member, request), language)
 
-    def _rendered(self, shown: Shown, language: str) -> _Content:
+    def _rendered(self, shown: PageData, language: str) -> _Content:
         translate = Translations(language)
         title = translate(shown.title)
         main = self._templates.get_template(shown.template).render(_=translate, title=title, **shown.facts)

@@ -6,16 +6,16 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.app.common.units import format_duration, format_mb
-from node.web.pages import Shown
+from node.web.pages import PageData
 
 
-async def resources(member: Member, request: Request) -> Shown:
+async def resources(member: Member, request: Request) -> PageData:
     """The page `/resources`."""
     status, lent, tasks, held = await asyncio.gather(
         member.status(), member.resources.get(), member.tasks.list(), asyncio.to_thread(member.tasks.waiting)
     )
     most = max((max(account["gave"], account["used"]) for account in lent["accounts"].values()), default=0)
-    return Shown(
+    return PageData(
         "resources.html",
         "Resources",
         {

@@ -23,7 +23,7 @@ from node.edge.storage import FileVoteLog, SqliteReader
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.sharing import Register
 from node.ledger.contracts.training import Phase, training_rounds
-from node.local.plan import deal_rows, member_names, read_scenario
+from node.local.plan import member_names, partition_rows, read_scenario
 from node.local.processes import wipe
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240), pytest.mark.asyncio(loop_scope="module")]
@@ -111,7 +111,7 @@ async def trial(tmp_path_factory, tools):
     file.write_text(json.dumps({"name": "faults", "purpose": "tests", "rounds": ROUNDS, "recipe": recipe}))
     site = tools.Site(root, [org for org, _ in members])
     try:
-        shares = deal_rows(scenario, members, root, seed=0)
+        shares = partition_rows(scenario, members, root, seed=0)
         site.found("faults")
         await site.start()
         trial = Trial(site)

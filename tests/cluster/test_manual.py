@@ -18,7 +18,7 @@ import pytest
 from typer.testing import CliRunner
 
 from node.cli.main import lepton
-from node.local.plan import deal_rows, member_names, read_scenario, write_job
+from node.local.plan import member_names, partition_rows, read_scenario, write_job
 from node.programs.sandbox import why_not
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -112,7 +112,7 @@ def test_three_organisations_found_a_network_as_the_manual_says(tmp_path, tools)
 def test_the_practice_network_does_what_the_other_pages_type_on_it(tmp_path, tools):
     site = tools.Site(tmp_path, ORGS)
     scenario, _ = write_job(read_scenario("heart"), tmp_path, seed=0)
-    deal_rows(scenario, member_names(scenario, None), tmp_path, seed=0)
+    partition_rows(scenario, member_names(scenario, None), tmp_path, seed=0)
     reader = Reader(site)
     try:
         site.found(scenario.name)

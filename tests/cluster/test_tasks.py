@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from node.api.shapes import Lease, Offer, Task, TaskResult
 from node.cli.main import lepton
-from node.local.plan import deal_rows, member_names, read_scenario, write_job
+from node.local.plan import member_names, partition_rows, read_scenario, write_job
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -24,7 +24,7 @@ def test_members_search_together_while_one_is_killed_and_one_stopped_and_count_p
     owner, killed, stopped, last = (org for org, _ in members)
     site = tools.Site(tmp_path, [org for org, _ in members])
     site.found("heart")
-    shares = deal_rows(scenario, members, tmp_path, seed=0)
+    shares = partition_rows(scenario, members, tmp_path, seed=0)
     offer, search, statistics = (tmp_path / name for name in ("offer.toml", "search.toml", "statistics.toml"))
     offer.write_text(OFFER)
     files = json.dumps([job.name, f"{owner}/data/train.csv"])

@@ -9,7 +9,7 @@ import pytest
 from node.app.folder.settings import read_settings
 from node.app.formats.jobfile import terms_from_file
 from node.base.codec import encode
-from node.local.plan import deal_rows, member_names, read_scenario
+from node.local.plan import member_names, partition_rows, read_scenario
 from tests.tools.soak.wires import Wires
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
@@ -26,7 +26,7 @@ async def test_a_link_cut_while_leaves_travel_holds_up_no_training_round(tmp_pat
     site = tools.Site(tmp_path, [org for org, _ in members])
     async with Wires(site.orgs, lambda: {org: pid for org in site.orgs if (pid := site.pid(org))}) as wires:
         try:
-            shares = deal_rows(scenario, members, tmp_path, seed=0)
+            shares = partition_rows(scenario, members, tmp_path, seed=0)
             site.found("wires", addresses=wires.addresses)
             for org in site.orgs:
                 wires.lead_to(org, read_settings(site.folder(org)).listen)

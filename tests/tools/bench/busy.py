@@ -15,7 +15,7 @@ from pathlib import Path
 
 from rich.console import Console
 
-from node.local.plan import Scenario, deal_rows, member_names, read_scenario
+from node.local.plan import Scenario, member_names, partition_rows, read_scenario
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import propose_and_approve
 from node.local.screen import Screen
@@ -66,7 +66,7 @@ async def _latencies(root: Path, scenario: Scenario, job_file: Path) -> _Latenci
     members = member_names(scenario, None)
     cluster = ProcessCluster(root, [org for org, _ in members], one_session=True)
     try:
-        shares = await asyncio.to_thread(deal_rows, scenario, members, root, 0)
+        shares = await asyncio.to_thread(partition_rows, scenario, members, root, 0)
         await asyncio.to_thread(cluster.found, scenario.name)
         await cluster.start()
         asked = shares[0].org

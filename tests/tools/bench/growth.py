@@ -20,9 +20,9 @@ import psutil
 from rich.console import Console
 
 from node.api import Member
-from node.local.plan import deal_rows, member_names, read_scenario, write_job
+from node.local.plan import member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
-from node.local.run import let_programs_run, propose_and_approve
+from node.local.run import allow_unsandboxed_programs, propose_and_approve
 from node.local.screen import Screen
 from tests.tools.bench.figures import BYTES_PER_MB, Figure, ratio
 from tests.tools.noise import write_noise
@@ -57,7 +57,7 @@ async def measure_growth(root: Path, name: str, count: int) -> list[Figure]:
     async with AsyncExitStack() as stack:
         stack.push_async_callback(asyncio.to_thread, cluster.stop)
         await asyncio.to_thread(cluster.found, "bench")
-        let_programs_run(cluster)
+        allow_unsandboxed_programs(cluster)
         await cluster.start()
         members = [await stack.enter_async_context(Member(cluster.folder(org))) for org in cluster.orgs]
         idle = _resident_mb(cluster)
@@ -115,7 +115,7 @@ def _resident_mb(cluster: ProcessCluster) -> dict[str, float]:
 async def _rounds(cluster: ProcessCluster, _members: Sequence[Member], count: int) -> AsyncIterator[int]:
     heart = read_scenario("heart")
     scenario = replace(heart, recipe={**heart.recipe, "model": MODEL, "training": TRAINING})
-    shares = await asyncio.to_thread(deal_rows, scenario, member_names(scenario, None), cluster.root, 0)
+    shares = await asyncio.to_thread(partition_rows, scenario, member_names(scenario, None), cluster.root, 0)
     _, file = write_job(scenario, cluster.root, seed=0)
     id_ = await propose_and_approve(cluster, file, shares, count, Screen(Console(quiet=True)))
     async with cluster.client(cluster.orgs[0]) as client:

@@ -24,7 +24,7 @@ from node.learning.program.catalog import shipped
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, TrainingRound
 from node.ledger.contracts.training.store import training_rounds
-from node.local.plan import Scenario, Share, deal_rows, member_names, read_scenario, write_job
+from node.local.plan import Scenario, Share, member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import propose_and_approve, settle
 from node.local.screen import Screen
@@ -57,7 +57,7 @@ async def measure_training(
     members = member_names(scenario, None)
     cluster = ProcessCluster(root, [org for org, _ in members])
     try:
-        shares = await asyncio.to_thread(deal_rows, scenario, members, root, 0)
+        shares = await asyncio.to_thread(partition_rows, scenario, members, root, 0)
         await asyncio.to_thread(cluster.found, scenario.name)
         await cluster.start()
         _, file = write_job(scenario, root, seed=0)

@@ -27,7 +27,7 @@ from node.app.formats.jobfile import DEADLINE_MS
 from node.base.types import Digest
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import TrainingRound
-from node.local.plan import Share, deal_rows, member_names, read_scenario, write_job
+from node.local.plan import Share, member_names, partition_rows, read_scenario, write_job
 from node.local.processes import START_S_MAX, ProcessCluster
 from node.local.run import settle
 from tests.tools.bench.figures import Figure, ratio
@@ -87,7 +87,7 @@ async def _far_apart(root: Path, shape: Shape, model: Mapping[str, object] | Non
     """Four founded members that do not run yet; their job is in `job.json`."""
     scenario = read_scenario("heart")
     members = member_names(scenario, None)
-    shares = await asyncio.to_thread(deal_rows, scenario, members, root, 0)
+    shares = await asyncio.to_thread(partition_rows, scenario, members, root, 0)
     if model is not None:
         # One pass over the rows: the exchange is what is measured.
         scenario.recipe["model"] = model

@@ -22,7 +22,7 @@ from rich.console import Console
 
 from node.app.folder.login import Login, login_of
 from node.app.folder.settings import Folder
-from node.local.plan import deal_rows, member_names, read_scenario
+from node.local.plan import member_names, partition_rows, read_scenario
 from node.local.processes import ProcessCluster
 from node.local.run import propose_and_approve
 from node.local.screen import Screen
@@ -46,7 +46,7 @@ async def measure_web(root: Path) -> list[Figure]:
     members = member_names(scenario, None)
     cluster = ProcessCluster(root, [org for org, _ in members])
     try:
-        shares = await asyncio.to_thread(deal_rows, scenario, members, root, 0)
+        shares = await asyncio.to_thread(partition_rows, scenario, members, root, 0)
         await asyncio.to_thread(cluster.found, scenario.name)
         await cluster.start()
         asked = shares[0].org

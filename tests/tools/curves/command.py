@@ -13,7 +13,7 @@ from node.base.errors import EXPLAINED
 from node.learning.data.table import read_table
 from node.learning.evaluation.predict import judge
 from node.learning.spec.recipe import FILES_VARIABLE
-from node.local.command import Wanted, spawn
+from node.local.command import SpawnOptions, spawn
 from node.local.plan import read_scenario, scenario_names
 from node.local.signals import interrupted
 from tests.tools.curves.drawing import Curve, draw
@@ -81,7 +81,7 @@ def _run(scenarios: list[str], root: Path) -> None:
 
 
 def _spawn(name: str, root: Path) -> None:
-    wanted = Wanted(name, None, None, seed=0, keep=False, dir=root / name, json=root / f"{name}.json")
+    wanted = SpawnOptions(name, None, None, seed=0, keep=False, dir=root / name, json=root / f"{name}.json")
     # The table of all scenarios alone goes to this command's output.
     with redirect_stdout(sys.stderr):
         code = spawn(wanted)

@@ -13,8 +13,8 @@ from rich.console import Console
 
 from node.base.errors import EXPLAINED
 from node.local import signals
-from node.local.command import root_of, say_how_to_talk
-from node.local.plan import deal_rows, member_names, read_scenario, write_job
+from node.local.command import print_member_commands, root_of
+from node.local.plan import member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ProcessCluster
 from tests.tools.walk.network import FOUNDERS, NetworkStory
 from tests.tools.walk.sharing import SharingStory
@@ -74,7 +74,7 @@ def _walk(options: argparse.Namespace) -> None:
             content = {"held": told, "commands": [asdict(typed) for typed in shell.typed]}
             options.json.write_text(json.dumps(content, indent=2) + "\n")
         if options.keep and told:
-            say_how_to_talk(console, cluster)
+            print_member_commands(console, cluster)
             cluster.release()
         else:
             cluster.stop()
@@ -84,5 +84,5 @@ def _deal(root: Path) -> Path:
     """Give each hospital its patients; the file of the job that they can train."""
     scenario = read_scenario(SCENARIO)
     scenario, job_file = write_job(scenario, root, seed=0)
-    deal_rows(scenario, member_names(scenario, None), root, seed=0)
+    partition_rows(scenario, member_names(scenario, None), root, seed=0)
     return job_file

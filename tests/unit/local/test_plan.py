@@ -8,7 +8,7 @@ import pytest
 import node
 from node.base.errors import ExplainedError
 from node.local.command import clusters_folder
-from node.local.plan import deal_rows, member_names, read_scenario, scenario_names, write_job
+from node.local.plan import member_names, partition_rows, read_scenario, scenario_names, write_job
 
 JOB = {
     "name": "Late parcels",
@@ -61,7 +61,7 @@ def test_a_member_whose_name_would_lead_out_of_the_networks_folder_is_refused(ow
     (own / "job.json").write_text(json.dumps({**JOB, "members": {org: "north.csv"}}))
 
     with pytest.raises(ExplainedError, match="not a valid organisation name"):
-        deal_rows(scenario := read_scenario(str(own)), member_names(scenario, None), own.parent / "net", seed=0)
+        partition_rows(scenario := read_scenario(str(own)), member_names(scenario, None), own.parent / "net", seed=0)
 
     assert [path.name for path in own.parent.iterdir()] == ["own"]
 
@@ -104,7 +104,7 @@ def test_names_that_are_spelled_a_little_differently_are_meant(own):
     (own / "south.csv").write_text("KM ,Late\n" + "1,0\n9,1\n" * 8)
     scenario = read_scenario(str(own))
 
-    shares = deal_rows(scenario, member_names(scenario, None), own.parent / "net", seed=0)
+    shares = partition_rows(scenario, member_names(scenario, None), own.parent / "net", seed=0)
 
     assert {share.train.read_text().splitlines()[0] for share in shares} == {"km,late"}
 
@@ -114,7 +114,7 @@ def test_a_data_file_without_a_column_of_the_job_is_named(own):
     scenario = read_scenario(str(own))
 
     with pytest.raises(ExplainedError, match=r"south\.csv is missing columns that the job needs: late"):
-        deal_rows(scenario, member_names(scenario, None), own.parent / "net", seed=0)
+        partition_rows(scenario, member_names(scenario, None), own.parent / "net", seed=0)
 
 
 def test_a_scenario_that_does_not_exist_is_told_with_those_that_do():

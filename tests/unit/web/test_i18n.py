@@ -21,7 +21,7 @@ def english():
         text = path.read_text()
         for call in (
             r"Need\(\s*",
-            r'Shown\(\s*"[^"]+",\s*',
+            r'PageData\(\s*"[^"]+",\s*',
             r"notice\(request, [\w.]+, ",
             r'answer\(\s*request,\s*"[^"]+",\s*',
         ):
