@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, ClassVar
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
@@ -16,6 +16,7 @@ from node.engine.exchange import Chunks, Fetcher, Served, Server
 class PartsRequest:
     """Some parts of a text."""
 
+    TAG: ClassVar[str] = "PartsRequest"
     start: int
     stop: int
 
