@@ -1,4 +1,4 @@
-"""Commands that ask for and give access to data sets: `lepton data request`, `grant`, `authorize` and so on."""
+"""The `lepton data` commands that request, grant and revoke access to data sets."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -10,14 +10,14 @@ from node.api.requests import grant_effect
 from node.api.shapes import DataGrant, ListedDataSet, Request
 from node.cli.common import Json, Yes, ask, console, print_json, print_table, publish, say_more
 
-NO_RECALL = "No member serves the data on this permission any more. What was already received cannot be taken back."
+NO_RECALL = "Members no longer serve the data under it. Data that was already received cannot be recalled."
 PURPOSE_SHOWN = 24
 """Characters of a purpose shown in the table, so that it fits in 120 columns; `--json` prints all."""
 
-Name = Annotated[str, typer.Argument(help="The data set's name, without the owner.")]
-Recipient = Annotated[str, typer.Option("--to", help="The other organisation.")]
-RequestId = Annotated[str, typer.Argument(help="The request's id (64 hexadecimal digits), or its first digits.")]
-Why = Annotated[str, typer.Option(help="The reason. It is published: all members can read it, for ever.")]
+Name = Annotated[str, typer.Argument(help="The name of the data set, without its owner.")]
+Recipient = Annotated[str, typer.Option("--to", help="The receiving organisation.")]
+RequestId = Annotated[str, typer.Argument(help="The request id, or a prefix of it.")]
+Why = Annotated[str, typer.Option(help="The reason. It is recorded on the ledger, where all members can read it.")]
 
 
 def add_to(data: typer.Typer) -> None:
@@ -28,21 +28,24 @@ def add_to(data: typer.Typer) -> None:
 
 def request(
     context: typer.Context,
-    name: Annotated[str, typer.Argument(help="The data set: owner/name.")],
+    name: Annotated[str, typer.Argument(help="The data set, as OWNER/NAME.")],
     purpose: Annotated[
         str, typer.Option(help="What you will use the data for. With --agreement, one of the agreement's purposes.")
     ],
-    operation: Annotated[str, typer.Option(help="train, evaluate, statistics, download or compute.")],
+    operation: Annotated[str, typer.Option(help="One of: train, evaluate, statistics, download, compute.")],
     agreement: Annotated[
-        str | None, typer.Option(help="The agreement that covers this use: its id, or its first digits.")
+        str | None, typer.Option(help="The id (or prefix) of the agreement that covers this use.")
     ] = None,
     words: Annotated[str, typer.Option(help="A message to the owner.")] = "",
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Ask to use another organisation's data set. The owner's contract decides at once; without one, a person does.
+    """Request access to another organisation's data set.
 
-    Example: lepton --dir budapest data request cleveland/patients --purpose "heart research" --operation train
+    If the owner has an access contract, it decides immediately. Otherwise the request waits for the owner to grant or
+    refuse it.
+
+    Example: lepton data request cleveland/patients --purpose "heart research" --operation train
     """
     outcome = publish(
         context.obj,
@@ -51,38 +54,45 @@ def request(
         ),
         yes=yes,
         json=json,
+        done=lambda outcome: f"Submitted request {outcome.id[:8]} for {name}.",
     )
     if not json:
-        _tell(ask(context.obj, lambda member: member.requests.get(outcome.id)))
+        _print_decision(ask(context.obj, lambda member: member.requests.get(outcome.id)))
 
 
 def requests(
     context: typer.Context,
-    data: Annotated[str, typer.Option(help="Only those for this data set: owner/name.")] = "",
+    data: Annotated[str, typer.Option(help="List only requests for this data set (OWNER/NAME).")] = "",
     everybody: Annotated[bool, typer.Option("--all", help="Also list requests between other members.")] = False,
     json: Json = False,
 ) -> None:
-    """List requests for your data sets, and your requests for others' data sets, newest first.
+    """List incoming and outgoing access requests, newest first.
 
-    Example: lepton --dir cleveland data requests
+    Example: lepton data requests
     """
-    found = ask(context.obj, lambda member: member.requests.list(data, everybody=everybody))
+    listed = ask(context.obj, lambda member: member.requests.list(data, everybody=everybody))
     if json:
-        print_json(found)
+        print_json(listed)
         return
-    show_requests(found)
-    say_more(found, "lepton data requests --data OWNER/NAME")
+    show_requests(listed)
+    say_more(listed, "lepton data requests --data OWNER/NAME")
 
 
 def grant(context: typer.Context, request: RequestId, yes: Yes = False, json: Json = False) -> None:
     """Grant a request for your data set.
 
-    Both download and train hand over the rows: the requester can fetch the whole data set and its key. With any other
-    operation the rows stay with you.
+    A grant for download or train lets the requester fetch the whole data set and its key. With any other operation, the
+    rows stay with you.
 
-    Example: lepton --dir cleveland data grant 7c01
+    Example: lepton data grant 7c01
     """
-    publish(context.obj, lambda member: member.requests.grant(request), yes=yes, json=json)
+    publish(
+        context.obj,
+        lambda member: member.requests.grant(request),
+        yes=yes,
+        json=json,
+        done=f"Granted request {request[:8]}.",
+    )
     if not json:
         granted = ask(context.obj, lambda member: member.requests.get(request))
         console.print(grant_effect(granted), markup=False, soft_wrap=True)
@@ -91,83 +101,115 @@ def grant(context: typer.Context, request: RequestId, yes: Yes = False, json: Js
 def refuse(context: typer.Context, request: RequestId, why: Why, yes: Yes = False, json: Json = False) -> None:
     """Refuse a request for your data set.
 
-    Example: lepton --dir cleveland data refuse 7c01 --why "only for members of the study"
+    Example: lepton data refuse 7c01 --why "only for members of the study"
     """
-    publish(context.obj, lambda member: member.requests.refuse(request, why), yes=yes, json=json)
+    publish(
+        context.obj,
+        lambda member: member.requests.refuse(request, why),
+        yes=yes,
+        json=json,
+        done=f"Refused request {request[:8]}.",
+    )
 
 
 def revoke(context: typer.Context, request: RequestId, why: Why, json: Json = False) -> None:
-    """Withdraw a grant. No member serves the data on it any more, and training no longer uses the data.
+    """Revoke a grant.
 
-    What the other organisation already received cannot be taken back. The next version of the data set has a new key,
-    which that organisation does not get.
+    Members stop serving the data under this grant, and training stops using it. Data that was already received cannot
+    be recalled. The next version of the data set gets a new key, which the other organisation does not receive.
 
-    Example: lepton --dir cleveland data revoke 7c01 --why "the study is over"
+    Example: lepton data revoke 7c01 --why "the study is over"
     """
-    publish(context.obj, lambda member: member.requests.revoke(request, why), json=json)
-    if not json:
-        console.print(NO_RECALL)
+    publish(
+        context.obj,
+        lambda member: member.requests.revoke(request, why),
+        json=json,
+        done=f"Revoked grant {request[:8]}. {NO_RECALL}",
+    )
 
 
 def cancel(context: typer.Context, request: RequestId, json: Json = False) -> None:
-    """Withdraw your own request, even if it was granted.
+    """Cancel your own request, even if it was granted.
 
-    Example: lepton --dir budapest data cancel 7c01
+    Example: lepton data cancel 7c01
     """
-    publish(context.obj, lambda member: member.requests.cancel(request), json=json)
+    publish(
+        context.obj, lambda member: member.requests.cancel(request), json=json, done=f"Cancelled request {request[:8]}."
+    )
 
 
 def authorize(context: typer.Context, name: Name, to: Recipient, yes: Yes = False, json: Json = False) -> None:
-    """Let another organisation fetch your data set for any use, without a request.
+    """Give an organisation access without a request.
 
-    Example: lepton --dir cleveland data authorize patients --to budapest
+    It can then fetch the data set for any use.
+
+    Example: lepton data authorize patients --to budapest
     """
-    publish(context.obj, lambda member: member.sharing.authorize(name, to), yes=yes, json=json)
+    publish(
+        context.obj,
+        lambda member: member.sharing.authorize(name, to),
+        yes=yes,
+        json=json,
+        done=f"Authorised {to} to fetch {name}.",
+    )
 
 
 def unauthorize(context: typer.Context, name: Name, to: Recipient, json: Json = False) -> None:
-    """Withdraw an authorisation. What the other organisation already received cannot be taken back.
+    """Revoke an authorisation.
 
-    Example: lepton --dir cleveland data unauthorize patients --to budapest
+    Data that was already received cannot be recalled.
+
+    Example: lepton data unauthorize patients --to budapest
     """
-    publish(context.obj, lambda member: member.sharing.unauthorize(name, to), json=json)
-    if not json:
-        console.print(NO_RECALL)
+    publish(
+        context.obj,
+        lambda member: member.sharing.unauthorize(name, to),
+        json=json,
+        done=f"Revoked the authorisation of {to} for {name}. {NO_RECALL}",
+    )
 
 
 def share(
     context: typer.Context,
     name: Name,
-    file: Annotated[Path, typer.Argument(help="The file that you hand over.")],
+    file: Annotated[Path, typer.Argument(help="The file that you are sharing.")],
     to: Recipient,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Record on the ledger that you hand over a data set yourself. Refused unless the recipient is authorised.
+    """Record that you shared a data set outside Lepton.
 
-    Example: lepton --dir cleveland data share patients data/patients.csv --to budapest
+    The recipient must be authorised. This only adds a record to the ledger; it does not send the file.
+
+    Example: lepton data share patients data/patients.csv --to budapest
     """
-    publish(context.obj, lambda member: member.sharing.record(name, file, to), yes=yes, json=json)
+    publish(
+        context.obj,
+        lambda member: member.sharing.record(name, file, to),
+        yes=yes,
+        json=json,
+        done=f"Recorded that you shared {name} with {to}.",
+    )
 
 
-def _tell(found: Request) -> None:
-    """Print how a request was decided in the block that contains it."""
-    words = f": {found['why']}" if found["why"] else ""
-    console.print(f"the request is {found['state']}{words}", markup=False, soft_wrap=True)
+def _print_decision(request: Request) -> None:
+    """Print a new request's state, which an access contract may already have decided."""
+    reason = f": {request['why']}" if request["why"] else ""
+    console.print(f"The request is {request['state']}{reason}", markup=False, soft_wrap=True)
 
 
-def show_requests(found: Sequence[Request]) -> None:
+def show_requests(listed: Sequence[Request]) -> None:
     """Print a table of requests, then the reasons of those that were decided or are no longer valid."""
     columns = ["id", "data", "requester", "operation", "purpose", "agreement", "state", "fetched"]
-    print_table("requests", columns, [_listed(one) for one in found])
-    for one in found:
-        if why := _why(one):
-            console.print(f"{one['id'][:8]} is {why}", markup=False, highlight=False, soft_wrap=True)
+    print_table("requests", columns, [_request_row(entry) for entry in listed])
+    for entry in listed:
+        if why := _explanation(entry):
+            console.print(f"{entry['id'][:8]} is {why}", markup=False, highlight=False, soft_wrap=True)
 
 
 def show_grants(data_sets: Sequence[ListedDataSet]) -> None:
     """Print the grants that this member gave or received, and the totals of all members."""
-    grants = [_listed_grant(one) for data in data_sets for one in data["grants"]]
+    grants = [_grant_row(grant) for data in data_sets for grant in data["grants"]]
     if grants:
         print_table("grants", ["data", "id", "recipient", "operation", "state", "rows", "fetches"], grants)
     totals = [
@@ -179,30 +221,30 @@ def show_grants(data_sets: Sequence[ListedDataSet]) -> None:
         print_table("grants and fetches by member", ["data", "member", "granted requests", "fetches"], totals)
 
 
-def _listed_grant(found: DataGrant) -> tuple[object, ...]:
-    if found["sealed_versions"]:
-        rows = f"key released: version {', '.join(map(str, found['sealed_versions']))}"
+def _grant_row(grant: DataGrant) -> tuple[object, ...]:
+    if grant["sealed_versions"]:
+        rows = f"key released: version {', '.join(map(str, grant['sealed_versions']))}"
     else:
-        rows = "key not released" if found["releases_rows"] else "stay with the owner"
-    shown = (found["data"], found["id"][:8], found["recipient"], found["operation"], found["state"])
-    return (*shown, rows, found["fetches"])
+        rows = "key not released" if grant["releases_rows"] else "stay with the owner"
+    shown = (grant["data"], grant["id"][:8], grant["recipient"], grant["operation"], grant["state"])
+    return (*shown, rows, grant["fetches"])
 
 
-def _listed(found: Request) -> tuple[object, ...]:
-    purpose = found["purpose"]
+def _request_row(request: Request) -> tuple[object, ...]:
+    purpose = request["purpose"]
     if len(purpose) > PURPOSE_SHOWN:
         purpose = purpose[: PURPOSE_SHOWN - 1] + "…"
-    state = "lapsed" if _has_lapsed(found) else found["state"]
-    shown = (found["id"][:8], found["data"], found["requester"], found["operation"], purpose)
-    return (*shown, (found["agreement"] or "")[:8], state, found["fetches"])
+    state = "lapsed" if _has_lapsed(request) else request["state"]
+    shown = (request["id"][:8], request["data"], request["requester"], request["operation"], purpose)
+    return (*shown, (request["agreement"] or "")[:8], state, request["fetches"])
 
 
-def _why(found: Request) -> str:
-    if _has_lapsed(found):
-        return f"granted, but not valid now: {found['why_not']}"
-    return f"{found['state']}: {found['why']}" if found["why"] else ""
+def _explanation(request: Request) -> str:
+    if _has_lapsed(request):
+        return f"granted, but not valid now: {request['why_not']}"
+    return f"{request['state']}: {request['why']}" if request["why"] else ""
 
 
-def _has_lapsed(found: Request) -> bool:
+def _has_lapsed(request: Request) -> bool:
     """Whether a grant is no longer valid although nobody revoked it."""
-    return found["state"] == "granted" and not found["stands"]
+    return request["state"] == "granted" and not request["stands"]

@@ -1,4 +1,4 @@
-"""`lepton agreement`: draft, sign and withdraw agreements on the use of data."""
+"""`lepton agreement`: draft, sign and withdraw data use agreements."""
 
 from pathlib import Path
 from typing import Annotated
@@ -11,11 +11,12 @@ from node.ledger.contracts.agreements import CONDITIONS_CHARACTERS_MAX
 
 commands = typer.Typer(
     no_args_is_help=True,
-    help="Agreements between organisations on the use of data: which data sets, for which purposes and operations, "
-    "until when. An agreement is in force once all its parties have signed. All members can read it, for ever.",
+    help="Draft and sign data use agreements.\n\nAn agreement names data sets, purposes, operations and an "
+    "expiry date. It takes effect once all parties have signed, and is recorded permanently on the "
+    "ledger, where all members can read it.",
 )
 
-AgreementId = Annotated[str, typer.Argument(help="The agreement's id (64 hexadecimal digits), or its first digits.")]
+AgreementId = Annotated[str, typer.Argument(help="The agreement id, or a prefix of it.")]
 
 
 @commands.command()
@@ -23,101 +24,131 @@ def draft(
     context: typer.Context,
     title: Annotated[str, typer.Option(help="A short title.")],
     party: Annotated[
-        list[str], typer.Option(help="Another organisation; may be repeated. Your own is always a party.")
+        list[str], typer.Option(help="Another party to the agreement. May be repeated. You are always a party.")
     ],
-    data: Annotated[
-        list[str], typer.Option(help="A data set: owner/name, or the name alone if it is yours; may be repeated.")
-    ],
-    purpose: Annotated[list[str], typer.Option(help="What the data may be used for; may be repeated.")],
+    data: Annotated[list[str], typer.Option(help="A data set: OWNER/NAME, or NAME for your own. May be repeated.")],
+    purpose: Annotated[list[str], typer.Option(help="What the data may be used for. May be repeated.")],
     operation: Annotated[
-        list[str], typer.Option(help="train, evaluate, statistics, download or compute; may be repeated.")
+        list[str], typer.Option(help="One of: train, evaluate, statistics, download, compute. May be repeated.")
     ],
-    until: Annotated[str, typer.Option(help="When it expires: 2027-01-31, or 2027-01-31T12:00:00 (UTC).")],
-    conditions: Annotated[str, typer.Option(help="Further conditions, for people only; nothing enforces them.")] = "",
-    conditions_file: Annotated[Path | None, typer.Option(help="A text file with the further conditions.")] = None,
+    until: Annotated[
+        str, typer.Option(help="The expiry date or time in UTC, such as 2027-01-31 or 2027-01-31T12:00:00.")
+    ],
+    conditions: Annotated[
+        str, typer.Option(help="Additional conditions as free text. Lepton does not enforce them.")
+    ] = "",
+    conditions_file: Annotated[
+        Path | None, typer.Option(help="Read the additional conditions from this text file.")
+    ] = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Draft an agreement and sign it. It is in force once every other party has signed too.
+    """Draft an agreement and sign it.
 
-    Example: lepton --dir cleveland agreement draft --title "Heart study" --party budapest --data patients
-    --purpose "heart research" --operation train --until 2027-01-31
+    It takes effect once all other parties have signed.
+
+    Example: lepton agreement draft --title "Heart study" --party budapest --data patients --purpose
+    "heart research" --operation train --until 2027-01-31
     """
-    more = conditions if conditions_file is None else _text(conditions_file)
+    text = conditions if conditions_file is None else _read_conditions(conditions_file)
     outcome = publish(
         context.obj,
         lambda member: member.agreements.draft(
-            title, parties=party, data=data, purposes=purpose, operations=operation, until=until, conditions=more
+            title, parties=party, data=data, purposes=purpose, operations=operation, until=until, conditions=text
         ),
         yes=yes,
         json=json,
+        done=lambda outcome: f"Drafted and signed agreement {outcome.id[:16]}.",
     )
     if not json:
-        found = ask(context.obj, lambda member: member.agreements.get(outcome.id))
-        console.print(f"To sign it, {', '.join(found['missing'])} runs: lepton agreement sign {outcome.id[:16]}")
+        drafted = ask(context.obj, lambda member: member.agreements.get(outcome.id))
+        console.print(
+            f"Waiting for: {', '.join(drafted['missing'])}. To sign, run: lepton agreement sign {outcome.id[:16]}",
+            soft_wrap=True,
+        )
 
 
 @commands.command()
 def sign(context: typer.Context, agreement: AgreementId, yes: Yes = False, json: Json = False) -> None:
-    """Sign an agreement that names your organisation as a party. Its terms are shown first.
+    """Sign an agreement to which you are a party.
 
-    Example: lepton --dir budapest agreement sign 3f9a
+    The terms are shown before you confirm.
+
+    Example: lepton agreement sign 3f9a
     """
-    publish(context.obj, lambda member: member.agreements.sign(agreement), yes=yes, json=json)
+    publish(
+        context.obj,
+        lambda member: member.agreements.sign(agreement),
+        yes=yes,
+        json=json,
+        done=f"Signed agreement {agreement[:16]}.",
+    )
     if not json:
-        console.print(f"the agreement is {ask(context.obj, lambda member: member.agreements.get(agreement))['state']}")
+        console.print(f"The agreement is {ask(context.obj, lambda member: member.agreements.get(agreement))['state']}")
 
 
 @commands.command()
 def withdraw(
     context: typer.Context,
     agreement: AgreementId,
-    why: Annotated[str, typer.Option(help="The reason. It is published: all members can read it, for ever.")] = "",
+    why: Annotated[
+        str, typer.Option(help="The reason. It is recorded on the ledger, where all members can read it.")
+    ] = "",
     json: Json = False,
 ) -> None:
-    """End an agreement at once for all its parties, even one that you have not signed.
+    """End an agreement immediately for all parties.
 
-    No data is served or used for training under it any more. What was already received cannot be taken back.
+    Any party can do this, even before signing. Data is no longer served or used for training under the agreement. Data
+    that was already received cannot be recalled.
 
-    Example: lepton --dir budapest agreement withdraw 3f9a --why "the study is over"
+    Example: lepton agreement withdraw 3f9a --why "the study is over"
     """
-    publish(context.obj, lambda member: member.agreements.withdraw(agreement, why), json=json)
-    if not json:
-        console.print("No data is served under it any more. What was already received cannot be taken back.")
+    done = (
+        f"Ended agreement {agreement[:16]}. Members no longer serve data under it. "
+        "Data that was already received cannot be recalled."
+    )
+    publish(context.obj, lambda member: member.agreements.withdraw(agreement, why), json=json, done=done)
 
 
 @commands.command()
 def show(context: typer.Context, agreement: AgreementId, json: Json = False) -> None:
-    """Show an agreement: its terms, who has signed, and whether it is in force.
+    """Show an agreement's terms, signatures and state.
 
-    Example: lepton --dir cleveland agreement show 3f9a
+    Example: lepton agreement show 3f9a
     """
-    found = ask(context.obj, lambda member: member.agreements.get(agreement))
+    details = ask(context.obj, lambda member: member.agreements.get(agreement))
     if json:
-        print_json(found)
+        print_json(details)
     else:
-        print_table(f"agreement {found['id']}", ["", ""], agreement_rows(found))
+        print_table(f"agreement {details['id']}", ["", ""], agreement_rows(details))
 
 
 @commands.command(name="list")
 def list_agreements(context: typer.Context, json: Json = False) -> None:
     """List the network's agreements, newest first.
 
-    Example: lepton --dir cleveland agreement list
+    Example: lepton agreement list
     """
-    found = ask(context.obj, lambda member: member.agreements.list())
+    agreements = ask(context.obj, lambda member: member.agreements.list())
     if json:
-        print_json(found)
+        print_json(agreements)
         return
     rows = [
-        (one["id"][:16], one["title"], one["state"], " ".join(one["parties"]), " ".join(one["data"]), one["expires"])
-        for one in found
+        (
+            entry["id"][:16],
+            entry["title"],
+            entry["state"],
+            " ".join(entry["parties"]),
+            " ".join(entry["data"]),
+            entry["expires"],
+        )
+        for entry in agreements
     ]
-    print_table("agreements", ["id", "title", "state", "parties", "data", "until"], rows)
-    say_more(found, "lepton agreement show ID")
+    print_table("agreements", ["id", "title", "state", "parties", "data", "expires"], rows)
+    say_more(agreements, "lepton agreement show ID")
 
 
-def _text(file: Path) -> str:
+def _read_conditions(file: Path) -> str:
     try:
         return file.read_text()
     except UnicodeDecodeError as error:

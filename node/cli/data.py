@@ -1,4 +1,4 @@
-"""`lepton data`: the vault (add, list, show, verify, extract, remove)."""
+"""`lepton data`: manage the data sets in a member's vault."""
 
 from dataclasses import asdict
 from pathlib import Path
@@ -8,6 +8,7 @@ import typer
 
 from node.api.data import DoesNotFit
 from node.api.shapes import DataSet
+from node.app.common.units import counted
 from node.cli import access, table, transfer
 from node.cli.common import (
     INTEGER_MAX,
@@ -23,44 +24,48 @@ from node.cli.common import (
 )
 from node.cli.progress import byte_bar
 from node.cli.table import print_fit
-from node.cli.transfer import show_arrivals
+from node.cli.transfer import show_downloads
 from node.edge.vault import Strays
 
 commands = typer.Typer(
     no_args_is_help=True,
-    help="Keep data encrypted in the vault, and say on the ledger who may have which data set. All members see names, "
-    "descriptions and organisations, for ever; of the rows they see a fingerprint that tells nothing.",
+    help="Store data sets in an encrypted vault and control access.\n\nThe ledger permanently "
+    "records names, descriptions and who has access. Of the contents, it records only a fingerprint "
+    "that reveals nothing about them.",
 )
 
-Name = Annotated[str, typer.Argument(help="The data set's name, without the owner.")]
+Name = Annotated[str, typer.Argument(help="The name of the data set, without its owner.")]
 
 
 @commands.command()
 def add(
     context: typer.Context,
-    path: Annotated[Path, typer.Argument(help="A CSV, Parquet, JSON lines or NPZ file, or a folder of images.")],
-    name: Annotated[str, typer.Option(help="What the network calls it; a name of yours again makes a new version.")],
-    label: Annotated[str, typer.Option(help="A few words for people.")],
+    path: Annotated[Path, typer.Argument(help="A CSV, Parquet, JSON Lines or NPZ file, or a folder of images.")],
+    name: Annotated[str, typer.Option(help="The data set name. Reusing one of your names adds a new version.")],
+    label: Annotated[str, typer.Option(help="A short description.")],
     purpose: Annotated[str, typer.Option(help="What the data may be used for.")],
     place: Annotated[
         str | None,
-        typer.Option(help="Where the encrypted chunks lie: a folder or a URL. Default: the member's folder."),
+        typer.Option(help="The folder or URL in which to store the encrypted chunks. Default: the member folder."),
     ] = None,
     schema: Annotated[
         str | None,
-        typer.Option(help="A registered schema, owner/name or owner/name/number; rows that do not fit stay out."),
+        typer.Option(
+            help="A registered schema (OWNER/NAME or OWNER/NAME/VERSION). The data is added only if it is valid."
+        ),
     ] = None,
     replicas: Annotated[
-        int, typer.Option(min=0, max=16, help="How many other members are asked to keep an encrypted copy.")
+        int, typer.Option(min=0, max=16, help="Number of other members to ask to store an encrypted replica.")
     ] = 0,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Encrypt data into the vault and put its fingerprint and description on the ledger. The file stays where it is.
+    """Encrypt data into the vault and register it on the ledger.
 
-    Every member sees for ever what is printed before you confirm, and who may have the data; never a row.
+    Before you confirm, the command prints what will be recorded permanently for all members to see. They will also see
+    who has access, but no rows. The original file is left in place.
 
-    Example: lepton --dir cleveland data add rows.csv --name patients --label "Patients" --purpose "heart research"
+    Example: lepton data add rows.csv --name patients --label "Patients" --purpose "heart research"
     """
     with byte_bar("reading", quiet=json) as bar:
         try:
@@ -83,7 +88,7 @@ def add(
             if not json:
                 print_fit(error.checked)
             raise
-    report(outcome, as_json=json)
+    report(outcome, as_json=json, done=f"Added {name} to your vault and registered it on the ledger.")
 
 
 @commands.command()
@@ -91,14 +96,15 @@ def show(
     context: typer.Context,
     name: Name,
     version: Annotated[
-        int | None, typer.Option(min=1, max=INTEGER_MAX, help="Which version (default: the newest).")
+        int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
     ] = None,
     json: Json = False,
 ) -> None:
-    """A data set in your vault, your own or one you fetched: its versions, its description, its files; of your own also
-    who was asked to keep a copy, and what came of it.
+    """Show the versions, description and files of a data set.
 
-    Example: lepton --dir cleveland data show patients
+    Works for any data set in your vault, including fetched ones. For your own, also shows the state of each replica.
+
+    Example: lepton data show patients
     """
     described = ask(context.obj, lambda member: member.data.show(name, version))
     if json:
@@ -109,57 +115,61 @@ def show(
     print_table(title, ["", ""], [(key, str(value)) for key, value in described.items()])
     print_table("columns", ["name", "type"], [(column["name"], column["type"]) for column in columns])
     if copies:
-        print_table("copies", ["member", "state", "why"], [(c["holder"], c["state"], c["why"]) for c in copies])
+        print_table("replicas", ["member", "state", "reason"], [(c["holder"], c["state"], c["why"]) for c in copies])
 
 
 @commands.command()
 def verify(
     context: typer.Context,
-    name: Annotated[str | None, typer.Argument(help="One data set (default: all).")] = None,
+    name: Annotated[str | None, typer.Argument(help="The data set to check. Default: all.")] = None,
     json: Json = False,
 ) -> None:
-    """Read and open every chunk in your vault, fetched data sets too; what is missing or changed is named, the rest is
-    not touched. What an `add` to another place or a `remove` left when it broke off is deleted.
+    """Check the vault for missing or corrupted data.
 
-    Example: lepton --dir cleveland data verify patients
+    Decrypts every chunk, including those of fetched data sets, and reports the damaged ones. Also deletes chunks left
+    behind by an interrupted `add --place` or `remove`. Nothing else is changed.
+
+    Example: lepton data verify patients
     """
     with byte_bar("verifying", quiet=json) as bar:
-        found = ask(context.obj, lambda member: member.data.verify(name, progress=bar))
+        result = ask(context.obj, lambda member: member.data.verify(name, progress=bar))
     if json:
-        print_json(asdict(found))
-    for strays in () if json else found.strays:
-        _say_strays(strays)
-    for problem in found.problems:
+        print_json(asdict(result))
+    for strays in () if json else result.strays:
+        _print_strays(strays)
+    for problem in result.problems:
         typer.echo(problem.reason, err=True)
-    if found.problems:
-        chunks = sum(problem.chunk is not None for problem in found.problems)
-        records = len(found.problems) - chunks
-        parts = [f"{chunks} chunks"] * (chunks > 0) + [f"{records} records"] * (records > 0)
-        raise CommandError(f"{' and '.join(parts)} of {found.versions} versions are damaged; the others are whole")
+    if result.problems:
+        chunks = sum(problem.chunk is not None for problem in result.problems)
+        records = len(result.problems) - chunks
+        parts = [counted(chunks, "chunk")] * (chunks > 0) + [counted(records, "record")] * (records > 0)
+        raise CommandError(f"checked {counted(result.versions, 'version')} and found damage in {' and '.join(parts)}")
     if not json:
-        console.print(f"{found.versions} versions are whole")
+        console.print(f"Checked {counted(result.versions, 'version')}: no damage found.")
 
 
 @commands.command()
 def extract(
     context: typer.Context,
     name: Name,
-    to: Annotated[Path, typer.Option(help="The folder to write into, in the clear.")],
+    to: Annotated[Path, typer.Option(help="The folder to write the unencrypted files to.")],
     version: Annotated[
-        int | None, typer.Option(min=1, max=INTEGER_MAX, help="Which version (default: the newest).")
+        int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
     ] = None,
     json: Json = False,
 ) -> None:
-    """Write a data set of your vault back as it was added; one that you fetched only where that was for download.
+    """Decrypt a data set and write out its original files.
 
-    Example: lepton --dir cleveland data extract patients --to restored
+    A fetched data set can be extracted only if you have permission to download it.
+
+    Example: lepton data extract patients --to restored
     """
     with byte_bar("extracting", quiet=json) as bar:
-        found = ask(context.obj, lambda member: member.data.extract(name, to, version=version, progress=bar))
+        result = ask(context.obj, lambda member: member.data.extract(name, to, version=version, progress=bar))
     if json:
-        print_json({"version": found.version, "files": [str(path) for path in found.files]})
+        print_json({"version": result.version, "files": [str(path) for path in result.files]})
     else:
-        console.print(f"{len(found.files)} files of version {found.version} written to {to}")
+        console.print(f"Extracted {counted(len(result.files), 'file')} of version {result.version} to {to}")
 
 
 @commands.command()
@@ -167,50 +177,54 @@ def remove(
     context: typer.Context,
     name: Name,
     version: Annotated[
-        int | None, typer.Option(min=1, max=INTEGER_MAX, help="Which version (default: the newest).")
+        int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
     ] = None,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Delete without asking for confirmation.")] = False,
 ) -> None:
-    """Delete a version, its key too, from your vault. What stands on the ledger stands there for ever, and copies at
-    other members stay until you end them, each by `lepton data release`.
+    """Delete a data set version and its key from your vault.
 
-    Example: lepton --dir cleveland data remove patients --version 1
+    Its record stays on the ledger. Replicas at other members remain until you release each one with `lepton data
+    release`.
+
+    Example: lepton data remove patients --version 1
     """
     removed = ask(context.obj, lambda member: member.data.remove(name, version=version), yes=yes)
-    console.print(f"version {removed.version} of {name} is deleted")
+    console.print(f"Deleted version {removed.version} of {name}.")
     if removed.strays.fault:
         console.print(
-            f"its chunks cannot be deleted now, which lepton data verify does later: {removed.strays.fault}",
+            f"Could not delete its chunks: {removed.strays.fault}. To retry, run: lepton data verify",
             soft_wrap=True,
         )
     if removed.is_damaged:
-        console.print("If its chunks lay in another --place, they are still there.")
+        console.print("Its record was damaged, so any chunks stored with --place were not deleted.")
     for copy in removed.copies:
-        end = f"lepton data release {name} --at {copy['holder']} --version {copy['version']}"
-        console.print(f"{copy['holder']} still keeps its encrypted copy; end that with: {end}", soft_wrap=True)
+        command = f"lepton data release {name} --at {copy['holder']} --version {copy['version']}"
+        console.print(f"{copy['holder']} still has an encrypted replica. To delete it, run: {command}", soft_wrap=True)
 
 
 @commands.command(name="list")
 def list_data(context: typer.Context, json: Json = False) -> None:
-    """Your data sets and the newest of the network, their grants and fetches, and which others' data sets are here.
+    """List data sets, with their grants and downloads.
 
-    Example: lepton --dir cleveland data list --json
+    Shows your own data sets, the newest in the network, and those that you have fetched.
+
+    Example: lepton data list --json
     """
-    found = ask(context.obj, lambda member: member.data.list())
+    data_sets = ask(context.obj, lambda member: member.data.list())
     if json:
-        print_json(found)
+        print_json(data_sets)
         return
     print_table(
         "data sets",
-        ["name", "version", "kind", "size", "purpose", "authorised", "handed over", "copies", "fingerprint"],
-        [_listed(data) for data in found],
+        ["name", "version", "kind", "bytes", "purpose", "authorised", "manual shares", "replicas", "fingerprint"],
+        [_data_set_row(data) for data in data_sets],
     )
-    say_more(found, "lepton data request OWNER/NAME")
-    access.show_grants(found)
-    show_arrivals(ask(context.obj, lambda member: member.sharing.arrivals()))
+    say_more(data_sets, "lepton data request OWNER/NAME")
+    access.show_grants(data_sets)
+    show_downloads(ask(context.obj, lambda member: member.sharing.arrivals()))
 
 
-def _listed(data: DataSet) -> tuple[object, ...]:
+def _data_set_row(data: DataSet) -> tuple[object, ...]:
     description = data["description"] or {"kind": "", "plain_bytes": None, "purpose": ""}
     size = "" if description["plain_bytes"] is None else f"{description['plain_bytes']:,}"
     shown = (data["data"], data["version"], description["kind"], size, description["purpose"])
@@ -218,15 +232,15 @@ def _listed(data: DataSet) -> tuple[object, ...]:
     return (*shown, " ".join(data["authorized"]), len(data["shares"]), " ".join(held), data["commitment"][:16])
 
 
-def _say_strays(strays: Strays) -> None:
+def _print_strays(strays: Strays) -> None:
     if strays.deleted:
         console.print(
-            f"an add or a removal that broke off left up to {strays.deleted} chunks in {strays.place}: deleted",
+            f"Deleted up to {counted(strays.deleted, 'chunk')} left in {strays.place} by an interrupted add or remove.",
             soft_wrap=True,
         )
     if strays.fault:
         console.print(
-            f"an add or a removal that broke off left chunks that cannot be deleted now: {strays.fault}",
+            f"Could not delete the chunks left by an interrupted add or remove: {strays.fault}",
             soft_wrap=True,
         )
 

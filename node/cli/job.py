@@ -1,6 +1,7 @@
-"""`lepton job new | check | propose | approve | refuse | withdraw | stop | leave | list | show | watch | compare`."""
+"""`lepton job`: propose, approve and monitor federated training jobs."""
 
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -16,6 +17,7 @@ from node.cli import jobfile
 from node.cli.common import (
     CommandError,
     Json,
+    MemberFolder,
     ask,
     console,
     legible,
@@ -27,32 +29,34 @@ from node.cli.common import (
 )
 from node.cli.jobstatus import Notices, unused_rows
 from node.cli.jobterms import print_job
-from node.cli.metrics import compared, print_figures, round_line
+from node.cli.metrics import comparison_rows, print_metrics, round_line
 from node.ledger.contracts.training import DEADLINE_MS_MAX, DEADLINE_MS_MIN, PARTICIPANTS_MAX, ROUNDS_MAX
+from node.operator import OperatorError
 
-commands = typer.Typer(no_args_is_help=True, help="Train a model together, each on its own rows.")
+commands = typer.Typer(no_args_is_help=True, help="Propose, approve and monitor federated training jobs.")
 jobfile.add_to(commands)
 
-JobId = Annotated[str, typer.Argument(help="The job's id: all its 64 hexadecimal digits, or the first few.")]
+JobId = Annotated[str, typer.Argument(help="The job id, or a prefix of it.")]
 
 
 @commands.command()
 def propose(
     context: typer.Context,
-    file: Annotated[Path, typer.Argument(help="The job, in TOML (.toml) or JSON. What an option says wins over it.")],
+    file: Annotated[Path, typer.Argument(help="The job file (TOML or JSON). Options override its values.")],
     rounds: Annotated[
-        int | None, typer.Option(min=1, max=ROUNDS_MAX, help="Training rounds, instead of the file's.")
+        int | None, typer.Option(min=1, max=ROUNDS_MAX, help="Number of training rounds. Default: the file's `rounds`.")
     ] = None,
     participant: Annotated[
         list[str] | None,
-        typer.Option(help="Who trains; may be repeated. Default: the file's `participants`, or all members."),
+        typer.Option(help="A member that trains. May be repeated. Default: the file's `participants`, or all members."),
     ] = None,
     minimum: Annotated[
         int | None,
         typer.Option(
             min=1,
             max=PARTICIPANTS_MAX,
-            help="Fewest contributors of a training round. Default: the file's `minimum`, or half.",
+            help="Minimum number of contributors per round. Default: the file's `minimum`, or half of the "
+            "participants.",
         ),
     ] = None,
     deadline_ms: Annotated[
@@ -60,8 +64,8 @@ def propose(
         typer.Option(
             min=DEADLINE_MS_MIN,
             max=DEADLINE_MS_MAX,
-            help="A member without any sign of progress for this long may be called late. Default: the file's "
-            f"`deadline_ms`, or {DEADLINE_MS}.",
+            help="How long a participant may show no progress before a round can go on without it. Default: the "
+            f"file's `deadline_ms`, or {DEADLINE_MS}.",
         ),
     ] = None,
     patience: Annotated[
@@ -69,25 +73,22 @@ def propose(
         typer.Option(
             min=1,
             max=ROUNDS_MAX,
-            help="End after so many training rounds without a better model. Default: the file's `patience`, or never.",
+            help="Stop early after this many rounds without improvement. Default: the file's `patience`, or no early"
+            " stopping.",
         ),
     ] = None,
     json: Json = False,
 ) -> None:
-    """Propose a training job to the network. All members see for ever what the file says, but not its comments.
+    """Propose a training job.
 
-    `lepton job new` drafts a file from rows. A whole one in JSON:
-    {"name": "Heart disease", "purpose": "heart research", "rounds": 10, "recipe": {"label": "ill",
-    "columns": [{"kind": "numeric", "name": "age"}, {"kind": "categorical", "name": "sex", "categories": ["f", "m"]},
-    {"kind": "boolean", "name": "smokes"}], "model": {"kind": "logistic"}, "training": {"epochs": 1, "batch_rows": 16,
-    "optimiser": "sgd", "learning_rate": 0.1}, "seed": 0}}
+    Training starts once all participants have approved the job. The job file, without its comments, is recorded
+    permanently on the ledger, where all members can read it.
 
-    It may also say who takes part, as the options do: "participants": ["cleveland", "budapest"], "minimum": 2,
-    "deadline_ms": 5000. What else a recipe may say: docs/settings.md in Lepton's sources.
+    To draft a job file, run `lepton job new`. The format is described in docs/settings.md.
 
-    Example: lepton --dir cleveland job propose job.toml --rounds 10
+    Example: lepton job propose job.toml --rounds 10
     """
-    outcome = publish(
+    publish(
         context.obj,
         lambda member: member.jobs.propose(
             file,
@@ -98,27 +99,29 @@ def propose(
             patience=patience,
         ),
         json=json,
+        done=_proposal_summary,
     )
-    _say_proposed(outcome, quiet=json)
 
 
 @commands.command(name="continue")
-def go_on(
+def continue_job(
     context: typer.Context,
     job: JobId,
     rounds: Annotated[
-        int | None, typer.Option(min=1, max=ROUNDS_MAX, help="Further training rounds. Default: as many as it had.")
+        int | None,
+        typer.Option(min=1, max=ROUNDS_MAX, help="Number of additional rounds. Default: as many as the old job had."),
     ] = None,
     json: Json = False,
 ) -> None:
-    """Propose a new job that trains on from the model of one that has ended, with the same terms.
+    """Propose a job that resumes training from a finished job.
 
-    The learning-rate schedule continues from the round of that model.
+    The new job has the same terms and starts from the final model of the old one. The learning-rate schedule continues
+    from the round of that model.
 
-    Example: lepton --dir cleveland job continue 3f9a --rounds 10
+    Example: lepton job continue 3f9a --rounds 10
     """
-    _say_proposed(
-        publish(context.obj, lambda member: member.jobs.continue_from(job, rounds=rounds), json=json), quiet=json
+    publish(
+        context.obj, lambda member: member.jobs.continue_from(job, rounds=rounds), json=json, done=_proposal_summary
     )
 
 
@@ -128,40 +131,47 @@ def approve(
     job: JobId,
     data: Annotated[
         str,
-        typer.Option(help="The data to train on; a table that lies elsewhere is encrypted into the member's vault."),
+        typer.Option(help="The file to train on. A table outside the member folder is first encrypted into the vault."),
     ] = "",
     dataset: Annotated[
-        str, typer.Option(help="Or a data set of the vault: a name of yours, or owner/name that was fetched.")
+        str,
+        typer.Option(
+            help="A data set in the vault to train on instead: NAME for your own, OWNER/NAME for a fetched one."
+        ),
     ] = "",
     basis: Annotated[
-        str | None, typer.Option(help="The granted request that lets you use it. Default: one that stands.")
+        str | None, typer.Option(help="The id of the granted request that permits this use. Default: any valid grant.")
     ] = None,
     accept_range: Annotated[
         list[str] | None,
-        typer.Option(help="A column that is right although most of it lies outside the job's range. May be repeated."),
+        typer.Option(
+            help="Accept this column even though most of its values are outside the job's range. May be repeated."
+        ),
     ] = None,
     json: Json = False,
 ) -> None:
-    """Take part in a job with a data file, or with a data set of the vault. The rows stay with this member.
+    """Approve a job and choose the data to train on.
 
-    All members will see that you take part and your count of training rows, for ever; of a file a salted fingerprint,
-    of a data set its name and version, and the grant that you use it on. That must name the job's purpose, in the same
-    words. When it ends, you are left out.
+    Your rows stay on this machine. The ledger permanently records your approval and your number of training rows. For a
+    file it also records a salted hash; for a data set, its name, its version and the grant that you use.
 
-    Example: lepton --dir cleveland job approve 3f9a --data data/train.csv
+    The grant's purpose must match the job's purpose exactly. If the grant ends, you are removed from the job.
 
-    Example: lepton --dir budapest job approve 3f9a --dataset cleveland/patients
+    Example: lepton job approve 3f9a --data data/train.csv
+
+    Example: lepton job approve 3f9a --dataset cleveland/patients
     """
     if bool(data) == bool(dataset):
-        raise CommandError("say what to train on: --data FILE, or --dataset NAME")
+        raise CommandError("specify either --data FILE or --dataset NAME to train on")
     if basis is not None and not dataset:
-        raise CommandError("--basis belongs to --dataset: a file needs none")
+        raise CommandError("--basis can only be used with --dataset")
     publish(
         context.obj,
         lambda member: member.jobs.approve(
             job, data, data_set=dataset, basis=basis or "", accept_range=accept_range or ()
         ),
         json=json,
+        done=lambda _: "" if json else _approval_summary(context.obj, job),
     )
 
 
@@ -169,155 +179,193 @@ def approve(
 def refuse(
     context: typer.Context,
     job: JobId,
-    why: Annotated[str, typer.Option(help="For the others to read.")],
+    why: Annotated[str, typer.Option(help="The reason. It is recorded on the ledger, where all members can read it.")],
     json: Json = False,
 ) -> None:
-    """Refuse a job; it ends.
+    """Refuse a proposed job, which ends it for all participants.
 
-    Example: lepton --dir cleveland job refuse 3f9a --why "the label is not defined for our patients"
+    Example: lepton job refuse 3f9a --why "the label is not defined for our patients"
     """
-    publish(context.obj, lambda member: member.jobs.refuse(job, why), json=json)
+    publish(
+        context.obj,
+        lambda member: member.jobs.refuse(job, why),
+        json=json,
+        done=f"Refused job {job[:16]}. It will not run.",
+    )
 
 
 @commands.command()
 def withdraw(context: typer.Context, job: JobId, json: Json = False) -> None:
-    """Take back a job that you proposed and that not all have approved.
+    """Withdraw a job that you proposed, before training starts.
 
-    Example: lepton --dir cleveland job withdraw 3f9a
+    Example: lepton job withdraw 3f9a
     """
-    publish(context.obj, lambda member: member.jobs.withdraw(job), json=json)
+    publish(context.obj, lambda member: member.jobs.withdraw(job), json=json, done=f"Withdrew job {job[:16]}.")
 
 
 @commands.command()
 def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
-    """End a job that you proposed and that has begun. Its result is the best model so far.
+    """Stop a running job that you proposed.
 
-    Example: lepton --dir cleveland job stop 3f9a
+    The best model so far becomes the final model.
+
+    Example: lepton job stop 3f9a
     """
-    publish(context.obj, lambda member: member.jobs.stop(job), json=json)
+    done = f"Stopped job {job[:16]}. To see its result, run: lepton job show {job[:16]}"
+    publish(context.obj, lambda member: member.jobs.stop(job), json=json, done=done)
 
 
 @commands.command()
 def leave(
     context: typer.Context,
     job: JobId,
-    why: Annotated[str, typer.Option(help="For the others to read.")] = "",
+    why: Annotated[
+        str, typer.Option(help="The reason. It is recorded on the ledger, where all members can read it.")
+    ] = "",
     json: Json = False,
 ) -> None:
-    """Take no part any more in a job that has begun: your rows are used no longer.
+    """Leave a running job.
 
-    The others go on if enough of them are left. What your rows gave to the model so far stays in it.
+    Your data is no longer used, but your earlier updates remain in the model. The job continues if enough participants
+    are left.
 
-    Example: lepton --dir cleveland job leave 3f9a --why "the study is over"
+    Example: lepton job leave 3f9a --why "the study is over"
     """
-    publish(context.obj, lambda member: member.jobs.leave(job, why), json=json)
+    done = f"Left job {job[:16]}. It no longer uses your data."
+    publish(context.obj, lambda member: member.jobs.leave(job, why), json=json, done=done)
 
 
 @commands.command(name="list")
 def list_jobs(context: typer.Context, json: Json = False) -> None:
-    """The network's jobs, the newest first.
+    """List the network's jobs, newest first.
 
-    Example: lepton --dir cleveland job list
+    Example: lepton job list
     """
-    found = ask(context.obj, lambda member: member.jobs.list())
+    jobs = ask(context.obj, lambda member: member.jobs.list())
     if json:
-        print_json(found)
+        print_json(jobs)
         return
-    rows = [(j["id"][:16], j["name"], j["state"], f"{j['training_round']}/{j['rounds']}", j["reason"]) for j in found]
-    print_table("jobs", ["id", "name", "state", "training round", "reason"], rows)
-    say_more(found, "lepton job show ID")
+    rows = [
+        (job["id"][:16], job["name"], job["state"], f"{job['training_round']}/{job['rounds']}", job["reason"])
+        for job in jobs
+    ]
+    print_table("jobs", ["id", "name", "state", "round", "reason"], rows)
+    say_more(jobs, "lepton job show ID")
 
 
 @commands.command()
 def show(context: typer.Context, job: JobId, json: Json = False) -> None:
-    """One job: terms, recipe, approvals, weights, training round, model, and how good it is on held-out rows.
+    """Show a job's terms, participants, recipe and metrics.
 
-    Example: lepton --dir cleveland job show 3f9a --json
+    Example: lepton job show 3f9a --json
     """
-    found = ask(context.obj, lambda member: member.jobs.get(job))
+    details = ask(context.obj, lambda member: member.jobs.get(job))
     if json:
-        print_json(found)
+        print_json(details)
         return
-    print_job(found)
-    print_figures(found)
+    print_job(details)
+    print_metrics(details)
 
 
 @commands.command()
 def compare(context: typer.Context, first: JobId, second: JobId, json: Json = False) -> None:
-    """Two jobs side by side: how far they came, and how good their models are on held-out rows.
+    """Compare the progress and held-out metrics of two jobs.
 
-    Example: lepton --dir cleveland job compare 3f9a 77c2
+    Example: lepton job compare 3f9a 77c2
     """
 
-    async def both(member: Member) -> list[Job]:
+    async def get_both(member: Member) -> list[Job]:
         return [await member.jobs.get(job) for job in (first, second)]
 
-    found = ask(context.obj, both)
+    jobs = ask(context.obj, get_both)
     if json:
-        print_json(found)
+        print_json(jobs)
         return
-    print_table("", ["", *(job["name"] for job in found)], compared(found))
+    print_table("", ["", *(job["name"] for job in jobs)], comparison_rows(jobs))
 
 
 @commands.command()
 def watch(context: typer.Context, job: JobId) -> None:
-    """Watch a job until it ends; exit code 0 only if it is done.
+    """Show a job's progress until it ends.
 
-    Example: lepton --dir cleveland job watch 3f9a
+    Exits with code 0 only if the job finishes successfully.
+
+    Example: lepton job watch 3f9a
     """
-    ended, status = ask(context.obj, lambda member: _watched(member, job))
+    ended, status = ask(context.obj, lambda member: _watch_until_ended(member, job))
     if not console.is_terminal:
-        # `Live` ends its last table in a pipe without a line end.
+        # In a pipe, `Live` prints no newline after its last table.
         console.print()
     if len(ended["unused_rounds"]) > 1:
         typer.echo(f"note: {unused_rows(ended)}", err=True)
     if ended["state"] != "done":
-        own = f". Here: {status['trouble']}" if status["trouble"] and status["worked_on"] == ended["id"] else ""
-        raise CommandError(f"the job ended as {ended['state']}: {ended['reason']}{own}")
-    place = "" if ended["model_path"] is None else f" in {ended['model_path']}"
-    console.print(f"done: model {ended['model']}{place}", soft_wrap=True, markup=False)
-
-
-async def _watched(member: Member, job: str) -> tuple[Job, Status]:
-    """Show a job until it has ended. Returns it with the member's last status."""
-    told = ""
-    notices = Notices()
-    judged = -1
-    with Live(console=console, refresh_per_second=4) as live:
-        async for found, status in member.jobs.watch(job):
-            live.update(_progress(found, status))
-            # At once: who learns before the first training round that a column is wrong can leave the job.
-            for message in notices.new(found, status):
-                # Not by `typer.echo`, which passes `Live` by: its next table would cover the line.
-                print(legible(message, lines=False), file=sys.stderr)
-            for entry in found["figures"]:
-                if entry["is_complete"] and entry["training_round"] > judged:
-                    judged = entry["training_round"]
-                    console.print(round_line(found, entry), markup=False, highlight=False)
-            now = f"{_standing(found)}; training round {found['training_round']} of {found['rounds']}"
-            if not console.is_terminal and now != told:
-                # In a pipe `Live` shows its last table alone.
-                typer.echo(now, err=True)
-                told = now
-    return found, status
-
-
-def _say_proposed(outcome: Outcome, *, quiet: bool) -> None:
-    if not quiet:
-        job = outcome.transaction.hex()
-        console.print(
-            f"job {job}\nEach participant looks at it and approves: lepton job approve {job[:16]} --data FILE"
+        local_error = (
+            f". Error on this member: {status['trouble']}"
+            if status["trouble"] and status["worked_on"] == ended["id"]
+            else ""
         )
+        raise CommandError(f"the job did not finish ({ended['state']}): {ended['reason']}{local_error}")
+    lines = [f"Training finished. Model SHA-256: {ended['model']}"]
+    if ended["model_path"] is not None:
+        lines.append(f"Saved to {ended['model_path']}")
+        lines.append(f"To use it, run: lepton model predict {ended['id'][:16]} --data FILE")
+    console.print("\n".join(lines), soft_wrap=True, markup=False)
+
+
+async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
+    """Display a job's progress until it ends. Returns the job and the member's last status."""
+    last_line = ""
+    notices = Notices()
+    last_evaluated = -1
+    with Live(console=console, refresh_per_second=4) as live:
+        async for current, status in member.jobs.watch(job):
+            live.update(_progress(current, status))
+            # Print these at once, so that a user with a bad column can leave before the first round.
+            for message in notices.new(current, status):
+                # `typer.echo` bypasses `Live`, whose next refresh would overwrite the line.
+                print(legible(message, lines=False), file=sys.stderr)
+            for entry in current["figures"]:
+                if entry["is_complete"] and entry["training_round"] > last_evaluated:
+                    last_evaluated = entry["training_round"]
+                    console.print(round_line(current, entry), markup=False, highlight=False)
+            line = f"{_state(current)}; training round {current['training_round']} of {current['rounds']}"
+            if not console.is_terminal and line != last_line:
+                # In a pipe, `Live` prints only its last table.
+                typer.echo(line, err=True)
+                last_line = line
+    return current, status
+
+
+def _proposal_summary(outcome: Outcome) -> str:
+    return (
+        f"Proposed job {outcome.id[:16]}. Training starts once every participant has approved it.\n"
+        f"To review it, run: lepton job show {outcome.id[:16]}\n"
+        f"To approve it, run: lepton job approve {outcome.id[:16]} --data FILE"
+    )
+
+
+def _approval_summary(folder: MemberFolder, job: str) -> str:
+    summary = f"Approved job {job[:16]}."
+    # The approval is already on the ledger, so a failed query must not fail the command.
+    with suppress(OperatorError):
+        missing = _missing_approvals(ask(folder, lambda member: member.jobs.get(job)))
+        if missing:
+            return f"{summary} Waiting for: {', '.join(missing)}."
+    return f"{summary} To follow the training, run: lepton job watch {job[:16]}"
+
+
+def _missing_approvals(job: Job) -> list[str]:
+    return [org for org in job["participants"] if org not in job["approved"]]
 
 
 def _progress(job: Job, status: Status) -> Table:
     worked_on = status["worked_on"] == job["id"]
     table = Table(
-        title=escape(legible(f"{job['name']}: {_standing(job)}")),
+        title=escape(legible(f"{job['name']}: {_state(job)}")),
         caption=escape("\n".join(progress_lines(status))) if worked_on else None,
         caption_justify="left",
     )
-    for column in ("height", "training round", "phase", "loss", "cohort", "waits for"):
+    for column in ("height", "round", "phase", "loss", "cohort", "waiting for"):
         table.add_column(column)
     loss = status["loss"] if worked_on else None
     table.add_row(
@@ -331,9 +379,7 @@ def _progress(job: Job, status: Status) -> Table:
     return table
 
 
-def _standing(job: Job) -> str:
-    """The job's state, and whom it waits for."""
+def _state(job: Job) -> str:
     if job["state"] != "proposed":
         return str(job["state"])
-    missing = (org for org in job["participants"] if org not in job["approved"])
-    return f"proposed, not approved yet by {', '.join(missing)}"
+    return f"waiting for approval from {', '.join(_missing_approvals(job))}"

@@ -1,4 +1,4 @@
-"""Tells a member whom a job waits for, and when its own rows were not used."""
+"""Status messages about a job: which members it is waiting for, and which rounds did not use this member's rows."""
 
 from collections.abc import Sequence
 from itertools import groupby
@@ -38,8 +38,10 @@ class Notices:
         self._wait = wait
         if job["awaited"] and self._polls >= WAITING_POLLS:
             away = {peer["org"] for peer in status["peers"] if not peer["connected"]}
-            names = (f"{org} (not connected)" if org in away else org for org in job["awaited"])
-            messages.append(f"Training round {job['training_round']} is waiting for: {', '.join(names)}.")
+            message = f"Training round {job['training_round']} is waiting for: {', '.join(job['awaited'])}."
+            if disconnected := [org for org in job["awaited"] if org in away]:
+                message += f" Not connected: {', '.join(disconnected)}."
+            messages.append(message)
             if job["upgrade_helps"]:
                 messages.append(UPGRADE_ADVICE)
         shown, self._shown = self._shown, set(messages)

@@ -1,17 +1,18 @@
-"""Shows a job to the person who is asked to approve it: its terms, who takes part, and the whole recipe."""
+"""Prints a job's terms, participants and full recipe, for review before approval."""
 
 import json
 from typing import Any
 
 from node.api.shapes import Job
+from node.app.common.units import counted
 from node.cli.common import print_table
 from node.cli.jobstatus import UPGRADE_ADVICE, unused_rows
 
 
 def print_job(job: Job) -> None:
-    """Print all that is known of a job but its figures."""
+    """Print everything about a job except its metrics."""
     print_table(job["name"], ["", ""], [(name, value) for name, value in _terms(job) if value])
-    columns = ["member", "standing", "training rows", "weight", "data sets"]
+    columns = ["member", "status", "training rows", "weight", "data sets"]
     print_table("participants", columns, [_participant(job, org) for org in job["participants"]])
     print_table("recipe", ["", ""], _recipe(job["recipe"]))
 
@@ -26,39 +27,39 @@ def _terms(job: Job) -> list[tuple[str, object]]:
         ("training round", f"{job['training_round']} of {job['rounds']}{phase}"),
         ("waiting for", ", ".join(job["awaited"])),
         ("to continue", job["upgrade_helps"] and UPGRADE_ADVICE),
-        ("patience", job["patience"] and f"{job['patience']} training rounds without a better model"),
-        ("fewest contributors", job["minimum"]),
-        ("late after", f"{job['deadline_ms'] / 1000:g} s without progress"),
-        ("largest weight", f"{job['weight_cap']:g} times an even share"),
-        ("result", job["model"] and f"the model of training round {job['model_round']}"),
-        ("its SHA-256", job["model"]),
-        ("its file", job["model_path"]),
-        *(("note on your rows", note) for note in (*job["notes"], unused_rows(job))),
+        ("early stopping", job["patience"] and f"after {counted(job['patience'], 'round')} without improvement"),
+        ("minimum contributors", job["minimum"]),
+        ("timeout", f"{job['deadline_ms'] / 1000:g} s without progress"),
+        ("weight cap", f"{job['weight_cap']:g} times an equal share"),
+        ("final model", job["model"] and f"from round {job['model_round']}"),
+        ("model SHA-256", job["model"]),
+        ("model file", job["model_path"]),
+        *(("note on your data", note) for note in (*job["notes"], unused_rows(job))),
     ]
 
 
 def _participant(job: Job, org: str) -> tuple[object, ...]:
     weight = f"{job['weights'][org] / sum(job['weights'].values()):.0%}" if org in job["weights"] else ""
-    data = ", ".join(f"{one['data']} version {one['version']}" for one in job["used"].get(org, ()))
-    return org, _standing(job, org), job["rows"].get(org), weight, data
+    data = ", ".join(f"{used['data']} version {used['version']}" for used in job["used"].get(org, ()))
+    return org, _status(job, org), job["rows"].get(org), weight, data
 
 
-def _standing(job: Job, org: str) -> str:
+def _status(job: Job, org: str) -> str:
     if org in job["left_out"]:
-        return f"left out: {job['left_out'][org]}"
+        return f"removed: {job['left_out'][org]}"
     if org in job["absent"]:
         return "absent"
     if org in job["awaited"]:
-        return "awaited"
+        return "pending"
     if org in job["contributors"]:
-        return "contributes"
-    return "approved" if org in job["approved"] else "has not approved"
+        return "contributing"
+    return "approved" if org in job["approved"] else "not yet approved"
 
 
 def _recipe(recipe: Any) -> list[tuple[str, str]]:
-    """Every field, since whoever approves answers for what the job does with the rows. Any JSON may be proposed."""
+    """Every field of the recipe, so that an approver sees all that the job does. A proposal may contain any JSON."""
     if not isinstance(recipe, dict):
-        return [("cannot be read", _text(recipe))]
+        return [("invalid recipe", _text(recipe))]
     return [
         (name, "\n".join(map(_text, value)) if isinstance(value, list) else _text(value))
         for name, value in recipe.items()
@@ -67,5 +68,5 @@ def _recipe(recipe: Any) -> list[tuple[str, str]]:
 
 def _text(value: Any) -> str:
     if isinstance(value, dict):
-        return ", ".join(f"{name} = {json.dumps(one, ensure_ascii=False)}" for name, one in value.items())
+        return ", ".join(f"{name} = {json.dumps(item, ensure_ascii=False)}" for name, item in value.items())
     return json.dumps(value, ensure_ascii=False)

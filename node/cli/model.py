@@ -1,4 +1,4 @@
-"""`lepton model`: use a model anywhere, and look after the models of the jobs that a member trained in."""
+"""`lepton model`: run, inspect, export and manage trained models."""
 
 import json as jsonlib
 from pathlib import Path
@@ -8,96 +8,114 @@ import typer
 
 from node.api.models import Predictions
 from node.api.shapes import ModelVersion
+from node.app.common.units import counted
 from node.cli.common import CommandError, Json, ask, console, legible, print_json, print_table, say, say_more, write_out
 from node.cli.metrics import number
 from node.cli.table import ReadingChoices
 
-commands = typer.Typer(no_args_is_help=True, help="Use a model that a job made.")
+commands = typer.Typer(no_args_is_help=True, help="Run, inspect and export trained models.")
 
 ModelFile = Annotated[
-    Path | None, typer.Option("--model", help="A safetensors file in place of a job; needs no daemon.")
+    Path | None, typer.Option("--model", help="A safetensors file to use instead of a job. Needs no daemon.")
 ]
 
 VersionArgument = Annotated[
-    str, typer.Argument(help="A job's id, or its first digits, for its result; 3f9a/7 is the model of round 7.")
+    str,
+    typer.Argument(
+        help="A job id or prefix, for the job's final model. Add /ROUND for the model of one round, such as 3f9a/7."
+    ),
 ]
 
 AcceptedRanges = Annotated[
     list[str] | None,
-    typer.Option(help="A column that is right although it lies far outside the expected range. May be repeated."),
+    typer.Option(help="Accept this column even though its values are far outside the expected range. May be repeated."),
 ]
 
 SHOWN_ROWS = 10
 SHOWN_COLUMNS = 5
-"""More do not fit a terminal, and a model may have hundreds of classes."""
+"""A model may have hundreds of classes, which would not fit in a terminal."""
 EXPLAINED_COLUMNS = 12
 
 
 @commands.command()
 def predict(
     context: typer.Context,
-    data: Annotated[Path, typer.Option(help="Raw rows (CSV, Excel, Parquet, JSON lines) with the job's columns.")],
+    data: Annotated[
+        Path,
+        typer.Option(help="A CSV, Excel, Parquet or JSON Lines file with the model's input columns, not preprocessed."),
+    ],
     version: VersionArgument = "",
     model: ModelFile = None,
-    json: Annotated[Path | None, typer.Option("--json", help="Write the list of predictions to this file.")] = None,
+    json: Annotated[
+        Path | None, typer.Option("--json", help="Write the predictions to this file as a JSON list.")
+    ] = None,
     out: Annotated[
         Path | None,
-        typer.Option("--out", "-o", help="Write the rows with their predictions to a .csv, .xlsx or .parquet file."),
+        typer.Option(
+            "--out", "-o", help="Write the input rows and their predictions to this .csv, .xlsx or .parquet file."
+        ),
     ] = None,
     accept_range: AcceptedRanges = None,
     read_as: ReadingChoices = None,
 ) -> None:
-    """One prediction per row, in the rows' order: a probability, the likeliest class, or a number.
+    """Predict a probability, class or number for each row of a file.
 
-    Each class gets a column with its probability, such as churn_probability_Yes. Use that one to rank rows.
+    Predictions are in the order of the input. A classifier adds one probability column per class, such as
+    `churn_probability_Yes`; use that column to rank rows.
 
-    Example: lepton --dir cleveland model predict 3f9a --data patients.csv
+    Example: lepton model predict 3f9a --data patients.csv
 
     Example: lepton model predict --model model.safetensors --data patients.csv --out predicted.xlsx
     """
-    choice, named = read_as or [], _named(model, version)
-    found = ask(
-        context.obj, lambda member: member.models.predict(named, data, accept_range=accept_range or (), read_as=choice)
+    formats, source = read_as or [], _model_source(model, version)
+    predictions = ask(
+        context.obj,
+        lambda member: member.models.predict(source, data, accept_range=accept_range or (), read_as=formats),
     )
     if json is not None:
-        write_out(json, jsonlib.dumps(found.answers) + "\n", private=True)
-        console.print(f"{len(found.answers)} predictions written to {json}")
+        write_out(json, jsonlib.dumps(predictions.answers) + "\n", private=True)
+        console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {json}")
     if out is not None:
-        for note in found.write(data, out, read_as=choice):
+        for note in predictions.write(data, out, read_as=formats):
             say(note)
-        console.print(f"{len(found.answers)} rows written to {out}, with these columns added:", soft_wrap=True)
-        _print_meanings(found)
+        console.print(f"Wrote {counted(len(predictions.answers), 'row')} to {out}. Added columns:", soft_wrap=True)
+        _print_meanings(predictions)
     if json is None and out is None:
-        _print_first_rows(found)
-        _print_meanings(found)
+        _print_first_rows(predictions)
+        _print_meanings(predictions)
 
 
 @commands.command(name="list")
 def list_models(
     context: typer.Context,
     job: Annotated[
-        str, typer.Argument(help="A job's id, or its first digits: all its models. Default: all jobs.")
+        str, typer.Argument(help="A job id or prefix. Lists the model of each round, with its metrics.")
     ] = "",
     json: Json = False,
 ) -> None:
-    """The models of your jobs; of one job those of all training rounds, with figures and participants.
+    """List each job's final model, or all models of one job.
 
-    Example: lepton --dir cleveland model list 3f9a
+    Example: lepton model list 3f9a
     """
     if job:
         versions = ask(context.obj, lambda member: member.models.list(job))
         if json:
             print_json(versions)
             return
-        print_table(f"the models of {job[:16]}", _VERSION_COLUMNS, [_version_row(one) for one in versions])
+        print_table(f"models of job {job[:16]}", _VERSION_COLUMNS, [_version_row(version) for version in versions])
         return
-    made = [found for found in ask(context.obj, lambda member: member.jobs.list()) if found["model"] is not None]
+    with_model = [
+        summary for summary in ask(context.obj, lambda member: member.jobs.list()) if summary["model"] is not None
+    ]
     if json:
-        print_json(made)
+        print_json(with_model)
         return
-    rows = [(one["id"][:16], one["name"], one["state"], one["model_round"], _inside(one["model_path"])) for one in made]
-    print_table("models", ["job", "name", "state", "training round", "file"], rows)
-    say_more(made, "lepton model list JOB")
+    rows = [
+        (entry["id"][:16], entry["name"], entry["state"], entry["model_round"], _relative_path(entry["model_path"]))
+        for entry in with_model
+    ]
+    print_table("models", ["job", "name", "state", "round", "file"], rows)
+    say_more(with_model, "lepton model list JOB")
 
 
 @commands.command()
@@ -107,35 +125,37 @@ def show(
     json: Json = False,
     version: VersionArgument = "",
 ) -> None:
-    """What a model is: digest and columns; of a job's model also who contributed which rows, and how good it is.
+    """Show a model's digest, size and preprocessing.
 
-    Example: lepton --dir cleveland model show 3f9a/7
+    For a job's model, also shows each contributor's row count and held-out metric.
+
+    Example: lepton model show 3f9a/7
 
     Example: lepton model show --model model.safetensors
     """
-    found = ask(context.obj, lambda member: member.models.show(_named(model, version)))
-    known = found.version
+    info = ask(context.obj, lambda member: member.models.show(_model_source(model, version)))
+    record = info.version
     described: dict[str, object] = {
-        **({} if known is None else known),
-        "digest": found.digest,
-        "parameters": found.parameters,
-        "preparation": found.preparation,
+        **({} if record is None else record),
+        "digest": info.digest,
+        "parameters": info.parameters,
+        "preparation": info.preparation,
     }
     if json:
         print_json(described)
         return
-    rows = [("digest", found.digest), ("parameters", found.parameters)]
+    rows = [("digest", info.digest), ("parameters", info.parameters)]
     print_table(
-        str(found.path),
+        str(info.path),
         ["", ""],
-        [*rows, ("preparation", jsonlib.dumps(found.preparation, indent=1, ensure_ascii=False))],
+        [*rows, ("preprocessing", jsonlib.dumps(info.preparation, indent=1, ensure_ascii=False))],
     )
-    if known is not None:
+    if record is not None:
         contributors = [
-            (org, f"{part['rows']:,}", number(known["members"].get(org)), part["data"])
-            for org, part in known["contributors"].items()
+            (org, f"{part['rows']:,}", number(record["members"].get(org)), part["data"])
+            for org, part in record["contributors"].items()
         ]
-        print_table("who contributed", ["member", "training rows", "held out", "fingerprint of the rows"], contributors)
+        print_table("contributors", ["member", "training rows", "held-out metric", "data hash"], contributors)
 
 
 @commands.command()
@@ -145,46 +165,55 @@ def export(
     model: ModelFile = None,
     version: VersionArgument = "",
     data: Annotated[
-        Path | None, typer.Option("--data", help="For a program with load_data: a file that shows its inputs' shape.")
+        Path | None,
+        typer.Option(
+            "--data",
+            help="A sample data file, from which the input shape is inferred. For programs that define `load_data`.",
+        ),
     ] = None,
 ) -> None:
-    """Write a model with its preparation as ONNX, for programs that know nothing of Lepton.
+    """Export a model and its preprocessing to ONNX.
 
-    The file has one input for each column, of shape (rows, 1): numbers as double, categories as text, yes and no as 1
-    and 0 in double. A missing value is NaN, or an empty text. As in `lepton model predict`, case and extra spaces in
-    categories are ignored, and an invalid value is an error. The file does not check whole columns for a wrong unit.
-    A program with load_data has one input instead, `examples`, which takes what that function gives.
+    The ONNX model has one input per column, of shape (rows, 1). Numbers are doubles, categories are strings, and
+    booleans are the doubles 1 and 0. A missing value is NaN or an empty string.
+
+    As in `lepton model predict`, categories ignore case and extra spaces, and an invalid value is an error. The
+    exported model does not check columns for a wrong unit.
+
+    A program that defines `load_data` has a single input, `examples`, which takes the output of that function.
 
     Example: lepton model export --model model.safetensors --out model.onnx
     """
-    ask(context.obj, lambda member: member.models.export(_named(model, version), out, data=data))
-    console.print(f"written to {out}", soft_wrap=True, markup=False)
+    ask(context.obj, lambda member: member.models.export(_model_source(model, version), out, data=data))
+    console.print(f"Exported the model to {out}", soft_wrap=True, markup=False)
 
 
 @commands.command()
 def restore(context: typer.Context, version: VersionArgument, json: Json = False) -> None:
-    """Bring back a model that is not in your folder any more, from the job's other participants.
+    """Download a missing model from the job's other participants.
 
-    Example: lepton --dir cleveland model restore 3f9a/7
+    Example: lepton model restore 3f9a/7
     """
     path = str(ask(context.obj, lambda member: member.models.restore(version)))
     if json:
         print_json({"path": path})
         return
-    console.print(f"the model is in {path}", soft_wrap=True, markup=False)
+    console.print(f"The model is in {path}", soft_wrap=True, markup=False)
 
 
 @commands.command()
 def remove(context: typer.Context, version: VersionArgument, json: Json = False) -> None:
-    """Delete a model from your folder. The other participants keep theirs, and the ledger what it says of it.
+    """Delete your copy of a model.
 
-    Example: lepton --dir cleveland model remove 3f9a/7
+    Other participants keep their copies, and the ledger keeps its record of the model.
+
+    Example: lepton model remove 3f9a/7
     """
     path = str(ask(context.obj, lambda member: member.models.remove(version)))
     if json:
         print_json({"path": path})
         return
-    console.print(f"deleted: {path}", soft_wrap=True, markup=False)
+    console.print(f"Deleted {path}", soft_wrap=True, markup=False)
 
 
 def _print_first_rows(predictions: Predictions) -> None:
@@ -195,38 +224,38 @@ def _print_first_rows(predictions: Predictions) -> None:
     ]
     rows = [(number, *cells) for number, cells in enumerate(zip(*shown, strict=True), 1)]
     columns = f", {len(names)} of {len(predictions.columns)} columns" if len(names) < len(predictions.columns) else ""
-    title = f"{len(rows)} of {len(predictions.answers)} rows{columns}; --out FILE writes all"
+    title = f"{len(rows)} of {len(predictions.answers)} rows{columns} (use --out FILE to save all)"
     print_table(title, ["row", *map(legible, names)], rows)
 
 
 def _print_meanings(predictions: Predictions) -> None:
     lines = [f"  {name}: {meaning}" for name, meaning in predictions.meanings.items()]
     if len(lines) > EXPLAINED_COLUMNS + 1:
-        lines[EXPLAINED_COLUMNS:] = [f"  and likewise for {len(lines) - EXPLAINED_COLUMNS} more classes"]
+        lines[EXPLAINED_COLUMNS:] = [f"  … and {len(lines) - EXPLAINED_COLUMNS} more classes"]
     console.print(legible("\n".join(lines)), soft_wrap=True, markup=False)
 
 
-_VERSION_COLUMNS = ["training round", "together", "here", "contributors", "digest", "file"]
+_VERSION_COLUMNS = ["round", "overall metric", "your metric", "contributors", "digest", "file"]
 
 
 def _version_row(version: ModelVersion) -> tuple[str, ...]:
     here = version["here"]
     return (
-        f"{version['training_round']}{' (the result)' if version['is_result'] else ''}",
+        f"{version['training_round']}{' (final)' if version['is_result'] else ''}",
         number(version["together"]),
         number(None if here is None else here["headline"]),
         str(len(version["contributors"])),
         version["model"][:16],
-        _inside(version["path"]),
+        _relative_path(version["path"]),
     )
 
 
-def _inside(path: str | None) -> str:
-    """Where a model lies in the member's folder; empty for none."""
+def _relative_path(path: str | None) -> str:
+    """A model's path relative to the member folder, or an empty string for None."""
     return "" if path is None else "/".join(Path(path).parts[-3:])
 
 
-def _named(model: Path | None, version: str) -> Path | str:
+def _model_source(model: Path | None, version: str) -> Path | str:
     if (model is None) == (not version):
-        raise CommandError("name a job's model, as 3f9a or 3f9a/7, or a file: --model FILE")
+        raise CommandError("specify either a job's model (such as 3f9a or 3f9a/7) or --model FILE")
     return model or version

@@ -1,4 +1,4 @@
-"""`lepton program new | check | show | allow | forbid | list`: PyTorch models of one's own and of others."""
+"""`lepton program`: write, test, review and allow custom training and task programs."""
 
 import difflib
 from pathlib import Path
@@ -17,43 +17,50 @@ from node.learning.program.catalog import is_shipped, shipped
 from node.learning.spec.recipe import Program
 from node.programs.sandbox import describe_sandbox
 
-commands = typer.Typer(no_args_is_help=True, help="Train a PyTorch model of your own.")
+commands = typer.Typer(no_args_is_help=True, help="Write, review and allow custom PyTorch and task programs.")
 
-Which = Annotated[
-    str, typer.Argument(help="The job or task that brings the program, a .py file, or a built-in task program.")
+ProgramSource = Annotated[
+    str, typer.Argument(help="A job or task id, a .py file, or the name of a built-in task program.")
 ]
 
 
 @commands.command()
 def new(
     file: Annotated[Path, typer.Argument(help="The Python file to write.")] = Path("program.py"),
-    example: Annotated[str, typer.Option(help="The example to start from.")] = "perceptron",
+    example: Annotated[str, typer.Option(help="The built-in program to copy.")] = "perceptron",
 ) -> None:
-    """Write a program to start from: one Python file, whose build_model returns a torch.nn.Module.
+    """Create a training program from an example.
+
+    A program is one Python file whose `build_model` function returns a `torch.nn.Module`.
 
     Example: lepton program new mine.py
     """
     if example not in shipped():
-        raise CommandError(f"there is no example {example!r}: take one of {', '.join(shipped())}")
+        raise CommandError(f"unknown example {example!r}; choose one of: {', '.join(shipped())}")
     if file.exists():
-        raise CommandError(f"{file} exists already and is not overwritten: name another file")
+        raise CommandError(f"{file} already exists; choose another file name")
     write_out(file, shipped()[example])
-    console.print(f"Edit {file}, then try it: lepton program check {file} --data FILE --label COLUMN", soft_wrap=True)
+    console.print(
+        f"Wrote {file}. Edit it, then test it with: lepton program check {file} --data FILE --label COLUMN",
+        soft_wrap=True,
+    )
 
 
 @commands.command()
 def check(
     context: typer.Context,
-    file: Annotated[Path, typer.Argument(help="The program.")],
-    data: Annotated[Path, typer.Option(help="The data to try it on.")],
-    label: Annotated[str, typer.Option(help="The column that is to be predicted, where Lepton reads the rows.")] = "",
+    file: Annotated[Path, typer.Argument(help="The Python file.")],
+    data: Annotated[Path, typer.Option(help="The data to train on.")],
+    label: Annotated[str, typer.Option(help="The column to predict, if the program has no `load_data`.")] = "",
     classes: Annotated[
-        str, typer.Option(help="Where the program reads the data itself: the classes, as cat,dog. Default: 0 and 1.")
+        str, typer.Option(help="Class names such as cat,dog, if the program has `load_data`. Default: 0 and 1.")
     ] = "",
-    rounds: Annotated[int, typer.Option(min=1, max=1000, help="Training rounds.")] = ROUNDS,
+    rounds: Annotated[int, typer.Option(min=1, max=1000, help="Number of training rounds.")] = ROUNDS,
     json: Json = False,
 ) -> None:
-    """Train a program here, on your data alone, with the same walls around it as at the others.
+    """Test a program by training on your data only.
+
+    The program runs in the same sandbox that other members use.
 
     Example: lepton program check mine.py --data rows.csv --label disease
     """
@@ -71,91 +78,100 @@ def check(
         return
     print_trial(file, data, rounds, trial)
     console.print(
-        f'To train it with others, write in a job file: [recipe.model] kind = "program", file = "{file.name}"',
+        f'To use it in a job, add this to the job file:\n[recipe.model]\nkind = "program"\nfile = "{file.name}"',
         markup=False,
         soft_wrap=True,
     )
 
 
 @commands.command()
-def show(context: typer.Context, which: Which, json: Json = False) -> None:
-    """Read a program before you allow it: its source, and how it differs from the last one that you allowed.
+def show(context: typer.Context, which: ProgramSource, json: Json = False) -> None:
+    """Show a program's source and what it can access.
 
-    Example: lepton --dir cleveland program show 3f9a
+    If you have not allowed it yet, also shows a diff against the last program that you allowed.
+
+    Example: lepton program show 3f9a
     """
     program = ask(context.obj, lambda member: member.programs.get(which))
     programs = Member(context.obj.dir).programs
-    known = programs.is_allowed(program)
-    before = next((path for path in programs.allowed() if path.stem != program.digest), None)
+    is_allowed = programs.is_allowed(program)
+    previous = next((path for path in programs.allowed() if path.stem != program.digest), None)
     if json:
-        print_json({"digest": program.digest, "allowed": known, "files": program.files, "source": program.source})
+        print_json({"digest": program.digest, "allowed": is_allowed, "files": program.files, "source": program.source})
         return
     functions = functions_in(Path("program.py"), program.source)
     typer.echo(legible(program.source, lines=True))
-    if before is not None and not known:
-        typer.echo(f"# Changes since {before.name}, which you allowed before:")
-        lines = difflib.unified_diff(before.read_text().splitlines(), program.source.splitlines(), lineterm="", n=1)
+    if previous is not None and not is_allowed:
+        typer.echo(f"# Changes since {previous.name}, the last program that you allowed:")
+        lines = difflib.unified_diff(previous.read_text().splitlines(), program.source.splitlines(), lineterm="", n=1)
         typer.echo(legible("\n".join(lines), lines=True))
     reads = "the whole data file that you approve the job with" if "load_data" in functions else "the job's columns"
-    leaves = "an update of the model in each round. A program can hide rows in it: read the source"
+    shares = "one model update per round. A malicious program can hide data in it, so review the source"
+    overrides = ", ".join(sorted({"load_data", "loss", "predict", "train"} & functions))
+    kind = f"training program; overrides {overrides}" if overrides else "training program; defines only the model"
     if "run" in functions:
-        reads = "the whole data set that a task works on, if it is yours"
-        leaves = "what it returns, and the files that it writes. These can hold rows: read the source"
+        kind = "task program"
+        reads = "the whole of any data set of yours that a task uses"
+        shares = "its return values and output files. They can contain your data, so review the source"
     print_table(
-        "the program",
+        "program",
         ["", ""],
         [
             ("SHA-256", program.digest),
-            ("allowed", "yes" if known else "no"),
+            ("kind", kind),
+            ("allowed", "yes" if is_allowed else "no"),
             ("reads", ", ".join([reads, *program.files])),
-            ("replaces", ", ".join(sorted({"load_data", "loss", "predict", "train"} & functions)) or "the model alone"),
-            ("what may leave", leaves),
-            ("walls", _walls(context, program)),
+            ("shares", shares),
+            ("sandbox", _sandbox(context, program)),
         ],
     )
 
 
 @commands.command()
-def allow(context: typer.Context, which: Which) -> None:
-    """Let this member run a program, in any job or task that brings it.
+def allow(context: typer.Context, which: ProgramSource) -> None:
+    """Allow a program to run on this member, in any job or task.
 
-    Example: lepton --dir cleveland program allow 3f9a
+    Example: lepton program allow 3f9a
     """
     program = ask(context.obj, lambda member: member.programs.allow(which))
-    console.print(f"allowed: {program.digest}")
+    console.print(f"Allowed program {program.digest}")
 
 
 @commands.command()
 def forbid(
-    context: typer.Context, digest: Annotated[str, typer.Argument(help="The program's SHA-256, or its first digits.")]
+    context: typer.Context, digest: Annotated[str, typer.Argument(help="The program's SHA-256, or a prefix of it.")]
 ) -> None:
-    """Take an allowance back. A job that has begun goes on: leave it with `lepton job leave`.
+    """Remove a program from the allowed list.
 
-    Example: lepton --dir cleveland program forbid 77ab
+    Jobs that have already started keep running. To leave one, run `lepton job leave`.
+
+    Example: lepton program forbid 77ab
     """
-    console.print(f"no longer allowed: {Member(context.obj.dir).programs.forbid(digest)}")
+    console.print(f"Program {Member(context.obj.dir).programs.forbid(digest)} is no longer allowed.")
 
 
 @commands.command(name="list")
 def list_programs(context: typer.Context, json: Json = False) -> None:
-    """The programs that this member runs. Built-in training programs are allowed from the start.
+    """List the programs that this member may run.
 
-    Example: lepton --dir cleveland program list
+    Built-in training programs are always allowed.
+
+    Example: lepton program list
     """
     allowed = Member(context.obj.dir).programs.allowed()
     if json:
         print_json({"shipped": list(shipped()), "allowed": [path.stem for path in allowed]})
         return
-    rows = [(name, "comes with Lepton") for name in shipped()]
+    rows = [(name, "built-in") for name in shipped()]
     for path in allowed:
         builtin = TASK_PROGRAMS.name_of(path.stem)
         rows.append((path.stem, "allowed by you" if builtin is None else f"allowed by you: built-in {builtin}"))
-    print_table("programs", ["program", ""], rows)
+    print_table("programs", ["program", "status"], rows)
 
 
-def _walls(context: typer.Context, program: Program) -> str:
-    """What keeps the program from the rest of this machine."""
+def _sandbox(context: typer.Context, program: Program) -> str:
+    """Describe the sandbox that the program would run in."""
     if is_shipped(program) or TASK_PROGRAMS.name_of(program.digest):
-        return "none: it comes with Lepton"
+        return "none (built-in program)"
     folder = Folder(context.obj.dir)
     return describe_sandbox(unconfined=folder.settings.exists() and read_settings(folder.root).learning.unconfined)

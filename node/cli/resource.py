@@ -1,4 +1,4 @@
-"""`lepton resource offer | list | lease | renew | release | usage | top`: lend machines to others, and use theirs."""
+"""`lepton resource`: offer and lease compute and storage."""
 
 from pathlib import Path
 from typing import Annotated
@@ -11,11 +11,11 @@ from node.app.folder.settings import read_settings
 from node.cli.common import CommandError, Json, ask, console, print_json, print_table, publish
 from node.cli.top import top
 
-commands = typer.Typer(no_args_is_help=True, help="Lend machines to other members, and use theirs.")
+commands = typer.Typer(no_args_is_help=True, help="Offer compute and storage to other members, or lease theirs.")
 commands.command()(top)
 
-LeaseId = Annotated[str, typer.Argument(help="The lease's id, or its first digits.")]
-Time = Annotated[str, typer.Option("--for", help="For how long, as 90min or 2h.")]
+LeaseId = Annotated[str, typer.Argument(help="The lease id, or a prefix of it.")]
+Duration = Annotated[str, typer.Option("--for", help="The duration, such as 90min or 2h.")]
 
 BAR_CHARACTERS = 30
 
@@ -23,134 +23,165 @@ BAR_CHARACTERS = 30
 @commands.command()
 def offer(
     context: typer.Context,
-    file: Annotated[Path | None, typer.Argument(help="What you lend, in TOML.")] = None,
+    file: Annotated[Path | None, typer.Argument(help="The offer file (TOML). See docs/tasks.md.")] = None,
     end: Annotated[
-        bool, typer.Option("--end", help="Lend nothing any more; what is lent stays until it ends.")
+        bool, typer.Option("--end", help="Withdraw your offer. Active leases run until they expire.")
     ] = False,
     json: Json = False,
 ) -> None:
-    """Lend a part of your machines: to whoever leases it, and to all members' tasks while nobody does.
+    """Offer compute and storage to other members.
 
-    All members see the offer, for ever. A new one replaces the one before.
+    Members can lease the offered capacity. While it is not leased, it runs any member's tasks. The offer replaces your
+    previous one and is recorded permanently on the ledger.
 
-    Example: lepton --dir cleveland resource offer offer.toml
+    Example: lepton resource offer offer.toml
 
-    Example: lepton --dir cleveland resource offer --end
+    Example: lepton resource offer --end
     """
     if (file is None) != end:
-        raise CommandError("name the file with the offer, or say --end")
-    publish(context.obj, lambda member: member.resources.offer(file), json=json)
+        raise CommandError("specify either an offer file or --end")
+    done = (
+        "Withdrew your offer. Active leases run until they expire."
+        if end
+        else "Published your offer. To see all offers, run: lepton resource list"
+    )
+    publish(context.obj, lambda member: member.resources.offer(file), json=json, done=done)
 
 
 @commands.command(name="list")
 def list_offers(context: typer.Context, json: Json = False) -> None:
-    """What members lend and how much of it is free, what is lent, and which applications wait and why.
+    """List offers, active leases and pending lease requests.
 
-    Example: lepton --dir cleveland resource list
+    Example: lepton resource list
     """
-    found = ask(context.obj, lambda member: member.resources.get())
+    resources = ask(context.obj, lambda member: member.resources.get())
     if json:
-        print_json(found)
+        print_json(resources)
         return
-    own = read_settings(context.obj.dir).org
+    own_org = read_settings(context.obj.dir).org
     rows = [
         (
-            one["org"],
-            _words(one["free"]),
-            _words(one["most"]),
-            ", ".join(one["orgs"]) or "all",
-            "your own" if one["org"] == own else _availability(one),
+            entry["org"],
+            _format_amount(entry["free"]),
+            _format_amount(entry["most"]),
+            ", ".join(entry["orgs"]) or "all",
+            "your offer" if entry["org"] == own_org else _availability(entry),
         )
-        for one in found["offers"]
+        for entry in resources["offers"]
     ]
-    print_table("offers", ["member", "free now", "the most for one lease", "for", "can you lease it now"], rows)
-    if found["leases"]:
+    print_table("offers", ["member", "free", "maximum per lease", "open to", "available to you"], rows)
+    if resources["leases"]:
         rows = [
-            (one["id"][:12], one["holder"], one["provider"] or "", _words(one), one["until"]) for one in found["leases"]
+            (entry["id"][:12], entry["holder"], entry["provider"] or "", _format_amount(entry), entry["until"])
+            for entry in resources["leases"]
         ]
-        print_table("leases", ["lease", "holder", "provider", "what", "until"], rows)
-    for one in found["waiting"]:
-        whys = "; ".join(f"{org} {why or 'has room and will answer'}" for org, why in one["why_not"].items())
-        console.print(f"{one['id'][:12]} waits for {_words(one)}: {whys or 'nobody lends anything'}", markup=False)
+        print_table("leases", ["lease", "holder", "provider", "resources", "expires"], rows)
+    for entry in resources["waiting"]:
+        reasons = "; ".join(
+            f"{org} {why or 'has capacity and has not responded yet'}" for org, why in entry["why_not"].items()
+        )
+        console.print(
+            f"Request {entry['id'][:12]} is waiting for {_format_amount(entry)}: {reasons or 'there are no offers'}",
+            markup=False,
+        )
 
 
 @commands.command()
 def lease(
     context: typer.Context,
-    length: Time,
-    cpu: Annotated[int, typer.Option(min=0, max=100_000, help="Cores. Default: one for each GPU.")] = 0,
-    gpu: Annotated[int, typer.Option(min=0, max=100_000, help="GPUs.")] = 0,
-    memory: Annotated[str, typer.Option(help="As 16GB. Default: 1GB for each core.")] = "",
-    storage: Annotated[str, typer.Option(help="For copies of your data sets, as 100GB.")] = "0MB",
-    wait: Annotated[str, typer.Option(help="Wait for so long until somebody has room.")] = "",
+    length: Duration,
+    cpu: Annotated[int, typer.Option(min=0, max=100_000, help="Number of CPU cores. Default: one per GPU.")] = 0,
+    gpu: Annotated[int, typer.Option(min=0, max=100_000, help="Number of GPUs.")] = 0,
+    memory: Annotated[str, typer.Option(help="Memory, such as 16GB. Default: 1GB per core.")] = "",
+    storage: Annotated[str, typer.Option(help="Storage for replicas of your data sets, such as 100GB.")] = "0MB",
+    wait: Annotated[str, typer.Option(help="How long to wait for free capacity, such as 10min.")] = "",
     json: Json = False,
 ) -> None:
-    """Lease a part of another member's machines. Your tasks use it by themselves.
+    """Lease compute or storage from another member.
 
-    Example: lepton --dir cleveland resource lease --cpu 4 --memory 16GB --for 2h
+    Your tasks use the lease automatically.
+
+    Example: lepton resource lease --cpu 4 --memory 16GB --for 2h
     """
-    found = ask(
+    granted = ask(
         context.obj,
         lambda member: member.resources.lease(length, cpu=cpu, gpu=gpu, memory=memory, storage=storage, wait=wait),
         json=json,
     )
     if json:
-        print_json(found)
+        print_json(granted)
         return
     console.print(
-        f"{found['provider']} lends you {_words(found)} until {found['until']}: lease {found['id']}", soft_wrap=True
+        f"Leased {_format_amount(granted)} from {granted['provider']} until {granted['until']}: lease {granted['id']}",
+        soft_wrap=True,
     )
 
 
 @commands.command()
-def renew(context: typer.Context, lease: LeaseId, length: Time, json: Json = False) -> None:
-    """Keep a lease for so long from now.
+def renew(context: typer.Context, lease: LeaseId, length: Duration, json: Json = False) -> None:
+    """Renew a lease for the given duration, counted from now.
 
-    Example: lepton --dir cleveland resource renew 3f9a --for 2h
+    Example: lepton resource renew 3f9a --for 2h
     """
-    publish(context.obj, lambda member: member.resources.renew(lease, length), json=json)
+    publish(
+        context.obj,
+        lambda member: member.resources.renew(lease, length),
+        json=json,
+        done=f"Renewed lease {lease[:12]} for {length}.",
+    )
 
 
 @commands.command()
 def release(
     context: typer.Context,
     lease: LeaseId,
-    why: Annotated[str, typer.Option(help="The reason, for all members.")] = "",
+    why: Annotated[
+        str, typer.Option(help="The reason. It is recorded on the ledger, where all members can read it.")
+    ] = "",
     json: Json = False,
 ) -> None:
-    """Give a lease back, or take back what you lent.
+    """End a lease, as its holder or its provider.
 
-    Example: lepton --dir cleveland resource release 3f9a
+    Example: lepton resource release 3f9a
     """
-    publish(context.obj, lambda member: member.resources.release(lease, why), json=json)
+    publish(
+        context.obj, lambda member: member.resources.release(lease, why), json=json, done=f"Ended lease {lease[:12]}."
+    )
 
 
 @commands.command()
 def usage(context: typer.Context, json: Json = False) -> None:
-    """Who gave and used how much. Who gave more than it used is served first; what is long ago counts less.
+    """Show how much compute each member has provided and used.
 
-    Example: lepton --dir cleveland resource usage
+    Members that provided more than they used are scheduled first. Older usage counts less.
+
+    Example: lepton resource usage
     """
-    found = ask(context.obj, lambda member: member.resources.get())["accounts"]
+    accounts = ask(context.obj, lambda member: member.resources.get())["accounts"]
     if json:
-        print_json(found)
+        print_json(accounts)
         return
-    most = max((max(one["gave"], one["used"]) for one in found.values()), default=0) or 1
+    largest = max((max(account["gave"], account["used"]) for account in accounts.values()), default=0) or 1
     rows = [
-        (org if name == "gave" else "", name, format_duration(one[name]), "█" * -(-BAR_CHARACTERS * one[name] // most))
-        for org, one in sorted(found.items(), key=lambda pair: -pair[1]["balance"])
-        for name in ("gave", "used")
+        (
+            org if name == "gave" else "",
+            label,
+            format_duration(account[name]),
+            "█" * -(-BAR_CHARACTERS * account[name] // largest),
+        )
+        for org, account in sorted(accounts.items(), key=lambda pair: -pair[1]["balance"])
+        for name, label in (("gave", "provided"), ("used", "used"))
     ]
-    print_table("time of one core; who is served first stands first", ["member", "", "", ""], rows)
+    print_table("core time, sorted by scheduling priority", ["member", "", "core time", ""], rows)
 
 
 def _availability(offer: Offer) -> str:
     if offer["why_not"]:
         return f"no: it {offer['why_not']}"
-    return "stale: there is no link to it" if offer["stale"] else "yes"
+    return "stale: not connected" if offer["stale"] else "yes"
 
 
-def _words(amount: Amount) -> str:
+def _format_amount(amount: Amount) -> str:
     parts = [
         amount["cpu"] and counted(amount["cpu"], "core"),
         amount["memory_mb"] and f"{format_mb(amount['memory_mb'])} memory",

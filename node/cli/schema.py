@@ -1,4 +1,4 @@
-"""`lepton schema`: new, register, list, show."""
+"""`lepton schema`: draft, register and inspect table schemas."""
 
 import asyncio
 from dataclasses import asdict
@@ -29,26 +29,27 @@ from node.ledger.contracts.schemas import SchemaColumn
 
 commands = typer.Typer(
     no_args_is_help=True,
-    help="Say on the ledger what the columns of data sets are: types, units, ranges, categories, meaning. A version "
-    "never changes; all members see it for ever. Then: lepton data check, lepton data convert.",
+    help="Define and publish table schemas.\n\nA schema gives each column's type, unit, range, categories "
+    "and meaning. Registered versions are immutable and visible to all members. Use them with `lepton "
+    "data check` and `lepton data convert`.",
 )
 
 
 @commands.command()
 def new(
-    table: Annotated[
-        Path, typer.Argument(help="A CSV, Excel, Parquet or JSON lines file with rows as they should be.")
-    ],
-    out: Annotated[Path, typer.Option("--out", "-o", help="The draft to write.")] = Path("schema.toml"),
-    name: Annotated[str | None, typer.Option(help="The schema's name (default: the file's).")] = None,
+    table: Annotated[Path, typer.Argument(help="A CSV, Excel, Parquet or JSON Lines file with valid rows.")],
+    out: Annotated[Path, typer.Option("--out", "-o", help="The schema file to write.")] = Path("schema.toml"),
+    name: Annotated[str | None, typer.Option(help="The schema name. Default: derived from the file name.")] = None,
     read_as: ReadingChoices = None,
 ) -> None:
-    """Draft a schema from the rows of a file, for you to edit. Nothing is published.
+    """Draft a schema file from a table.
+
+    Nothing is published. Review and edit the draft before you register it.
 
     Example: lepton schema new rows.csv --out heart.toml --name heart
     """
     if out.exists():
-        raise CommandError(f"{out} exists already and is not overwritten: name another file with --out")
+        raise CommandError(f"{out} already exists; choose another file with --out")
     with byte_bar("reading") as bar:
         draft = asyncio.run(
             Member(Path(), say=say).schemas.draft(table, name=name or "", read_as=read_as or (), progress=bar)
@@ -56,8 +57,8 @@ def new(
     columns = draft.columns
     write_out(out, draft.text, private=True)
     print_table(
-        f"{out}, a draft",
-        ["column", "type", "missing", "categories", "in a comment"],
+        f"columns in {out}",
+        ["column", "type", "missing", "categories", "rare categories"],
         [
             (
                 column.name,
@@ -69,16 +70,18 @@ def new(
             for column in columns
         ],
     )
-    left_out = [column.name for column in columns if rare_categories(column)]
-    if left_out:
+    with_rare = [column.name for column in columns if rare_categories(column)]
+    if with_rare:
         console.print(
-            f"Left out, for they may tell of single persons: the categories in fewer than {RARE_ROWS} rows of "
-            f"{legible(', '.join(left_out), lines=False)}. They stand as a comment in {out}: add those that are no "
-            "secret. A column that names categories takes no other, so the rows that hold one left out would not fit.",
+            f"Categories with fewer than {RARE_ROWS} rows could identify individuals, so they are commented out for: "
+            f"{legible(', '.join(with_rare), lines=False)}. Add back those that are safe to publish. "
+            "Rows with an unlisted category fail validation.",
             markup=False,
             soft_wrap=True,
         )
-    console.print(f"Edit {out}: units, meanings, ranges. Then: lepton schema register {out}", soft_wrap=True)
+    console.print(
+        f"Wrote {out}. Add units, meanings and ranges, then run: lepton schema register {out}", soft_wrap=True
+    )
 
 
 @commands.command()
@@ -88,65 +91,76 @@ def register(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Put a schema on the ledger; a name of yours again makes its next version. All members see all of it for ever.
+    """Publish a schema on the ledger.
 
-    Example: lepton --dir cleveland schema register heart.toml
+    The whole schema is recorded permanently, and all members can read it. Reusing one of your schema names adds a new
+    version.
+
+    Example: lepton schema register heart.toml
     """
     if not yes and not json:
         _show_columns(read_schema_file(file).columns)
-    publish(context.obj, lambda member: member.schemas.register(file), yes=yes, json=json)
+    publish(
+        context.obj,
+        lambda member: member.schemas.register(file),
+        yes=yes,
+        json=json,
+        done=f"Registered the schema in {file}. To see its version, run: lepton schema list",
+    )
 
 
 @commands.command(name="list")
 def list_schemas(
     context: typer.Context,
-    owner: Annotated[str | None, typer.Option(help="Only this organisation's.")] = None,
+    owner: Annotated[str | None, typer.Option(help="List only this organisation's schemas, sorted by name.")] = None,
     json: Json = False,
 ) -> None:
-    """The network's schemas, every version, the newest first; or one owner's, by name.
+    """List all schema versions, newest first.
 
-    Example: lepton --dir cleveland schema list
+    Example: lepton schema list
     """
-    found = ask(context.obj, lambda member: member.schemas.list(owner or ""))
+    schemas = ask(context.obj, lambda member: member.schemas.list(owner or ""))
     if json:
-        print_json(found)
+        print_json(schemas)
         return
     print_table(
         "schemas",
-        ["schema", "columns", "about"],
-        [(schema["schema"], schema["columns"], schema["about"]) for schema in found],
+        ["schema", "columns", "description"],
+        [(schema["schema"], schema["columns"], schema["about"]) for schema in schemas],
     )
-    say_more(found, "lepton schema show OWNER/NAME")
+    say_more(schemas, "lepton schema show OWNER/NAME")
 
 
 @commands.command()
 def show(
     context: typer.Context,
-    schema: Annotated[str, typer.Argument(help="owner/name for the newest version, or owner/name/number.")],
+    schema: Annotated[str, typer.Argument(help="OWNER/NAME for the latest version, or OWNER/NAME/VERSION.")],
     json: Json = False,
 ) -> None:
-    """One schema with its columns.
+    """Show a schema and its columns.
 
-    Example: lepton --dir cleveland schema show cleveland/heart
+    Example: lepton schema show cleveland/heart
     """
-    found = ask(context.obj, lambda member: member.schemas.get(schema))
+    details = ask(context.obj, lambda member: member.schemas.get(schema))
     if json:
-        shown = asdict(found)
+        shown = asdict(details)
         print_json({"schema": shown.pop("name"), **shown})
         return
-    print_table(found.name, ["", ""], [("about", found.about), ("registered by", found.name.split("/")[0])])
-    _show_columns(found.columns)
+    print_table(details.name, ["", ""], [("description", details.about), ("registered by", details.name.split("/")[0])])
+    _show_columns(details.columns)
 
 
 def _show_columns(columns: tuple[SchemaColumn, ...]) -> None:
     print_table(
-        "columns", ["name", "type", "unit", "allowed", "must be", "meaning"], [_column(column) for column in columns]
+        "columns",
+        ["name", "type", "unit", "allowed values", "constraints", "meaning"],
+        [_column_row(column) for column in columns],
     )
 
 
-def _column(column: SchemaColumn) -> tuple[Any, ...]:
+def _column_row(column: SchemaColumn) -> tuple[Any, ...]:
     from node.tables import describe_ranges
 
-    allowed = [words for words in (describe_ranges(column), ", ".join(column.categories)) if words]
-    must = ("there" if column.required else "") + ("" if column.nullable else ", never missing")
-    return (column.name, column.type, column.unit, "; ".join(allowed), must.removeprefix(", "), column.meaning)
+    allowed = [text for text in (describe_ranges(column), ", ".join(column.categories)) if text]
+    constraints = ("required" if column.required else "") + ("" if column.nullable else ", not null")
+    return (column.name, column.type, column.unit, "; ".join(allowed), constraints.removeprefix(", "), column.meaning)

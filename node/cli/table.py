@@ -1,4 +1,4 @@
-"""`lepton data check` and `lepton data convert`: rows held against a schema, and brought into its form, at home."""
+"""`lepton data check` and `convert`: validate and convert tables locally."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict
@@ -9,26 +9,22 @@ import typer
 
 from node.api.converting import NotConverted
 from node.api.tables import Checked
+from node.app.common.units import counted
 from node.cli.common import INTEGER_MAX, CommandError, Json, ask, console, print_json, print_table, say
 from node.cli.progress import byte_bar
 
 if TYPE_CHECKING:
-    # Imported where it is used: it loads pyarrow, for which neither the daemon, started by this same program, nor most
-    # commands have a use.
+    # For annotations only: it loads pyarrow, which the daemon and most commands do not need.
     from node.tables import Fit, Misfit
 
-ReadingChoices = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--read-as",
-        help="Where the file can be read in more than one way: decimal-comma, decimal-point, day-first, month-first, "
-        "separator=CHARACTER, encoding=NAME, sheet=NAME, unit=TEXT (left out beside numbers). May be repeated.",
-    ),
-]
+# A copy of `node.tables.read_as.HELP`, because importing that would load pyarrow.
+READ_AS_HELP = (
+    "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
+    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers). May be repeated."
+)
+ReadingChoices = Annotated[list[str] | None, typer.Option("--read-as", help=READ_AS_HELP)]
 
-Schema = Annotated[
-    str, typer.Option(help="owner/name (the newest version), owner/name/number, or a schema file of yours.")
-]
+Schema = Annotated[str, typer.Option(help="OWNER/NAME for the latest version, OWNER/NAME/VERSION, or a schema file.")]
 
 
 def add_to(data: typer.Typer) -> None:
@@ -40,75 +36,78 @@ def add_to(data: typer.Typer) -> None:
 def check(
     context: typer.Context,
     table: Annotated[
-        str, typer.Argument(help="A CSV, Excel, Parquet or JSON lines file, or a data set of your vault.")
+        str, typer.Argument(help="A CSV, Excel, Parquet or JSON Lines file, or a data set in your vault.")
     ],
     schema: Schema,
     version: Annotated[
-        int | None, typer.Option(min=1, max=INTEGER_MAX, help="Of the data set (default: the newest).")
+        int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
     ] = None,
-    examples: Annotated[int, typer.Option(min=0, max=1_000, help="Rows shown of each column and rule.")] = 3,
+    examples: Annotated[
+        int, typer.Option(min=0, max=1_000, help="Number of example rows to show per column and rule.")
+    ] = 3,
     read_as: ReadingChoices = None,
     json: Json = False,
 ) -> None:
-    """Hold rows against a schema and print what does not fit, by row and column. Exit code 1 when anything does not.
+    """Validate a table against a schema.
 
-    Nothing leaves this machine. A data set of the vault is read chunk by chunk; nothing is written in the clear.
+    Reports violations by row and column, and exits with code 1 if there are any. Nothing leaves this machine, and data
+    from the vault is never written to disk unencrypted.
 
-    Example: lepton --dir cleveland data check rows.csv --schema cleveland/heart
+    Example: lepton data check rows.csv --schema cleveland/heart
     """
     with byte_bar("checking", quiet=json) as bar:
-        found = ask(
+        checked = ask(
             context.obj,
             lambda member: member.data.check(
                 table, schema, version=version, examples=examples, read_as=read_as or (), progress=bar
             ),
         )
     if json:
-        print_json({"table": found.table, "schema": found.schema, **_fit_json(found.fit)})
+        print_json({"table": checked.table, "schema": checked.schema, **_fit_json(checked.fit)})
     else:
-        print_fit(found)
-    if found.fit.misfits:
+        print_fit(checked)
+    if checked.fit.misfits:
         raise CommandError(
-            f"{found.table} does not fit {found.schema}: {found.fit.misfits:,} misfits in {found.fit.rows:,} rows; "
-            "mend them with: lepton data convert"
+            f"{checked.table} does not match {checked.schema}: {counted(checked.fit.misfits, 'violation')} in "
+            f"{counted(checked.fit.rows, 'row')}; to fix the data, use: lepton data convert"
         )
 
 
 def convert(
     context: typer.Context,
     table: Annotated[
-        str, typer.Argument(help="A CSV, Excel, Parquet or JSON lines file, or a data set of your vault.")
+        str, typer.Argument(help="A CSV, Excel, Parquet or JSON Lines file, or a data set in your vault.")
     ],
     conversions: Annotated[
-        Path | None, typer.Option("--with", help="The conversions (TOML). Default: none, for a file in a plain form.")
+        Path | None,
+        typer.Option("--with", help="The conversions file (TOML). Without it, only the format is normalised."),
     ] = None,
     out: Annotated[
         Path | None,
-        typer.Option("--out", "-o", help="The new CSV, Excel, Parquet or JSON lines file (default: preview only)."),
+        typer.Option("--out", "-o", help="The CSV, Excel, Parquet or JSON Lines file to write. Default: preview only."),
     ] = None,
     schema: Annotated[
-        str | None, typer.Option(help="Give the columns this schema's types, and hold the new rows against it.")
+        str | None, typer.Option(help="Cast the columns to this schema's types and validate the result.")
     ] = None,
     version: Annotated[
-        int | None, typer.Option(min=1, max=INTEGER_MAX, help="Of the data set (default: the newest).")
+        int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
     ] = None,
     read_as: ReadingChoices = None,
 ) -> None:
-    """Apply declared conversions: drop, rename, missing values, category maps, units, types, constants.
+    """Convert a table to another format, units or column names.
 
-    Also without any, the new file has what every program reads: UTF-8, decimal points, days as 2024-01-31.
+    A conversions file can drop, rename and add columns, mark missing values, map categories, and change units and
+    types. Its format is described in docs/settings.md. The output always uses UTF-8, decimal points and ISO dates
+    (2024-01-31).
 
-    Shows the first rows before and after. The file is written whole or not at all: a value that cannot be converted
-    is named, and then there is no file.
+    Shows the first rows before and after. If a value cannot be converted, it is reported and no file is written.
 
-    A conversions file: [column.chol] / rename = "cholesterol_mg_dl" / unit = { factor = 38.67 } / missing = [0]
-
-    Example: lepton --dir budapest data convert rows.csv --with conversions.toml --out heart.csv
+    Example: lepton data convert rows.csv --with conversions.toml --out heart.csv
     """
-    declared = "" if conversions is None else _text(conversions)
+    declared = "" if conversions is None else _read_text(conversions)
     with byte_bar("converting") as bar:
         try:
-            found = ask(
+            result = ask(
                 context.obj,
                 lambda member: member.data.convert(
                     table,
@@ -121,31 +120,32 @@ def convert(
                 ),
             )
         except NotConverted as error:
-            _print_misfits("what could not be converted", error.shown)
+            _print_misfits("values that could not be converted", error.shown)
             raise
-    for title, preview in (("before", found.before), ("after", found.after)):
-        if found.before.names or found.after.names:
+    for title, preview in (("before", result.before), ("after", result.after)):
+        if result.before.names or result.after.names:
             rows = [(number, *map(_cell, cells)) for number, *cells in preview.rows]
-            print_table(f"{title}, first rows", ["row", *preview.names], rows)
+            print_table(f"first rows {title} conversion", ["row", *preview.names], rows)
     if out is None:
-        console.print("nothing was written: name a file with --out")
+        console.print("This was a preview. To write the result, add --out FILE.")
         return
-    console.print(f"{found.rows:,} rows written to {out}", soft_wrap=True)
-    if found.checked is not None:
-        print_fit(found.checked)
-        if found.checked.fit.misfits:
+    console.print(f"Wrote {counted(result.rows, 'row')} to {out}", soft_wrap=True)
+    if result.checked is not None:
+        print_fit(result.checked)
+        if result.checked.fit.misfits:
             raise CommandError(
-                f"{out} is written, but does not fit {found.checked.schema}: {found.checked.fit.misfits:,} misfits"
+                f"wrote {out}, but it does not match {result.checked.schema}: "
+                f"{counted(result.checked.fit.misfits, 'violation')}"
             )
 
 
-def print_fit(found: Checked) -> None:
-    """Counts by column, and the rows that are examples."""
-    schema, fit, columns = found.schema, found.fit, found.columns
+def print_fit(checked: Checked) -> None:
+    """Print the validation counts per column, and examples of violations."""
+    schema, fit, columns = checked.schema, checked.fit, checked.columns
     types = {column.name: f"{column.type} {column.unit}".strip() for column in columns}
     print_table(
-        f"{found.table} against {schema}",
-        ["column", "type", "values", "missing", "does not fit"],
+        f"{checked.table} against {schema}",
+        ["column", "type", "values", "missing", "violations"],
         [
             (
                 column.name,
@@ -158,23 +158,23 @@ def print_fit(found: Checked) -> None:
         ],
     )
     if fit.examples:
-        _print_misfits("what does not fit (values are shown to you alone)", fit.examples)
+        _print_misfits("example violations (visible only to you)", fit.examples)
     if fit.broken_rows:
-        console.print(f"{fit.broken_rows:,} rows cannot be read")
+        console.print(f"{counted(fit.broken_rows, 'row')} could not be parsed.")
     if not fit.misfits:
-        console.print(f"all {fit.rows:,} rows fit {schema}")
+        console.print(f"Checked {counted(fit.rows, 'row')} against {schema}: no violations.")
 
 
 def _print_misfits(title: str, misfits: "Sequence[Misfit]") -> None:
     print_table(
         title,
-        ["row", "column", "value", "why"],
+        ["row", "column", "value", "reason"],
         [(misfit.row, misfit.column, misfit.value, misfit.words) for misfit in misfits],
     )
 
 
 def say_notes(notes: Iterable[str]) -> None:
-    """How a file was read, on standard error, where it is in no program's way."""
+    """Print notes on how a file was read to standard error."""
     for note in notes:
         say(note)
 
@@ -194,8 +194,8 @@ def _fit_json(fit: "Fit") -> dict[str, Any]:
     }
 
 
-def _text(path: Path) -> str:
+def _read_text(path: Path) -> str:
     try:
         return path.read_text("utf-8-sig")
     except UnicodeDecodeError as error:
-        raise CommandError(f"{path} is no text") from error
+        raise CommandError(f"{path} is not UTF-8 text; save it as UTF-8") from error

@@ -1,4 +1,4 @@
-"""`lepton task run | watch | list | show | stop | review`: programs that run for many items, wherever there is room."""
+"""`lepton task`: run a program over many items on the members' machines."""
 
 import asyncio
 import json as jsonlib
@@ -13,6 +13,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 from node.api import Member, Question
 from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
+from node.app.common.units import counted
 from node.app.folder.settings import read_settings
 from node.cli.common import (
     CommandError,
@@ -29,31 +30,33 @@ from node.cli.common import (
     say_more,
 )
 
-commands = typer.Typer(no_args_is_help=True, help="Run a program for many items, on all members' free machines.")
+commands = typer.Typer(no_args_is_help=True, help="Run a program over many items on the members' machines.")
 
-TaskId = Annotated[str, typer.Argument(help="The task's id: all its 64 hexadecimal digits, or the first few.")]
+TaskId = Annotated[str, typer.Argument(help="The task id, or a prefix of it.")]
 
 WATCH_INTERVAL_S = 0.5
 LINES_SHOWN_MAX = 40
-"""Of a result; all of it lies in a file."""
+"""Lines of a result to print. The full result is saved to a file."""
 FAILURES_SHOWN_MAX = 5
 
 
 @commands.command()
 def run(
     context: typer.Context,
-    file: Annotated[Path, typer.Argument(help="The task, in TOML.")],
-    detach: Annotated[bool, typer.Option(help="Don't wait for the end.")] = False,
+    file: Annotated[Path, typer.Argument(help="The task file (TOML). See docs/tasks.md.")],
+    detach: Annotated[bool, typer.Option(help="Start the task and return without waiting for it.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Share the task's files without asking.")] = False,
     json: Json = False,
 ) -> None:
-    """Run a task: find machines, run all items, collect and combine the results.
+    """Run a task and collect its results.
 
-    All members see for ever the task's name and size, which data sets it works on, and for which purpose. While it
-    runs, they can fetch its program and items. Its files go to the members that run items: the command lists them, and
-    asks first on a terminal. The exit code is 1 if an item or `combine` failed, or the task was stopped.
+    The ledger permanently records the task's name, size, data sets and purpose. While the task runs, all members can
+    fetch its program and items. Its files are sent to the members that run items; the command lists the files first
+    and, on a terminal, asks for confirmation.
 
-    Example: lepton --dir cleveland task run task.toml
+    Exits with code 1 if an item or `combine` fails, or if the task is stopped.
+
+    Example: lepton task run task.toml
     """
     sharing = ask(context.obj, lambda member: member.tasks.sharing(file))
     if sharing.files:
@@ -61,125 +64,137 @@ def run(
         consent(Question(words="Share these files?"), yes=yes or not _is_interactive(), json=json)
     outcome = ask(context.obj, lambda member: member.tasks.run(file), json=json)
     if detach or not json:
-        report(outcome, as_json=json)
+        hint = f" To follow it, run: lepton task watch {outcome.id[:12]}" if detach else ""
+        report(outcome, as_json=json, done=f"Started task {outcome.id[:12]}.{hint}")
     if not detach:
         _follow(context, outcome.id, json=json)
 
 
 @commands.command()
 def watch(context: typer.Context, task: TaskId, json: Json = False) -> None:
-    """Watch a task of yours until it ends, and print what it came to.
+    """Wait for one of your tasks to finish and print its result.
 
-    Example: lepton --dir cleveland task watch 3f9a
+    Example: lepton task watch 3f9a
     """
     _follow(context, task, json=json)
 
 
 @commands.command(name="list")
 def list_tasks(context: typer.Context, json: Json = False) -> None:
-    """The newest tasks of all members.
+    """List the network's tasks, newest first.
 
-    Example: lepton --dir cleveland task list
+    Example: lepton task list
     """
-    found = ask(context.obj, lambda member: member.tasks.list())
+    tasks = ask(context.obj, lambda member: member.tasks.list())
     if json:
-        print_json(found)
+        print_json(tasks)
         return
     rows = [
-        (one["id"][:12], one["name"], one["owner"], _state(one), f"{one['accepted']} of {one['items']}")
-        for one in found
+        (task["id"][:12], task["name"], task["owner"], _state(task), f"{task['accepted']} of {task['items']}")
+        for task in tasks
     ]
     print_table("tasks", ["task", "name", "owner", "state", "items"], rows)
-    say_more(found, "lepton task show TASK")
+    say_more(tasks, "lepton task show TASK")
 
 
 @commands.command()
 def show(context: typer.Context, task: TaskId, json: Json = False) -> None:
-    """A task: how far it is, who ran what, who doesn't take part and why, and what it came to.
+    """Show a task's progress, runners and result.
 
-    Example: lepton --dir cleveland task show 3f9a
+    Also lists the members that are not taking part, and why.
+
+    Example: lepton task show 3f9a
     """
-    found = ask(context.obj, lambda member: member.tasks.get(task))
-    end = Member(context.obj.dir).tasks.end(found["id"])
+    details = ask(context.obj, lambda member: member.tasks.get(task))
+    end = Member(context.obj.dir).tasks.end(details["id"])
     if json:
-        print_json({**found, "result": end})
+        print_json({**details, "result": end})
         return
-    checked = "by their owners alone, so that nobody can check the results" if found["data"] else "by anybody with room"
-    state, why = _state(found), found["why"] or found["error"]
+    caveat = " (run only by the data owners, so results cannot be verified)" if details["data"] else ""
+    state, why = _state(details), details["why"] or details["error"]
     rows: list[tuple[str, object]] = [
-        ("id", found["id"]),
-        ("owner", found["owner"]),
+        ("id", details["id"]),
+        ("owner", details["owner"]),
         ("state", f"{state} ({why})" if why else state),
-        ("items", f"{found['accepted']} of {found['items']} run, {checked}"),
-        *((f"by {runner}", f"{count} items") for runner, count in found["runners"].items()),
-        *((f"without {member}", why) for member, why in found["left_out"].items()),
-        *(("data", data) for data in found["data"]),
+        ("items", f"{details['accepted']} of {details['items']} finished{caveat}"),
+        *((f"run by {runner}", counted(count, "item")) for runner, count in details["runners"].items()),
+        *((f"not using {member}", why) for member, why in details["left_out"].items()),
+        *(("data", data) for data in details["data"]),
     ]
-    print_table(found["name"], ["", ""], rows)
+    print_table(details["name"], ["", ""], rows)
     if end is not None:
-        _print_end(context, found["id"], end)
+        _print_result(context, details["id"], end)
 
 
 @commands.command()
 def stop(
     context: typer.Context,
     task: TaskId,
-    why: Annotated[str, typer.Option(help="The reason, for all members.")] = "",
+    why: Annotated[
+        str, typer.Option(help="The reason. It is recorded on the ledger, where all members can read it.")
+    ] = "",
     json: Json = False,
 ) -> None:
-    """Stop a task of yours. What is done by then stays.
+    """Stop one of your tasks, keeping the results so far.
 
-    Example: lepton --dir cleveland task stop 3f9a
+    Example: lepton task stop 3f9a
     """
-    publish(context.obj, lambda member: member.tasks.stop(task, why), json=json)
+    publish(context.obj, lambda member: member.tasks.stop(task, why), json=json, done=f"Stopped task {task[:12]}.")
 
 
 @commands.command()
 def review(
     context: typer.Context,
-    task: Annotated[str, typer.Argument(help="The task's id, or its first digits. Default: all that wait.")] = "",
-    release: Annotated[bool, typer.Option("--release", help="Let the results go to the task's owner.")] = False,
-    withhold: Annotated[bool, typer.Option("--withhold", help="Don't; the owner hears that you refused.")] = False,
+    task: Annotated[
+        str, typer.Argument(help="The task id, or a prefix of it. Default: all tasks awaiting review.")
+    ] = "",
+    release: Annotated[bool, typer.Option("--release", help="Send the results to the task's owner.")] = False,
+    withhold: Annotated[
+        bool, typer.Option("--withhold", help="Do not send the results. The owner is told that you refused.")
+    ] = False,
     json: Json = False,
 ) -> None:
-    """Look at the results of others' tasks on your data before they leave, where `review` in node.toml holds them.
+    """Review results computed on your data before they are sent.
 
-    Example: lepton --dir cleveland task review
+    The `review` setting in node.toml holds back the results of other members' tasks until you release them.
 
-    Example: lepton --dir cleveland task review 3f9a --release
+    Example: lepton task review
+
+    Example: lepton task review 3f9a --release
     """
     if release and withhold:
-        raise CommandError("say one of --release and --withhold")
+        raise CommandError("--release and --withhold cannot be used together")
     tasks = Member(context.obj.dir).tasks
-    found = tasks.review(task, release=release) if release or withhold else tasks.waiting(task)
+    held = tasks.review(task, release=release) if release or withhold else tasks.waiting(task)
     if json:
-        print_json([asdict(one) for one in found])
+        print_json([asdict(entry) for entry in held])
         return
-    for one in found:
-        typer.echo(f"what would leave for the task {one.task[:12]}:")
-        typer.echo(legible(jsonlib.dumps(one.results, indent=1, ensure_ascii=False)))
-    said = "released" if release else "withheld" if withhold else "waiting for you"
-    console.print(f"{len(found)} results {said}")
+    for entry in held:
+        typer.echo(f"Results for task {entry.task[:12]}:")
+        typer.echo(legible(jsonlib.dumps(entry.results, indent=1, ensure_ascii=False)))
+    verb = "released" if release else "withheld" if withhold else "awaiting review"
+    console.print(f"{counted(len(held), 'result')} {verb}")
 
 
 def _follow(context: typer.Context, task: str, *, json: bool) -> None:
-    """Show the progress until the task has ended; Ctrl-C leaves it running."""
-    found = ask(context.obj, lambda member: member.tasks.get(task))
-    if found["owner"] != read_settings(context.obj.dir).org:
-        raise CommandError("only a task's owner gets its results; to see how far it is: lepton task show")
-    id_ = found["id"]
+    """Show progress until the task ends. Ctrl-C leaves the task running."""
+    details = ask(context.obj, lambda member: member.tasks.get(task))
+    if details["owner"] != read_settings(context.obj.dir).org:
+        raise CommandError("only the task's owner can get its results; to see its progress, run: lepton task show")
+    id_ = details["id"]
     try:
         end = ask(context.obj, lambda member: _until_ended(member, id_, quiet=json))
     except KeyboardInterrupt:
         typer.echo(
-            f"\nThe task goes on. To come back: lepton task watch {id_[:12]}. To end it: lepton task stop {id_[:12]}",
+            f"\nThe task is still running.\nTo follow it, run: lepton task watch {id_[:12]}\n"
+            f"To stop it, run: lepton task stop {id_[:12]}",
             err=True,
         )
         raise typer.Exit(130) from None
     if json:
         print_json(end)
     else:
-        _print_end(context, id_, end)
+        _print_result(context, id_, end)
     if end["error"] is not None:
         raise CommandError(legible(end["error"], lines=False))
 
@@ -199,45 +214,47 @@ def _is_interactive() -> bool:
 
 
 def _state(task: Task) -> str:
-    """On the ledger a task is done when all items have run, whether they failed or not."""
+    """The state to display. The ledger marks a task as done once all items have run, even if some failed."""
     return "failed" if task["state"] == "done" and task["error"] else task["state"]
 
 
 async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:
-    told: dict[str, str] = {}
+    reported: dict[str, str] = {}
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TextColumn("{task.fields[by]}"))
     with Progress(*columns, console=console, disable=quiet) as progress:
         bar = progress.add_task("items", by="")
         while (end := member.tasks.end(id_)) is None:
-            found = await member.tasks.get(id_)
-            by = ", ".join(f"{org} {count}" for org, count in found["runners"].items())
-            progress.update(bar, total=found["items"], completed=found["accepted"], by=by)
-            for org, why in found["left_out"].items():
-                if told.get(org) != why:
-                    told[org] = why
-                    typer.echo(legible(f"without {org}: {why}", lines=False), err=True)
+            task = await member.tasks.get(id_)
+            by = ", ".join(f"{org} {count}" for org, count in task["runners"].items())
+            progress.update(bar, total=task["items"], completed=task["accepted"], by=by)
+            for org, why in task["left_out"].items():
+                if reported.get(org) != why:
+                    reported[org] = why
+                    typer.echo(legible(f"Not using {org}: {why}", lines=False), err=True)
             await asyncio.sleep(WATCH_INTERVAL_S)
         by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
         progress.update(bar, total=end["items"]["all"], completed=end["items"]["done"], by=by)
     return end
 
 
-def _print_end(context: typer.Context, id_: str, end: TaskResult) -> None:
+def _print_result(context: typer.Context, id_: str, end: TaskResult) -> None:
     if end["value"] is not None:
         lines = jsonlib.dumps(end["value"], indent=1, ensure_ascii=False).splitlines()
         typer.echo(legible("\n".join(lines[:LINES_SHOWN_MAX])))
         if len(lines) > LINES_SHOWN_MAX:
             typer.echo(f"… {len(lines) - LINES_SHOWN_MAX} more lines")
     if end["combining_failed"]:
-        typer.echo(legible(f"the results could not be combined: {end['combining_failed']}"), err=True)
-    for one in end["failures"][:FAILURES_SHOWN_MAX]:
-        typer.echo(legible(f"item {one['item']} failed at {one['runner']}: {one['why']}", lines=False), err=True)
+        typer.echo(legible(f"Failed to combine the results: {end['combining_failed']}"), err=True)
+    for failure in end["failures"][:FAILURES_SHOWN_MAX]:
+        typer.echo(
+            legible(f"Item {failure['item']} failed on {failure['runner']}: {failure['why']}", lines=False), err=True
+        )
     if end["failed"] > FAILURES_SHOWN_MAX:
         typer.echo(f"… and {end['failed'] - FAILURES_SHOWN_MAX} more: result.json lists all failures", err=True)
     if end["unreproducible"]:
-        say("the program gives different results for the same item, so other members' results were not verified")
+        say("the program is not deterministic, so other members' results were not verified")
     by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
-    done = f"{end['items']['done']} of {end['items']['all']} items gave a value"
-    done += f", {end['failed']} failed" if end["failed"] else ""
-    console.print(f"{done}{by and f' ({by})'}", highlight=False)
-    console.print(f"all results: {Member(context.obj.dir).tasks.results(id_)}", soft_wrap=True, highlight=False)
+    summary = f"{end['items']['done']} of {counted(end['items']['all'], 'item')} succeeded"
+    summary += f", {end['failed']} failed" if end["failed"] else ""
+    console.print(f"{summary}{by and f' ({by})'}", highlight=False)
+    console.print(f"Results: {Member(context.obj.dir).tasks.results(id_)}", soft_wrap=True, highlight=False)

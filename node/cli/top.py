@@ -1,4 +1,4 @@
-"""`lepton resource top`: what this member's machine does, live, and how much of that each lease takes."""
+"""`lepton resource top`: live resource usage of this machine and of each lease."""
 
 import time
 from typing import Any
@@ -11,23 +11,25 @@ from rich.table import Table
 from node.cli.common import Json, ask, console, legible, print_json
 from node.operator import OperatorError
 
-LOOK_S = 1.0
+POLL_INTERVAL_S = 1.0
 STALE_S = 5.0
-"""A machine of which nothing new is known for so long is shown as stale."""
+"""A measurement older than this is marked as stale."""
 POOLS = {"": "tasks", "own": "own tasks", "others": "others' tasks"}
-"""Every other part of the machine is named by the id of its lease."""
+"""Display names of pools. Any other pool is named by its lease id."""
 
 
 def top(context: typer.Context, json: Json = False) -> None:
-    """Show processor, memory, disk, network and GPUs of this machine and of each lease, until Ctrl-C.
+    """Show live resource usage of this machine and of each lease.
 
-    Example: lepton --dir cleveland resource top
+    Covers CPU, memory, disk, network and GPUs. Press Ctrl-C to exit.
+
+    Example: lepton resource top
     """
     if json:
-        # The daemon measures only while somebody looks.
-        while (found := ask(context.obj, lambda client: client.status())["load"]) is None:
-            time.sleep(LOOK_S)
-        print_json(found)
+        # The daemon measures only while a client is polling.
+        while (load := ask(context.obj, lambda client: client.status())["load"]) is None:
+            time.sleep(POLL_INTERVAL_S)
+        print_json(load)
         return
     last: dict[str, Any] | None = None
     with Live(console=console, auto_refresh=False) as live:
@@ -39,20 +41,20 @@ def top(context: typer.Context, json: Json = False) -> None:
                     raise
             if last is not None:
                 live.update(load_table(last, time.time()), refresh=True)
-            time.sleep(LOOK_S)
+            time.sleep(POLL_INTERVAL_S)
 
 
 def load_table(load: dict[str, Any], now_s: float) -> Table:
-    """A measurement, as the daemon's status has it; `now_s` is by the wall clock."""
+    """Format the `load` entry of the daemon's status. `now_s` is wall-clock time."""
     age_s = now_s - load["time_s"]
-    title = f"stale: the daemon has reported nothing for {age_s:.0f} s" if age_s > STALE_S else "now"
+    title = f"stale: no update from the daemon for {age_s:.0f} s" if age_s > STALE_S else "current usage"
     table = Table(title=title, title_justify="left")
     for column in ("", "cores", "memory", "disk", "network", "GPUs"):
         table.add_column(column, justify="left" if not column else "right")
-    whole = f" of {load['cores']}", f" of {_size(load['memory_bytes'])}"
-    table.add_row("machine", *_cells(load["machine"], *whole))
-    for name, taken in sorted(load["pools"].items()):
-        table.add_row(escape(legible(POOLS.get(name, f"lease {name[:12]}"))), *_cells(taken))
+    capacity = f" of {load['cores']}", f" of {_size(load['memory_bytes'])}"
+    table.add_row("machine", *_cells(load["machine"], *capacity))
+    for name, usage in sorted(load["pools"].items()):
+        table.add_row(escape(legible(POOLS.get(name, f"lease {name[:12]}"))), *_cells(usage))
     return table
 
 

@@ -9,10 +9,13 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextC
 
 from node.api import Member
 from node.api.shapes import Arrival
+from node.app.common.units import counted
 from node.cli.common import INTEGER_MAX, CommandError, Json, Yes, ask, console, print_json, print_table, publish
 
-Name = Annotated[str, typer.Argument(help="The data set's name, without the owner.")]
-Which = Annotated[int, typer.Option("--version", min=0, max=INTEGER_MAX, help="Which version (default: the newest).")]
+Name = Annotated[str, typer.Argument(help="The name of the data set, without its owner.")]
+Version = Annotated[
+    int, typer.Option("--version", min=0, max=INTEGER_MAX, help="The data set version. Default: the latest.")
+]
 
 
 def add_to(data: typer.Typer) -> None:
@@ -23,115 +26,121 @@ def add_to(data: typer.Typer) -> None:
 
 def fetch(
     context: typer.Context,
-    name: Annotated[str, typer.Argument(help="The data set: owner/name.")],
+    name: Annotated[str, typer.Argument(help="The data set, as OWNER/NAME.")],
     basis: Annotated[
         str | None,
-        typer.Option(help="The id of the request or authorisation that permits it (default: any valid one)."),
+        typer.Option(help="The id of the grant or authorisation to use. Default: any valid one."),
     ] = None,
-    version: Which = 0,
-    background: Annotated[bool, typer.Option("--background", help="Do not wait until the data has arrived.")] = False,
+    version: Version = 0,
+    background: Annotated[
+        bool, typer.Option("--background", help="Start the download and return without waiting for it.")
+    ] = False,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Fetch another member's data set into your vault, where it is stored encrypted.
+    """Download another member's data set into your vault.
 
-    This needs a grant for download or train, or an authorisation.
+    This needs a grant for download or train, or an authorisation. The data is stored encrypted.
 
-    The daemon downloads it from any member that has a copy, and resumes after interruptions. You can stop this command
-    at any time, and give it again to see the progress. If the permission ends, the download stops at once.
+    The daemon downloads from any member that has a copy, and resumes after interruptions. You can interrupt this
+    command and run it again to see the progress. If your permission ends, the download stops immediately.
 
-    If you already have the data set and were since granted another operation, give --basis with the new request.
-    Nothing is downloaded twice.
+    To use a data set that you already have under a newer grant, pass that grant with `--basis`. Nothing is downloaded
+    twice.
 
-    Example: lepton --dir budapest data fetch cleveland/patients
+    Example: lepton data fetch cleveland/patients
     """
 
     async def fetched(member: Member) -> Arrival:
-        begun = found = await member.sharing.fetch(name, basis=basis or "", version=version)
+        begun = download = await member.sharing.fetch(name, basis=basis or "", version=version)
         if not background:
             with _bar(json) as (bar, task):
-                async for found in member.sharing.until_here(begun):
-                    _advance(bar, task, found)
-        return found
+                async for download in member.sharing.until_here(begun):
+                    _advance(bar, task, download)
+        return download
 
-    found = ask(context.obj, fetched, yes=yes, json=json)
+    download = ask(context.obj, fetched, yes=yes, json=json)
     if json:
-        print_json(found)
-    if found["state"] == "stopped":
-        raise CommandError(f"version {found['version']} of {name} cannot be fetched: {found['why']}")
+        print_json(download)
+    if download["state"] == "stopped":
+        raise CommandError(f"cannot fetch version {download['version']} of {name}: {download['why']}")
     if not json:
-        here = found["state"] == "here"
-        where = "is in your vault" if here else "is being fetched; give the command again to see the progress"
-        console.print(f"version {found['version']} of {name} {where}")
+        here = download["state"] == "here"
+        status = "is in your vault." if here else "is downloading. Run this command again to see the progress."
+        console.print(f"Version {download['version']} of {name} {status}")
 
 
 def replicate(
     context: typer.Context,
     name: Name,
-    at: Annotated[str, typer.Option(help="The member that is to keep a copy.")],
-    version: Which = 0,
+    at: Annotated[str, typer.Option(help="The member to store the replica.")],
+    version: Version = 0,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Ask another member to keep an encrypted copy of your data set.
+    """Ask another member to store an encrypted replica.
 
-    It cannot read the copy. It serves it to the organisations that you allow, and to you if you lose yours. It may
-    decline, for example because the copy is larger than its node.toml permits.
+    That member cannot read the replica. It serves it to the organisations that you allow, and to you if you lose your
+    copy. It may decline, for example if the data set exceeds its storage limit.
 
-    Example: lepton --dir cleveland data replicate patients --at zurich
+    Example: lepton data replicate patients --at zurich
     """
-    publish(context.obj, lambda member: member.sharing.replicate(name, at, version=version), yes=yes, json=json)
-    if not json:
-        console.print(f"{at} was asked to keep a copy; to see whether it does: lepton data show {name}")
+    done = f"Asked {at} to store a replica of {name}. To see its state, run: lepton data show {name}"
+    publish(
+        context.obj, lambda member: member.sharing.replicate(name, at, version=version), yes=yes, json=json, done=done
+    )
 
 
 def release(
     context: typer.Context,
     name: Name,
-    at: Annotated[str, typer.Option(help="The member that keeps a copy.")],
-    version: Which = 0,
+    at: Annotated[str, typer.Option(help="The member that stores the replica.")],
+    version: Version = 0,
     json: Json = False,
 ) -> None:
-    """Tell a member to delete the copy that `lepton data replicate` asked it to keep.
+    """Tell a member to delete its replica of your data set.
 
-    Example: lepton --dir cleveland data release patients --at zurich
+    Example: lepton data release patients --at zurich
     """
-    publish(context.obj, lambda member: member.sharing.release(name, at, version=version), json=json)
-    if not json:
-        console.print(f"{at} was told to delete its copy of {name}")
+    done = f"Told {at} to delete its replica of {name}."
+    publish(context.obj, lambda member: member.sharing.release(name, at, version=version), json=json, done=done)
 
 
-def restore(context: typer.Context, name: Name, version: Which = 0, json: Json = False) -> None:
-    """Restore a data set that your vault lost, from members that keep copies. Only missing parts are fetched.
+def restore(context: typer.Context, name: Name, version: Version = 0, json: Json = False) -> None:
+    """Restore a lost or damaged data set from its replicas.
 
-    Example: lepton --dir cleveland data restore patients
+    Only the missing chunks are downloaded.
+
+    Example: lepton data restore patients
     """
 
     async def restored(member: Member) -> dict[str, Any]:
-        found: dict[str, Any] = {}
+        state: dict[str, Any] = {}
         with _bar(json) as (bar, task):
-            async for found in member.sharing.restore(name, version=version):
-                _advance(bar, task, found)
-        return found
+            async for state in member.sharing.restore(name, version=version):
+                _advance(bar, task, state)
+        return state
 
-    found = ask(context.obj, restored)
+    state = ask(context.obj, restored)
     if json:
-        print_json(found)
+        print_json(state)
     else:
-        console.print(f"version {found['version']} of {name} is complete: {found['chunks']} chunks in {found['place']}")
+        console.print(
+            f"Restored version {state['version']} of {name}: {counted(state['chunks'], 'chunk')} in {state['place']}"
+        )
 
 
-def show_arrivals(found: Sequence[Arrival]) -> None:
-    """Print others' data sets that were fetched or are being fetched."""
-    rows = [(a["data"], a["version"], _state(a), a["operation"] or "any") for a in found]
+def show_downloads(downloads: Sequence[Arrival]) -> None:
+    """Print the finished and running downloads of other members' data sets."""
+    rows = [(a["data"], a["version"], _state(a), a["operation"] or "any") for a in downloads]
     if rows:
-        print_table("data sets of other organisations", ["name", "version", "state", "operation"], rows)
+        print_table("fetched data sets", ["name", "version", "state", "operation"], rows)
 
 
-def _state(arrival: Arrival) -> str:
-    if arrival["state"] == "fetching" and arrival["chunks"]:
-        return f"fetching, {100 * arrival['done'] // arrival['chunks']} %"
-    return ": ".join(part for part in (arrival["state"], arrival["doing"] or arrival["why"]) if part)
+def _state(download: Arrival) -> str:
+    if download["state"] == "fetching" and download["chunks"]:
+        return f"fetching, {100 * download['done'] // download['chunks']}%"
+    return ": ".join(part for part in (download["state"], download["doing"] or download["why"]) if part)
 
 
 @contextmanager
@@ -141,11 +150,11 @@ def _bar(quiet: bool) -> Iterator[tuple[Progress, TaskID]]:
         yield bar, bar.add_task("waiting", total=None)
 
 
-def _advance(bar: Progress, task: TaskID, found: Mapping[str, Any]) -> None:
-    if found.get("chunks"):
-        is_whole = found["done"] == found["chunks"]
-        sources = "complete" if is_whole else f"chunks from {', '.join(found['sources']) or 'nobody at the moment'}"
-        words = found.get("doing") or sources
-        bar.update(task, total=found["chunks"], completed=found["done"], description=words)
+def _advance(bar: Progress, task: TaskID, state: Mapping[str, Any]) -> None:
+    if state.get("chunks"):
+        is_complete = state["done"] == state["chunks"]
+        sources = "complete" if is_complete else f"chunks from {', '.join(state['sources']) or '(no source available)'}"
+        description = state.get("doing") or sources
+        bar.update(task, total=state["chunks"], completed=state["done"], description=description)
     else:
-        bar.update(task, description=found.get("doing") or "waiting")
+        bar.update(task, description=state.get("doing") or "waiting")

@@ -45,11 +45,11 @@ def test_what_a_broken_add_left_elsewhere_is_deleted_and_told(tmp_path: Path) ->
     journal.close()
     unanswered = verify(root)
 
-    assert f"an add or a removal that broke off left up to 2 chunks in {place}: deleted" in told.stdout
-    assert "0 versions are whole" in told.stdout
-    assert "broke off" not in again.stdout
+    assert f"Deleted up to 2 chunks left in {place} by an interrupted add or remove." in told.stdout
+    assert "Checked 0 versions: no damage found." in told.stdout
+    assert "interrupted" not in again.stdout
     assert as_json["strays"] == [{"place": str(place), "deleted": 1, "fault": ""}]
-    assert "cannot be deleted now: nowhere://x" in unanswered.stdout
+    assert "Could not delete the chunks left by an interrupted add or remove: nowhere://x" in unanswered.stdout
     assert [path.name for path in place.rglob("*") if path.is_file()] == [chunk_digest(b"another vault's").hex()]
     assert journal.path.exists()
 
@@ -72,7 +72,7 @@ def test_a_damaged_record_and_a_damaged_chunk_are_both_named(tmp_path: Path) -> 
 
     told, as_json, third = verify(root), json.loads(verify(root, "--json").stdout), verify(root, "third")
 
-    assert "1 chunks and 1 records of 3 versions are damaged" in str(told.exception)
+    assert "checked 3 versions and found damage in 1 chunk and 1 record" in str(told.exception)
     assert "the record of version 1 of first cannot be read" in told.stderr
     assert [(p["name"], p["version"], p["chunk"]) for p in as_json["problems"]] == [
         ("first", 1, None),
@@ -80,6 +80,6 @@ def test_a_damaged_record_and_a_damaged_chunk_are_both_named(tmp_path: Path) -> 
     ]
 
     removed = CliRunner().invoke(lepton, ["--dir", str(root), "data", "remove", "first", "--yes"])
-    assert "version 1 of first is deleted" in removed.stdout
+    assert "Deleted version 1 of first." in removed.stdout
     assert [p["name"] for p in json.loads(verify(root, "--json").stdout)["problems"]] == ["second"]
-    assert "1 versions are whole" in third.stdout
+    assert "Checked 1 version: no damage found." in third.stdout

@@ -1,11 +1,16 @@
 """What `lepton job` prints of jobs that others proposed."""
 
-import re
+import json
+from types import SimpleNamespace
 
+import pytest
 from rich.console import Console
+from typer.testing import CliRunner
 
-from node.app.formats.jobfile import terms_from_file
-from node.cli.job import _progress, propose
+from node.api import Outcome
+from node.cli.job import _progress
+from node.cli.main import lepton
+from node.operator import DaemonUnreachable
 
 JOB = {
     "id": "3f9a",
@@ -34,13 +39,66 @@ def shown(job, status):
     return printed.get()
 
 
-def test_the_job_file_in_the_help_can_be_proposed(tmp_path):
-    file = tmp_path / "job.json"
-    file.write_text(re.search(r"A whole one in JSON:\s+(.*?)\n\n", propose.__doc__, re.DOTALL)[1])
+OUTCOME = Outcome(bytes.fromhex("77c2" * 16), final=True, height=15, accepted=True, code="", reason="")
+RECEIPT = f"accepted at height 15: transaction {OUTCOME.id}"
 
-    terms = terms_from_file(file, rounds=None, participants=[], minimum=None, count=3, deadline_ms=5_000)
 
-    assert terms.rounds == 10
+class FakeMember:
+    """Accepts every transaction. `job` is the job's state afterwards, or the error that a query raises."""
+
+    def __init__(self, job):
+        self._job = job
+        self.jobs = SimpleNamespace(propose=self._accept, approve=self._accept, get=self._get)
+
+    async def __aenter__(self):
+        return self
+
+    async def __aexit__(self, *_):
+        pass
+
+    async def _accept(self, *_, **__):
+        return OUTCOME
+
+    async def _get(self, _):
+        if isinstance(self._job, Exception):
+            raise self._job
+        return self._job
+
+
+@pytest.fixture
+def output_of(tmp_path, monkeypatch):
+    def run(*arguments, job=JOB):
+        monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: FakeMember(job))
+        result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", *arguments])
+        assert result.exit_code == 0, result.exception
+        return result.stdout.splitlines()
+
+    return run
+
+
+def test_a_proposal_says_how_to_approve_it(output_of):
+    assert output_of("propose", "job.toml")[-2:] == [
+        "To approve it, run: lepton job approve 77c277c277c277c2 --data FILE",
+        RECEIPT,
+    ]
+
+
+@pytest.mark.parametrize(
+    ("job", "next_step"),
+    [
+        (JOB, "Waiting for: ada, cid."),
+        (JOB | {"approved": JOB["participants"]}, "To follow the training, run: lepton job watch 3f9a"),
+        (DaemonUnreachable("stopped"), "To follow the training, run: lepton job watch 3f9a"),
+    ],
+)
+def test_an_approval_says_what_comes_next(output_of, job, next_step):
+    assert output_of("approve", "3f9a", "--data", "rows.csv", job=job) == [f"Approved job 3f9a. {next_step}", RECEIPT]
+
+
+def test_with_json_an_approval_prints_only_the_document(output_of):
+    lines = output_of("approve", "3f9a", "--data", "rows.csv", "--json")
+
+    assert json.loads("".join(lines))["transaction"] == OUTCOME.id
 
 
 def test_a_jobs_name_is_no_markup():
@@ -48,7 +106,7 @@ def test_a_jobs_name_is_no_markup():
 
 
 def test_a_job_that_waits_says_for_whom():
-    assert "proposed, not approved yet by ada, cid" in shown(JOB | {"state": "proposed"}, STATUS)
+    assert "waiting for approval from ada, cid" in shown(JOB | {"state": "proposed"}, STATUS)
 
 
 def test_the_loss_of_another_job_is_not_shown():

@@ -32,7 +32,7 @@ def test_an_awaited_member_without_a_connection_is_marked():
 
     (message,) = messages(*[{"awaited": ["bob", "cid"]}] * WAITING_POLLS, status=status)
 
-    assert message.endswith("waiting for: bob, cid (not connected).")
+    assert message.endswith("waiting for: bob, cid. Not connected: cid.")
 
 
 def test_each_absence_is_reported_once_even_when_old_rounds_leave_the_list():

@@ -29,7 +29,7 @@ def shown(**changes):
 def test_it_says_who_has_approved_and_names_columns_as_they_are_written():
     text = shown(recipe={"columns": [{"kind": "numeric", "name": "Größe"}], "seed": 7})
 
-    assert "east approved 480 west has not approved" in text
+    assert "east approved 480 west not yet approved" in text
     assert 'name = "Größe" seed 7' in text
 
 

@@ -1,7 +1,7 @@
 """What people see of a job's figures."""
 
 from node.cli import common
-from node.cli.metrics import compared, curve, print_figures, round_line
+from node.cli.metrics import comparison_rows, curve, print_metrics, round_line
 
 OWN = {
     "auc": 0.8,
@@ -56,33 +56,33 @@ def test_a_curve_goes_from_the_lowest_to_the_highest_value():
 
 
 def test_a_line_for_each_round_has_the_curve_up_to_it():
-    assert round_line(JOB, JOB["figures"][1]) == "model of training round   1: AUC 0.700  ▁█"
+    assert round_line(JOB, JOB["figures"][1]) == "round   1: AUC 0.700  ▁█"
     alone = JOB | {"figures": [entry(0, None, here=OWN)]}
-    assert "AUC 0.800, here alone" in round_line(alone, alone["figures"][0])
+    assert "AUC 0.800 (your data only)" in round_line(alone, alone["figures"][0])
 
 
 def test_the_result_is_shown_by_member_and_together_with_counts():
-    lines = printed(print_figures, JOB).splitlines()
+    lines = printed(print_metrics, JOB).splitlines()
 
     (bob,) = [line for line in lines if "bob" in line]
-    (together,) = [line for line in lines if "together" in line]
+    (together,) = [line for line in lines if "overall" in line]
     assert bob.replace("│", " ").split() == ["bob", "1,200", "0.500", "0.860", "0.800"]
-    assert together.replace("│", " ").split() == ["together", "1,600", "0.500", "0.840", "0.800"]
-    assert any("round 2 (the result)" in line for line in lines)
-    assert any("0.800 (95%: 0.70 to 0.90)" in line for line in lines)
+    assert together.replace("│", " ").split() == ["overall", "1,600", "0.500", "0.840", "0.800"]
+    assert any("round 2 (final)" in line for line in lines)
+    assert any("0.800 (95% CI 0.70 to 0.90)" in line for line in lines)
     assert not any("cid" in line for line in lines)
 
 
 def test_a_job_without_figures_shows_none():
-    assert printed(print_figures, JOB | {"figures": []}) == ""
+    assert printed(print_metrics, JOB | {"figures": []}) == ""
 
 
 def test_two_jobs_stand_side_by_side_also_where_one_has_no_figures():
     other = JOB | {"figures": [], "model_round": None, "recipe": {"label": {"kind": "numeric", "name": "cost"}}}
 
-    lines = {name: cells for name, *cells in compared([JOB, other])}
+    lines = {name: cells for name, *cells in comparison_rows([JOB, other])}
 
-    assert lines["together"] == ["0.840", ""]
-    assert lines["measure"] == ["AUC", "R²"]
+    assert lines["overall"] == ["0.840", ""]
+    assert lines["metric"] == ["AUC", "R²"]
     assert lines["bob"] == ["0.860", ""]
-    assert lines["F1, here"] == ["0.700", ""]
+    assert lines["F1 (your data)"] == ["0.700", ""]

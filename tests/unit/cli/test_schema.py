@@ -13,5 +13,5 @@ def test_a_draft_that_names_rare_categories_is_for_its_owner_alone(tmp_path, cap
     assert "intersex" in draft.read_text()
     assert draft.stat().st_mode & 0o777 == 0o600
     told = capsys.readouterr().out
-    assert "se\N{REPLACEMENT CHARACTER}x. They stand as a comment" in told
+    assert "se\N{REPLACEMENT CHARACTER}x. Add back those" in told
     assert "\x1b" not in told

@@ -30,4 +30,4 @@ def test_machine_and_leases_are_shown_and_an_old_measurement_is_stale():
     assert "machine" in fresh
     assert "lease 3f9a3f9a3f9a " in fresh
     assert "stale" not in fresh
-    assert "nothing for 60 s" in stale
+    assert "no update from the daemon for 60 s" in stale
