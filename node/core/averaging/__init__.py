@@ -1,7 +1,16 @@
-"""One member's part in a training round: training, exchanging updates, summing them, and making the new model.
+"""Federated averaging (FedAvg) without a server: one member's side of a training round.
 
-`round` is the state machine, with its inputs and effects in `types`. `integers` computes with updates and models,
-`leaves` commits to updates and cuts them into chunks that a receiver can verify.
+Each member trains locally, quantizes its update to fixed point and puts a Merkle commitment to it on the ledger. The
+weighted sum is computed by butterfly all-reduce: each member sums one range of all updates, then fetches the other
+ranges' sums. Integer addition is exact, so all members derive the same model, bit for bit.
+
+- `round`: the state machine. Its inputs and effects are in `types`.
+- `integers`: fixed-point quantization and aggregation.
+- `leaves`: Merkle commitments and verifiable chunks.
+- `moments`: pooling of BatchNorm statistics.
+
+FedAvg: McMahan et al., "Communication-Efficient Learning of Deep Networks from Decentralized Data", AISTATS 2017.
+Butterfly all-reduce as in Ryabinin et al., "Moshpit SGD", NeurIPS 2021.
 """
 
 from node.core.averaging.integers import (

@@ -1,7 +1,8 @@
-"""The rules on flat vectors: updates as 22-bit integers, exact weighted sums, the new model.
+"""Fixed-point quantization and FedAvg aggregation on flat parameter vectors.
 
-Everything is elementwise: no reduction whose order could change bits, so the outcome does not depend on the
-machine's vector units. Vectors on the exchange are int32, cut into leaves; `leaves` fills them up.
+Updates are quantized to 22-bit integers, so their weighted sum is exact in any order. Quantization and aggregation are
+elementwise, so the results do not depend on the CPU's SIMD support. Quantized vectors are int32, laid out in Merkle
+leaves; `leaves.fill_up` pads the unused slots.
 """
 
 import math
@@ -20,32 +21,32 @@ VALUE_BITS = 22
 VALUE_MIN = -(1 << VALUE_BITS - 1)
 VALUE_MAX = (1 << VALUE_BITS - 1) - 1
 BLOCK_VALUES = 1 << 15
-"""Values worked on at a time: their float64 copies stay in a core's cache, which takes half of the time."""
+"""Values processed at a time. Their float64 copies fit in the CPU cache, which halves the run time."""
 
 Int32s = NDArray[np.int32]
 Float32s = NDArray[np.float32]
 
 
 class RuleError(ValueError):
-    """Numbers that the rules refuse; the text says which."""
+    """A vector has the wrong size, or values that cannot be quantized or aggregated."""
 
 
 @dataclass(frozen=True, slots=True)
 class Encoded:
-    """An update as integers."""
+    """A quantized update."""
 
     values: Int32s
-    """In leaves."""
+    """The quantized values, laid out in leaves."""
     peak_exponent: int
     """The smallest p with every |value| < 2^p before clipping, within the contract's bounds."""
     clipped: int
-    """Values that did not fit [-2^e, 2^e)."""
+    """The number of values outside [-2^e, 2^e)."""
 
 
 def flat(parameters: bytes) -> Float32s:
-    """Little-endian float32 bytes as a vector. Raises `RuleError` on a cut value."""
+    """View little-endian float32 bytes as a vector. Raises `RuleError` if they are truncated."""
     if len(parameters) % 4:
-        raise RuleError(f"{len(parameters)} bytes are no float32 vector")
+        raise RuleError(f"invalid float32 vector: its size in bytes, {len(parameters)}, is not a multiple of 4")
     return np.frombuffer(parameters, dtype="<f4")
 
 
@@ -56,18 +57,16 @@ def encode_update(
     width: int = LEAF_VALUES,
     leaf: int = LEAF_VALUES,
     *,
-    no_longer: bool = False,
+    toward_zero: bool = False,
     pooled: Sequence[NormLayer] = (),
 ) -> Encoded:
-    """new - base in steps of 2^(exponent - 21), rounded half to even, clipped to 22 bits.
+    """Quantize `new - base` to multiples of 2^(exponent - 21), rounding half to even and clipping to 22 bits.
 
-    Each leaf has room for `leaf` values, and `width` in it.
+    Each leaf has `leaf` slots, of which `width` are used. `toward_zero` truncates instead of rounding, so that the norm
+    cannot grow: with a coarse scale, rounding could double it. The statistics of `pooled` layers are appended as
+    moments, and their own positions are zero.
 
-    `no_longer` rounds towards zero instead: steps as large as an update could else make it twice as long.
-
-    The statistics of `pooled` layers are sent as moments, after the model's values; their own positions are zero.
-
-    Raises `RuleError` for vectors of different length and for values that are not finite.
+    Raises `RuleError` if the vectors differ in length or a value is not finite.
     """
     if base.shape != new.shape or base.ndim != 1:
         raise RuleError(f"an update of {new.size} values does not fit a model of {base.size}")
@@ -81,7 +80,7 @@ def encode_update(
                 "scale the inputs or lower the learning rate"
             )
         values[base.size : length] = moments.encode(new)
-    # A multiplication by a power of two is exact here and many times faster than ldexp.
+    # Multiplying by a power of two is exact here, and much faster than ldexp.
     scale = math.ldexp(1.0, VALUE_BITS - 1 - exponent)
     peak, clipped = 0.0, 0
     for start in range(0, base.size, BLOCK_VALUES):
@@ -90,13 +89,13 @@ def encode_update(
         if pooled:
             low, high = np.searchsorted(moments.positions, (block.start, block.stop))
             steps[moments.positions[low:high] - start] = 0.0
-        # A value that is no number makes both of these none.
+        # NaN propagates to both the minimum and the maximum.
         lowest, highest = float(steps.min()), float(steps.max())
         if not math.isfinite(highest - lowest):
-            raise RuleError("training gave values that are not finite: lower the learning rate or check the data")
+            raise RuleError("training produced values that are not finite: lower the learning rate or check the data")
         peak = max(peak, -lowest, highest)
         steps *= scale
-        (np.trunc if no_longer else np.rint)(steps, out=steps)
+        (np.trunc if toward_zero else np.rint)(steps, out=steps)
         if lowest * scale < VALUE_MIN or highest * scale > VALUE_MAX:
             clipped += int(np.count_nonzero((steps < VALUE_MIN) | (steps > VALUE_MAX)))
             np.clip(steps, VALUE_MIN, VALUE_MAX, out=steps)
@@ -107,9 +106,9 @@ def encode_update(
 
 
 def limit_norm(base: Float32s, new: Float32s, norm_max: float) -> tuple[Float32s, float]:
-    """(`new`, drawn towards `base` until the update's Euclidean norm is at most `norm_max`; the norm before).
+    """Clip the update's L2 norm to `norm_max`. Returns the new parameters and the norm before clipping.
 
-    Raises `RuleError` for vectors of different length. A norm that is not finite is left to `encode_update`.
+    Raises `RuleError` if the vectors differ in length. A non-finite norm is left for `encode_update` to reject.
     """
     if base.shape != new.shape or base.ndim != 1:
         raise RuleError(f"an update of {new.size} values does not fit a model of {base.size}")
@@ -128,22 +127,22 @@ def _peak_exponent(peak: float) -> int:
 
 
 def combine(inputs: Sequence[Int32s], weights: Sequence[int]) -> Int32s:
-    """The weighted sum, exact in any order: |value| <= 2^21 and weights below 2^9 stay inside int32.
+    """Compute the weighted sum exactly: with |value| <= 2^21 and a total weight below 2^9, int32 cannot overflow.
 
-    Raises `RuleError` where a bound that makes it exact does not hold.
+    Raises `RuleError` if the inputs violate these bounds.
     """
     if len(inputs) != len(weights) or not inputs:
-        raise RuleError(f"{len(inputs)} inputs and {len(weights)} weights make no sum")
+        raise RuleError(f"expected one weight per input and at least one input, got {len(weights)} for {len(inputs)}")
     if min(weights) < 1 or sum(weights) > WEIGHT_SUM_MAX:
-        raise RuleError(f"weights are whole numbers of at least 1 with a sum of at most {WEIGHT_SUM_MAX}")
+        raise RuleError(f"weights must be at least 1 and sum to at most {WEIGHT_SUM_MAX}, got {list(weights)}")
     total = np.zeros_like(inputs[0])
     for values, weight in zip(inputs, weights, strict=True):
         if values.shape != total.shape or values.dtype != np.int32:
-            raise RuleError("inputs of a sum are int32 vectors of one length")
+            raise RuleError("inputs must be int32 vectors of the same length")
         for start in range(0, values.size, BLOCK_VALUES):
             block = values[start : start + BLOCK_VALUES]
             if block.min() < VALUE_MIN or block.max() > VALUE_MAX:
-                raise RuleError(f"a value does not fit {VALUE_BITS} bits")
+                raise RuleError(f"a value does not fit in {VALUE_BITS} bits")
             total[start : start + BLOCK_VALUES] += block * np.int32(weight)
     return total
 
@@ -158,10 +157,10 @@ def apply_sum(
     *,
     pooled: Sequence[NormLayer] = (),
 ) -> Float32s:
-    """The new model: base + float32(float64(total) x 2^(exponent - 21) / weight), value by value.
+    """Dequantize and apply the weighted mean: base + float32(float64(total) * 2^(exponent - 21) / weight).
 
-    `total` is in leaves with room for `leaf` values, and `width` in each. The statistics of `pooled` layers are
-    computed from the moments at its end. Raises `RuleError` for what is not finite.
+    `total` is laid out in leaves of `leaf` slots, of which `width` are used. The statistics of `pooled` layers are
+    computed from the moments at its end. Raises `RuleError` if the sizes do not match or the result is not finite.
     """
     moments = Moments(pooled)
     length = base.size + moments.length
@@ -184,7 +183,7 @@ def apply_sum(
 
 
 def pack24(values: Int32s) -> bytes:
-    """Three little-endian bytes per value."""
+    """Pack each value into three little-endian bytes."""
     # Copying two whole columns is faster than copying three bytes of each value.
     source = np.ascontiguousarray(values, dtype="<i4")
     packed = np.empty(source.size, dtype=[("low", "<u2"), ("high", "u1")])
@@ -193,12 +192,12 @@ def pack24(values: Int32s) -> bytes:
 
 
 def unpack24(packed: bytes) -> Int32s:
-    """The values of `pack24`. Raises `RuleError` for cut values and for values beyond 22 bits."""
+    """Invert `pack24`. Raises `RuleError` if the data is truncated or a value exceeds 22 bits."""
     if len(packed) % 3:
-        raise RuleError(f"{len(packed)} bytes are no 24-bit values")
-    # Four bytes at every third: a value's three stand at the top, and the shift back carries the sign down.
+        raise RuleError(f"invalid 24-bit vector: its size in bytes, {len(packed)}, is not a multiple of 3")
+    # Read int32s at a stride of 3. Each value is in the top three bytes, so the right shift sign-extends it.
     values = np.ndarray(len(packed) // 3, dtype="<i4", buffer=b"\0" + packed, strides=(3,)).astype(np.int32)
     values >>= 8
     if values.size and (values.min() < VALUE_MIN or values.max() > VALUE_MAX):
-        raise RuleError(f"a value does not fit {VALUE_BITS} bits")
+        raise RuleError(f"a value does not fit in {VALUE_BITS} bits")
     return values

@@ -1,9 +1,11 @@
-"""Commits to updates and sums by Merkle trees over their leaves, and cuts them into chunks that prove themselves.
+"""Merkle commitments to updates and sums, and chunks that a receiver can verify against them.
 
-`leaf` is a leaf's size in little-endian int32. Each leaf of an update is hashed with its own salt, so that nobody can
-guess the values of an unsent leaf from the commitment. The salts are derived from a secret seed of the training round.
-Leaves of a sum have no salt, because two members must compute the same root. In small models their unused places hold
-secret numbers instead. A chunk has consecutive leaves and a proof of their position (RFC 6962, section 2.1).
+A chunk holds consecutive leaves and their Merkle proof (RFC 6962, section 2.1). `leaf` is the number of little-endian
+int32 values per leaf.
+
+Each leaf of an update has its own salt, derived from a secret per-round seed, so that the commitment cannot be
+brute-forced to recover an unsent leaf. Sums are not salted, because two members must compute the same root. Their
+unused slots hold secret random padding instead, which protects small models.
 """
 
 import hashlib
@@ -23,27 +25,27 @@ from node.ledger.contracts.training.types import LEAF_VALUES
 SALT_BYTES = 16
 SEED_BYTES = 32
 CHUNK_VALUES = 1984 * LEAF_VALUES
-"""Values in one chunk: below 2 MiB also as int32, with salts and proof. Each chunk costs several changes of threads, so
-that averaging takes 1.7 times as long with chunks of less than half this size."""
+"""Values per chunk, which keeps it below 2 MiB even as int32 with salts and proof. Each chunk costs several thread
+switches: with chunks under half this size, averaging takes 1.7 times as long."""
 
 
 @dataclass(frozen=True, slots=True)
 class UpdateChunk:
-    """A run of one contributor's leaves."""
+    """Consecutive leaves of one contributor's update."""
 
     start: int
     salts: bytes
     values: bytes
-    """24 bits each: an update's values have 22."""
+    """22-bit values, packed into 24 bits each."""
     proof: tuple[Digest, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class ResultChunk:
-    """A run of one range's result."""
+    """Consecutive leaves of one range's sum."""
 
     start: int
-    """From the beginning of the range."""
+    """Relative to the start of the range."""
     values: bytes
     """int32 each: sums have up to 31 bits."""
     proof: tuple[Digest, ...]
@@ -51,7 +53,7 @@ class ResultChunk:
 
 @dataclass(frozen=True, slots=True)
 class SaltedStatistics:
-    """Statistics of a member's rows, for training round 0. The salt keeps others from guessing them by the digest."""
+    """A member's data statistics for round 0. The salt prevents brute-forcing them from the digest."""
 
     salt: bytes
     blob: bytes
@@ -68,13 +70,13 @@ def salt_of(seed: bytes, leaf: int) -> bytes:
 
 
 def fill_up(values: Int32s, length: int, width: int, seed: bytes, leaf: int = LEAF_VALUES) -> None:
-    """Fill the unused places of leaves with secret 22-bit numbers. An update has `length` values, `width` in each leaf.
+    """Pad unused leaf slots with secret random 22-bit values. The update has `length` values, `width` per leaf.
 
-    The root of a sum is on the ledger before the contributors are final. If one of them is dropped afterwards, the next
-    sum lacks only its update. In a leaf of one or two values the difference could be found by trying all values.
+    A sum's root is on the ledger before the contributors are final. If one is then dropped, the next sum differs only
+    by its update. Without padding, that difference could be brute-forced in a leaf of one or two values.
     """
     leaves = values.reshape(-1, leaf)
-    # Wide leaves are full but for the last.
+    # If `width == leaf`, only the last leaf has unused slots.
     for at in range(0 if width < leaf else len(leaves) - 1, len(leaves)):
         used = min(width, length - at * width)
         stream = hashlib.shake_256(b"lepton/filling" + seed + at.to_bytes(8, "big")).digest(4 * leaf)
@@ -82,7 +84,7 @@ def fill_up(values: Int32s, length: int, width: int, seed: bytes, leaf: int = LE
 
 
 def chunk_bounds(start: int, stop: int, leaf: int) -> Iterator[tuple[int, int]]:
-    """Cuts the leaves [start, stop) into runs of at most `CHUNK_VALUES` values."""
+    """Split the leaves [start, stop) into chunks of at most `CHUNK_VALUES` values."""
     for low in range(start, stop, CHUNK_VALUES // leaf):
         yield low, min(low + CHUNK_VALUES // leaf, stop)
 
@@ -91,7 +93,7 @@ class CommittedUpdate:
     """This member's update with its Merkle tree."""
 
     def __init__(self, values: Int32s, seed: bytes, leaf: int = LEAF_VALUES) -> None:
-        """`values` are whole leaves, `seed` is 32 secret bytes for this training round alone."""
+        """`values` must be whole leaves. `seed` is 32 secret bytes, used for this round only."""
         assert values.size % leaf == 0
         assert len(seed) == SEED_BYTES
         self.values = values
@@ -110,7 +112,7 @@ class CommittedUpdate:
         return self.values[start * self.leaf : stop * self.leaf]
 
     def chunk(self, start: int, stop: int) -> bytes:
-        """The byte form of a chunk with the leaves [start, stop)."""
+        """Encode the leaves [start, stop) as an `UpdateChunk`."""
         return encode(
             UpdateChunk(
                 start,
@@ -124,21 +126,22 @@ class CommittedUpdate:
 def open_update_chunk(
     data: bytes, root: Digest, leaves: int, start: int, stop: int, leaf: int = LEAF_VALUES
 ) -> tuple[int, Int32s]:
-    """Check a chunk that should begin at leaf `start` and end at or before `stop` of an update of `leaves` leaves.
+    """Decode a chunk of an update with `leaves` leaves, and verify it against `root`.
 
-    Returns the leaf after its last one and its values. Raises `BadChunk`.
+    The chunk must begin at leaf `start` and end at or before `stop`. Returns its end index and its values. Raises
+    `BadChunk`.
     """
     try:
         chunk = decode(UpdateChunk, data)
         values = unpack24(chunk.values)
     except (DecodeError, RuleError) as error:
-        raise BadChunk(f"not a chunk of an update: {error}") from error
-    count = _counted(chunk.start, values.size, start, stop, leaf)
+        raise BadChunk(f"malformed update chunk: {error}") from error
+    count = _leaf_count(chunk.start, values.size, start, stop, leaf)
     if len(chunk.salts) != count * SALT_BYTES:
-        raise BadChunk(f"{len(chunk.salts)} bytes of salts for {count} leaves")
+        raise BadChunk(f"expected {count * SALT_BYTES} bytes of salts, got {len(chunk.salts)}")
     hashes = _salted_hashes(values, chunk.salts, leaf)
     if not verify_range(root, leaves, start, hashes, chunk.proof):
-        raise BadChunk(f"the leaves from {start} on are not the committed ones")
+        raise BadChunk(f"the chunk at leaf {start} does not match the commitment")
     return start + count, values
 
 
@@ -146,7 +149,7 @@ class Result:
     """The sum of one range of the model, with its Merkle tree."""
 
     def __init__(self, values: Int32s, root: Digest | None = None, leaf: int = LEAF_VALUES) -> None:
-        """`values` are whole leaves, none for an empty range; `root` is given where it was checked already."""
+        """`values` must be whole leaves, and may be empty. Pass `root` if it is already verified."""
         assert values.size % leaf == 0
         self.values = values
         self.leaf = leaf
@@ -167,7 +170,7 @@ class Result:
         return self.values.size // self.leaf
 
     def chunk(self, start: int, stop: int) -> bytes:
-        """The byte form of a chunk with the leaves [start, stop) of the range."""
+        """Encode the range's leaves [start, stop) as a `ResultChunk`."""
         return encode(
             ResultChunk(
                 start,
@@ -180,17 +183,17 @@ class Result:
 def open_result_chunk(
     data: bytes, root: Digest, leaves: int, start: int, leaf: int = LEAF_VALUES
 ) -> tuple[int, Int32s]:
-    """Check a chunk that should begin at leaf `start` of a range of `leaves` leaves. Raises `BadChunk`."""
+    """Like `open_update_chunk`, for the sum of a range with `leaves` leaves. Raises `BadChunk`."""
     try:
         chunk = decode(ResultChunk, data)
     except DecodeError as error:
-        raise BadChunk(f"not a chunk of a result: {error}") from error
+        raise BadChunk(f"malformed sum chunk: {error}") from error
     if len(chunk.values) % 4:
-        raise BadChunk(f"{len(chunk.values)} bytes are no int32 values")
+        raise BadChunk(f"invalid int32 vector: its size in bytes, {len(chunk.values)}, is not a multiple of 4")
     values = np.frombuffer(chunk.values, dtype="<i4").astype(np.int32, copy=False)
-    count = _counted(chunk.start, values.size, start, leaves, leaf)
+    count = _leaf_count(chunk.start, values.size, start, leaves, leaf)
     if not verify_range(root, leaves, start, _plain_hashes(values, leaf), chunk.proof):
-        raise BadChunk(f"the leaves from {start} on are not those of the reported result")
+        raise BadChunk(f"the chunk at leaf {start} does not match the reported sum")
     return start + count, values
 
 
@@ -212,11 +215,11 @@ def _raw(values: Int32s) -> memoryview:
     return np.ascontiguousarray(values, dtype="<i4").view(np.uint8).data
 
 
-def _counted(named: int, values: int, start: int, stop: int, leaf: int) -> int:
+def _leaf_count(chunk_start: int, values: int, start: int, stop: int, leaf: int) -> int:
     count, rest = divmod(values, leaf)
-    most = min(CHUNK_VALUES // leaf, stop - start)
-    if named != start:
-        raise BadChunk(f"leaves from {start} on were asked for, not from {named} on")
-    if rest or not 1 <= count <= most:
-        raise BadChunk(f"{values} values are not 1 to {most} whole leaves")
+    count_max = min(CHUNK_VALUES // leaf, stop - start)
+    if chunk_start != start:
+        raise BadChunk(f"expected a chunk at leaf {start}, got one at leaf {chunk_start}")
+    if rest or not 1 <= count <= count_max:
+        raise BadChunk(f"expected 1 to {count_max} whole leaves of {leaf} values, got a length of {values}")
     return count

@@ -4,7 +4,7 @@
 
 So the variance includes the spread between the members' means. Only sums are needed, never one member's values. The
 subtraction cancels most digits when a mean is large, so moments don't use the update's scale: they are wide fixed-point
-integers, cut into limbs that are summed like any other value of an update. Pooling is exact and gives the same bits on
+integers, split into limbs that are summed like any other value of an update. Pooling is exact and bit-identical on
 every machine.
 """
 
@@ -36,7 +36,7 @@ class Moments:
         self._means = np.array([layer.mean + at for layer in layers for at in range(layer.channels)], np.intp)
         self._variances = np.array([layer.variance + at for layer in layers for at in range(layer.channels)], np.intp)
         self.positions = np.sort(np.concatenate([self._means, self._variances]))
-        """Where the statistics are in the model."""
+        """The indices of the statistics in the flat vector."""
         self.length = added_values(layers)
 
     def fit(self, model: NDArray[np.float32]) -> bool:
@@ -52,7 +52,7 @@ class Moments:
         return np.concatenate([*_split(first, MEAN_LIMBS), *_split(second, SQUARE_LIMBS)]).astype(np.int32)
 
     def pool(self, sums: NDArray[np.int32], weight: int, model: NDArray[np.float32]) -> None:
-        """Write the pooled statistics into `model`. They are finite whatever the members contributed to `sums`."""
+        """Write the pooled statistics into `model`. They are finite for any `sums`, even malicious ones."""
         limbs = sums.astype(object).reshape(VALUES_PER_CHANNEL, self._means.size)
         first, second = _join(limbs[:MEAN_LIMBS]), _join(limbs[MEAN_LIMBS:])
         scaled_variances = np.maximum(second * weight - first * first, weight**2)
@@ -74,7 +74,7 @@ def added_values(layers: Sequence[NormLayer]) -> int:
 
 
 def _integers(values: NDArray[np.float64]) -> NDArray[Any]:
-    """The nearest integers, of unlimited width."""
+    """Round to arbitrary-precision integers."""
     return np.array([round(value) for value in values.tolist()], dtype=object)
 
 

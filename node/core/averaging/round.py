@@ -1,8 +1,26 @@
-"""The state machine of one member in one training round.
+"""The state machine of one member in one FedAvg round.
 
-After every input it derives from the ledger and the finished work what should be under way, and starts or cancels work
-accordingly. So it needs no journal to go on after a restart, and a missed block does no harm. It handles only ids and
-digests; `node.engine.training` moves the data.
+The ledger decides the phase. In each phase, this member does the following:
+
+- `COMMITTING`: train locally and commit to the update. In round 0, commit to data statistics instead.
+- `PREPARING` (round 0 only): fetch all statistics, derive the preprocessing and the initial model, and report them.
+- `REDUCING` (reduce-scatter): fetch its range of every update, sum it, and report the sum's Merkle root. As a backup
+  reducer, also keep a copy of the reducer's own leaves.
+- `CLOSING` (all-gather): fetch the other sums, compute the new model, and report its digest.
+- `CLOSED`: finish computing the model if the others were faster.
+
+Rules:
+
+- A member that shows no progress for one deadline is reported `late`. Deadlines restart with each phase and attempt.
+- A member whose committed data cannot be fetched is reported `missing`.
+- If local training fails, this member reports itself late, so that the others need not wait.
+- A backup reducer recomputes a sum that cannot be fetched, from the same contributors.
+- Training for the next round starts once this member has the new model, even if the current round is still closing.
+- Transactions are resubmitted with exponential backoff until they appear on the ledger.
+
+After every input, the machine derives the required work from the ledger and the completed work, and starts or cancels
+work to match. It therefore needs no journal to resume after a restart, and tolerates missed blocks. It handles only ids
+and digests; `node.engine.training` moves the data.
 """
 
 from collections.abc import Sequence
@@ -61,16 +79,16 @@ from node.ledger.contracts.training import TrainingRound as Record
 ANNOUNCE_EVERY_MS = 1_000
 RESUBMIT_FIRST_MS = 4_000
 RESUBMIT_MAX_MS = 30_000
-"""A transaction that is not on the ledger is submitted again after `RESUBMIT_FIRST_MS`. The time doubles up to this."""
-STALL_PART = 4
-"""A member that wakes late by a quarter of the deadline was itself stopped: all deadlines restart."""
+"""Bounds of the exponential backoff for resubmitting a transaction that is not on the ledger yet."""
+STALL_DIVISOR = 4
+"""If a tick is more than `deadline / STALL_DIVISOR` late, this member was suspended, and all deadlines restart."""
 
 HAVE_AFTER_MS = 250
-"""A commitment says that this member has the new model. Where training takes longer than this, `have` says so."""
+"""A commitment to the next round implies `have`. A separate `have` is sent only if training takes longer than this."""
 
 GRACE_MS = 1_800_000
-"""After a quorum has finished a phase, signs of progress from the others count for this long, or for `GRACE_FACTOR`
-times what the quorum took. Without a limit, a member could keep all others waiting by claiming progress."""
+"""Once a quorum has finished a phase, stragglers' progress reports count for this long, or for `GRACE_FACTOR` times the
+quorum's duration if that is longer. Without a limit, a member could stall the round by claiming progress."""
 GRACE_FACTOR = 10
 
 
@@ -79,12 +97,12 @@ class _Sent:
     """A transaction that was submitted and is not on the ledger yet."""
 
     first_ms: int
-    again_ms: int
+    retry_ms: int
     wait_ms: int
 
 
 class AveragingRound:
-    """The part of `org` in one training round of one job."""
+    """Drives the member `org` through one training round of one job."""
 
     def __init__(self, org: OrgId) -> None:
         self._org = org
@@ -94,13 +112,13 @@ class AveragingRound:
         self._failed: dict[Work, str] = {}
         self._sent: dict[tuple[str, object], _Sent] = {}
         self._stage: tuple[Phase, int, int | None] | None = None
-        """Phase, attempt, and the attempt of the training round before, while that one closes."""
+        """The phase, the attempt, and the previous round's attempt if that round is still closing."""
         self._stage_since_ms = 0
-        self._heard_ms: dict[OrgId, int] = {}
-        self._heard_until_ms: int | None = None
-        """Until when signs of progress count in this phase; None until a quorum has finished it."""
+        self._progress_ms: dict[OrgId, int] = {}
+        self._grace_until_ms: int | None = None
+        """The cutoff for progress reports in this phase; None until a quorum has finished it."""
         self._announced_ms = 0
-        """When this member last announced progress, at first the start: quick rounds announce nothing."""
+        """The time of the last progress announcement. Initially the round's start, so that fast rounds send none."""
         self._wake_at: int | None = None
 
     @property
@@ -113,16 +131,16 @@ class AveragingRound:
         self._notice_stall(now.mono_ms)
         match input_:
             case LedgerView():
-                self._see(input_, now.mono_ms)
+                self._on_ledger(input_, now.mono_ms)
             case WorkDone(work, outcome):
                 self._running.pop(work, None)
                 self._failed.pop(work, None)
                 self._done[work] = outcome
             case WorkFailed(work, reason):
                 self._failed[work] = reason
-            # Signs of progress are frequent and only postpone deadlines, which are checked at `wake_at`.
+            # Progress reports are frequent and only postpone deadlines, which are checked at `wake_at`.
             case PeerProgressed(member):
-                self._heard_ms[member] = now.mono_ms
+                self._progress_ms[member] = now.mono_ms
                 return []
             case OwnProgress(detail):
                 return self._announce(detail, now.mono_ms)
@@ -133,13 +151,13 @@ class AveragingRound:
         return [] if self._view is None else self._decide(self._view.job, self._view.round, now.mono_ms)
 
     def _notice_stall(self, now_ms: int) -> None:
-        """Restart the deadlines if this member was suspended or starved: it has not read what the others sent."""
+        """Restart the deadlines if this member was suspended or starved of CPU, since it has unread messages."""
         if self._view is None or self._wake_at is None:
             return
-        if now_ms > self._wake_at + self._view.job.terms.progress_deadline_ms // STALL_PART:
+        if now_ms > self._wake_at + self._view.job.terms.progress_deadline_ms // STALL_DIVISOR:
             self._stage_since_ms = now_ms
 
-    def _see(self, view: LedgerView, now_ms: int) -> None:
+    def _on_ledger(self, view: LedgerView, now_ms: int) -> None:
         if self._view is None:
             self._announced_ms = now_ms
         self._view = view
@@ -148,14 +166,14 @@ class AveragingRound:
             # In a new phase all deadlines start again, and transactions of the old phase are not repeated.
             has_opened = self._stage is not None and self._stage[2] is not None and view.closing is None
             self._stage, self._stage_since_ms = stage, now_ms
-            self._heard_ms.clear()
-            self._heard_until_ms = None
+            self._progress_ms.clear()
+            self._grace_until_ms = None
             if not has_opened:
-                # A commitment may be under way to the ledger while its training round opens.
+                # When a round opens, `_sent` is kept instead: an early commitment may still be in flight.
                 self._sent.clear()
-        if self._heard_until_ms is None and _acted(view.round) >= _quorum(view.job, view.round):
+        if self._grace_until_ms is None and _finished_count(view.round) >= _quorum(view.job, view.round):
             took_ms = now_ms - self._stage_since_ms
-            self._heard_until_ms = now_ms + max(GRACE_MS, GRACE_FACTOR * took_ms)
+            self._grace_until_ms = now_ms + max(GRACE_MS, GRACE_FACTOR * took_ms)
 
     def _announce(self, detail: str, now_ms: int) -> list[Effect]:
         view = self._view
@@ -167,7 +185,7 @@ class AveragingRound:
         return [Announce(view.round.training_round, detail)]
 
     def _decide(self, job: JobView, record: Record, now_ms: int) -> list[Effect]:
-        works, says = self._phase(job, record)
+        works, calls = self._phase(job, record)
         effects: list[Effect] = []
         for work in [work for work in self._running if work not in works]:
             del self._running[work]
@@ -179,11 +197,11 @@ class AveragingRound:
                 effects.append(BeginWork(work))
         have_at = self._have_at(job, record)
         if have_at is not None and now_ms >= have_at:
-            says.append(("have", Have(job.id, record.training_round - 1, record.base)))
-        says += [("late", payload) for payload in self._lates(job, record, now_ms)]
-        says += self._repeats(job, record)
-        effects += self._submissions(says, now_ms)
-        self._wake_at = self._next_wake(job, record, says)
+            calls.append(("have", Have(job.id, record.training_round - 1, record.base)))
+        calls += [("late", payload) for payload in self._late_reports(job, record, now_ms)]
+        calls += self._resubmissions(job, record)
+        effects += self._submissions(calls, now_ms)
+        self._wake_at = self._next_wake(job, record, calls)
         return effects
 
     def _gave_up(self, work: Work) -> bool:
@@ -199,7 +217,7 @@ class AveragingRound:
             case Phase.REDUCING:
                 return self._reducing(job, record)
             case Phase.CLOSED if record.training_round == 0:
-                # The others were faster. Let the learner finish, because stopping it would end its process.
+                # The others were faster. Let the learner finish, because cancelling would kill its process.
                 return [work for work in self._running if isinstance(work, Prepare)], []
             case Phase.CLOSING | Phase.CLOSED:
                 return self._closing(job, record)
@@ -207,35 +225,39 @@ class AveragingRound:
                 assert_never(record.phase)
 
     def _committing(self, job: JobView, record: Record) -> tuple[list[Work], list[tuple[str, object]]]:
-        committed = any(made.org == self._org for made in record.commitments)
+        committed = any(commitment.org == self._org for commitment in record.commitments)
         if self._org not in record.cohort or committed or self._org in record.dropped:
             return [], []
         work = Train(record.training_round, record.base)
-        if self._view is not None and self._view.closing is not None and (work in self._failed or self._is_early(job)):
+        if (
+            self._view is not None
+            and self._view.closing is not None
+            and (work in self._failed or self._has_early_commit(job))
+        ):
             return [work], []
         if work in self._failed:
             # Report this member itself as late, so that the others need not wait for the deadline.
             payload = Late(job.id, record.training_round, record.phase, record.attempt, self._org)
             return [work], [("late", payload)]
-        made = self._done.get(work)
-        if not isinstance(made, TrainOutcome):
+        outcome = self._done.get(work)
+        if not isinstance(outcome, TrainOutcome):
             return [work], []
-        commit = Commit(job.id, record.training_round, made.root, made.peak_exponent, made.clipped)
+        commit = Commit(job.id, record.training_round, outcome.root, outcome.peak_exponent, outcome.clipped)
         if record.training_round == 0:
             return [work], [("commit", commit)]
-        return [work], [("commit-from", CommitFrom(commit, record.base, made.figure))]
+        return [work], [("commit-from", CommitFrom(commit, record.base, outcome.metric))]
 
-    def _is_early(self, job: JobView) -> bool:
-        """Whether the ledger keeps this member's commitment until the training round opens."""
+    def _has_early_commit(self, job: JobView) -> bool:
+        """Whether the ledger already holds this member's early commitment to the next round."""
         return any((early.org, early.asked.base) == (self._org, job.model) for early in job.early)
 
     def _have_at(self, job: JobView, record: Record) -> int | None:
-        """When to say that this member has the model of the training round that closes; None if it need not."""
+        """When to submit `have` for the closing round; None if it is not needed."""
         closing = None if self._view is None else self._view.closing
         if closing is None or any(report.org == self._org for report in closing.haves):
             return None
         work = Train(record.training_round, record.base)
-        if work in self._failed or self._is_early(job):
+        if work in self._failed or self._has_early_commit(job):
             return self._stage_since_ms
         return None if work in self._done else self._stage_since_ms + HAVE_AFTER_MS
 
@@ -243,28 +265,28 @@ class AveragingRound:
         if self._org not in record.cohort:
             return [], []
         fetches: list[Work] = [FetchStatistics(owner) for owner in record.candidates if owner != self._org]
-        says = self._complaints(job, record, fetches)
+        calls = self._complaints(job, record, fetches)
         prepare = Prepare(record.candidates)
         works = fetches if any(work not in self._done for work in fetches) else [*fetches, prepare]
         if any(report.org == self._org for report in record.prepared):
-            return works, says
-        made = self._done.get(prepare)
-        if isinstance(made, PrepareOutcome):
-            payload = Prepared(job.id, record.attempt, made.preparation, made.model, made.length)
-            says.append(("prepared", payload))
+            return works, calls
+        outcome = self._done.get(prepare)
+        if isinstance(outcome, PrepareOutcome):
+            payload = Prepared(job.id, record.attempt, outcome.preparation, outcome.model, outcome.length)
+            calls.append(("prepared", payload))
         elif prepare in self._failed:
-            says.append(("unable", Unable(job.id, record.attempt, in_words(self._failed[prepare]))))
-        return works, says
+            calls.append(("unable", Unable(job.id, record.attempt, _ledger_reason(self._failed[prepare]))))
+        return works, calls
 
     def _reducing(self, job: JobView, record: Record) -> tuple[list[Work], list[tuple[str, object]]]:
         if self._org not in record.candidates:
             return [], []
         mine = [range_ for range_ in record.ranges if range_.reducer == self._org]
         inputs: list[Work] = [*inputs_of(self._org, record.ranges, record.candidates)]
-        says = self._complaints(job, record, inputs)
+        calls = self._complaints(job, record, inputs)
         if self._is_stuck(record, inputs):
-            says.append(("pass-on", PassOn(job.id, record.training_round, record.attempt)))
-        # Wait also for the inputs held as second: if a reducer vanishes after the reports, nothing is lost.
+            calls.append(("pass-on", PassOn(job.id, record.training_round, record.attempt)))
+        # Also wait for the backup copies, so that a sum can be recomputed if its reducer fails after reporting.
         held = all(work in self._done for work in inputs)
         sums: list[Work] = [Reduce(range_.start, range_.stop, record.candidates) for range_ in mine]
         sums = [work for work in sums if self._summable(work)]
@@ -272,47 +294,50 @@ class AveragingRound:
             root = self._done.get(Reduce(range_.start, range_.stop, record.candidates))
             if held and range_.reducer == self._org and range_.root is None and isinstance(root, bytes):
                 payload = Reduced(job.id, record.training_round, record.attempt, index, Digest(root))
-                says.append(("reduced", payload))
-        return [*inputs, *sums], says
+                calls.append(("reduced", payload))
+        return [*inputs, *sums], calls
 
     def _is_stuck(self, record: Record, inputs: list[Work]) -> bool:
-        """Whether leaves are missing whose owner has reported and so cannot be called late, and another may try."""
+        """Whether to pass on this member's ranges to another reducer.
+
+        That helps if leaves are missing whose owner has already reported its sum, and so cannot be reported late.
+        """
         owners = {work.owner for work in inputs if isinstance(work, FetchLeaves) and work in self._failed}
         return bool(owners - _waited_for(record) and stand_ins(record, self._org))
 
     def _closing(self, job: JobView, record: Record) -> tuple[list[Work], list[tuple[str, object]]]:
         works: list[Work] = []
-        says: list[tuple[str, object]] = []
+        calls: list[tuple[str, object]] = []
         apply_ = MakeModel(record.training_round)
-        lacking = self._lacking(record)
+        missing_sums = self._missing_sums(record)
         for index, range_ in enumerate(record.ranges):
-            if range_ not in lacking:
+            if range_ not in missing_sums:
                 continue
             gather, reduce = _gather(range_), Reduce(range_.start, range_.stop, record.candidates)
             if range_.root is not None:
                 works.append(gather)
-            # A reducer that lost its sum computes it again. The second does so if the sum cannot be fetched.
+            # A reducer that lost its sum recomputes it. The backup reducer does so if the sum cannot be fetched.
             if self._org == range_.reducer or (self._org == range_.second and gather in self._failed):
                 works += _inputs(self._org, range_, record.candidates)
                 works += [reduce] if self._summable(reduce) else []
             root = self._done.get(reduce)
             if range_.root is None and self._org == range_.reducer and isinstance(root, bytes):
                 payload = Reduced(job.id, record.training_round, record.attempt, index, Digest(root))
-                says.append(("reduced", payload))
-        if lacking:
-            # A model made from a sum that is computed again is invalid.
+                calls.append(("reduced", payload))
+        if missing_sums:
+            # A model derived from a sum that is being recomputed is stale.
             self._done.pop(apply_, None)
-            return works, says
+            return works, calls
         model = self._done.get(apply_)
         reported = any(report.org == self._org for report in record.haves)
         if not isinstance(model, bytes) or reported or record.phase is Phase.CLOSED or self._org not in record.cohort:
             return [apply_], []
         if follows(self._org, job, Digest(model)) is not None:
-            # The next training round begins here at once, and says so.
+            # This member starts the next round now, and that round's machine reports the model.
             return [apply_], []
         return [apply_], [("have", Have(job.id, record.training_round, Digest(model)))]
 
-    def _lacking(self, record: Record) -> list[LeafRange]:
+    def _missing_sums(self, record: Record) -> list[LeafRange]:
         """The ranges whose reported sum this member does not have."""
         return [
             range_
@@ -327,19 +352,20 @@ class AveragingRound:
             )
         ]
 
-    def _lost(self, record: Record) -> dict[OrgId, int]:
-        """Reducers whose sum cannot be fetched, and how long after the phase's start to report them as late.
+    def _lost_reducers(self, record: Record) -> dict[OrgId, int]:
+        """Map each reducer whose sum cannot be fetched to the delay after which to report it late.
 
-        They are reported at once if the second computed another root from the same inputs: then the reducer's is wrong.
+        There is no delay if the backup reducer computed a different root from the same inputs, which shows that the
+        reducer's root is wrong.
         """
         lost: dict[OrgId, int] = {}
-        for range_ in self._lacking(record) if record.phase is Phase.CLOSING else []:
+        for range_ in self._missing_sums(record) if record.phase is Phase.CLOSING else []:
             if range_.root is not None and _gather(range_) not in self._failed:
                 continue
-            made_again = Reduce(range_.start, range_.stop, record.candidates) in self._done
-            by_second = Complaint(range_.reducer, range_.second) in record.lates
-            known = range_.root is not None and (by_second or (made_again and self._org == range_.second))
-            lost[range_.reducer] = min(0 if known else GRACE_MS, lost.get(range_.reducer, GRACE_MS))
+            is_recomputed = Reduce(range_.start, range_.stop, record.candidates) in self._done
+            by_backup = Complaint(range_.reducer, range_.second) in record.lates
+            is_wrong = range_.root is not None and (by_backup or (is_recomputed and self._org == range_.second))
+            lost[range_.reducer] = min(0 if is_wrong else GRACE_MS, lost.get(range_.reducer, GRACE_MS))
         return lost
 
     def _summable(self, work: Work) -> bool:
@@ -353,90 +379,90 @@ class AveragingRound:
         owners = sorted(
             {work.owner for work in works if isinstance(work, FetchLeaves | FetchStatistics) and work in self._failed}
         )
-        made = {complaint.member for complaint in record.missing if complaint.by == self._org}
+        reported = {complaint.member for complaint in record.missing if complaint.by == self._org}
         return [
             ("missing", Missing(job.id, record.training_round, record.attempt, owner))
             for owner in owners
-            if owner not in made
+            if owner not in reported
         ]
 
     def _awaited(self, record: Record) -> set[OrgId]:
         """Members that the phase waits for, except this member and those that it has reported as late."""
         if self._org not in record.cohort or (self._view is not None and self._view.closing is not None):
             return set()
-        said = {complaint.member for complaint in record.lates if complaint.by == self._org}
-        waiting = (_waited_for(record) | set(self._lost(record))) - said
-        return (waiting | self._parted(record)) - {self._org}
+        reported = {complaint.member for complaint in record.lates if complaint.by == self._org}
+        waiting = (_waited_for(record) | set(self._lost_reducers(record))) - reported
+        return (waiting | self._departed(record)) - {self._org}
 
-    def _parted(self, record: Record) -> frozenset[OrgId]:
+    def _departed(self, record: Record) -> frozenset[OrgId]:
         """Participants that left the network. They can no longer sign, so the phase must not wait for them."""
         return frozenset() if self._view is None or record.phase is Phase.CLOSED else self._view.parted
 
     def _late_at(self, job: JobView, record: Record, member: OrgId) -> int:
-        if member in self._parted(record):
+        if member in self._departed(record):
             return self._stage_since_ms
         if record.phase is Phase.CLOSING:
-            return self._stage_since_ms + self._lost(record)[member]
-        heard_ms = self._heard_ms.get(member, 0)
-        if self._heard_until_ms is not None:
-            heard_ms = min(heard_ms, self._heard_until_ms)
-        return max(self._stage_since_ms, heard_ms) + job.terms.progress_deadline_ms
+            return self._stage_since_ms + self._lost_reducers(record)[member]
+        progress_ms = self._progress_ms.get(member, 0)
+        if self._grace_until_ms is not None:
+            progress_ms = min(progress_ms, self._grace_until_ms)
+        return max(self._stage_since_ms, progress_ms) + job.terms.progress_deadline_ms
 
-    def _lates(self, job: JobView, record: Record, now_ms: int) -> list[Late]:
+    def _late_reports(self, job: JobView, record: Record, now_ms: int) -> list[Late]:
         return [
             Late(job.id, record.training_round, record.phase, record.attempt, member)
             for member in sorted(self._awaited(record))
             if now_ms >= self._late_at(job, record, member)
         ]
 
-    def _repeats(self, job: JobView, record: Record) -> list[tuple[str, object]]:
-        """This member's reports that an upgrade has made a quorum. The contract counts only when it is called."""
-        says: list[tuple[str, object]] = []
+    def _resubmissions(self, job: JobView, record: Record) -> list[tuple[str, object]]:
+        """Reports to resubmit because an upgrade lowered the quorum. The contract only counts votes when called."""
+        calls: list[tuple[str, object]] = []
         for report in [report for org, report in decisive_reports(record, _quorum(job, record)) if org == self._org]:
             match report:
                 case Complaint(member):
-                    says.append(("late", Late(job.id, record.training_round, record.phase, record.attempt, member)))
+                    calls.append(("late", Late(job.id, record.training_round, record.phase, record.attempt, member)))
                 case HaveBy(_, model):
-                    says.append(("have", Have(job.id, record.training_round, model)))
+                    calls.append(("have", Have(job.id, record.training_round, model)))
                 case PreparedBy(length=0):
                     why = self._failed.get(Prepare(record.candidates), "see the members' logs")
-                    says.append(("unable", Unable(job.id, record.attempt, in_words(why))))
+                    calls.append(("unable", Unable(job.id, record.attempt, _ledger_reason(why))))
                 case PreparedBy():
-                    says.append(("prepared", Prepared(job.id, record.attempt, *report.result)))
+                    calls.append(("prepared", Prepared(job.id, record.attempt, *report.result)))
                 case _:
                     assert_never(report)
-        return says
+        return calls
 
-    def _submissions(self, says: list[tuple[str, object]], now_ms: int) -> list[Effect]:
+    def _submissions(self, calls: list[tuple[str, object]], now_ms: int) -> list[Effect]:
         effects: list[Effect] = []
-        for method, payload in says:
+        for method, payload in calls:
             sent = self._sent.get((method, payload), _Sent(now_ms, now_ms, RESUBMIT_FIRST_MS))
-            if now_ms >= sent.again_ms:
+            if now_ms >= sent.retry_ms:
                 again = _Sent(sent.first_ms, now_ms + sent.wait_ms, min(2 * sent.wait_ms, RESUBMIT_MAX_MS))
                 self._sent[method, payload] = again
                 effects.append(Submit(method, payload))
-        # While the ledger makes no blocks, tell the others that this member has done its part.
-        if any(now_ms >= moment for moment in self._pending_ms(says)):
+        # If the ledger stalls, keep announcing progress so that the others do not report this member late.
+        if any(now_ms >= moment for moment in self._pending_ms(calls)):
             effects += self._announce("waiting for the ledger", now_ms)
         return effects
 
-    def _pending_ms(self, says: list[tuple[str, object]]) -> list[int]:
+    def _pending_ms(self, calls: list[tuple[str, object]]) -> list[int]:
         """When each of this member's submitted transactions is overdue on the ledger."""
-        pending = [self._sent[say] for say in says if say in self._sent and say[0] != "late"]
+        pending = [self._sent[call] for call in calls if call in self._sent and call[0] != "late"]
         return [sent.first_ms + ANNOUNCE_EVERY_MS for sent in pending]
 
-    def _next_wake(self, job: JobView, record: Record, says: list[tuple[str, object]]) -> int | None:
-        said = {payload.member for _, payload in says if isinstance(payload, Late)}
-        moments = [self._late_at(job, record, member) for member in self._awaited(record) if member not in said]
-        moments += [self._sent[say].again_ms for say in says if say in self._sent]
-        if (have_at := self._have_at(job, record)) is not None and not any(method == "have" for method, _ in says):
+    def _next_wake(self, job: JobView, record: Record, calls: list[tuple[str, object]]) -> int | None:
+        reported = {payload.member for _, payload in calls if isinstance(payload, Late)}
+        moments = [self._late_at(job, record, member) for member in self._awaited(record) if member not in reported]
+        moments += [self._sent[call].retry_ms for call in calls if call in self._sent]
+        if (have_at := self._have_at(job, record)) is not None and not any(method == "have" for method, _ in calls):
             moments.append(have_at)
-        moments += [max(moment, self._announced_ms + ANNOUNCE_EVERY_MS) for moment in self._pending_ms(says)]
+        moments += [max(moment, self._announced_ms + ANNOUNCE_EVERY_MS) for moment in self._pending_ms(calls)]
         return min(moments, default=None)
 
 
 def inputs_of(org: OrgId, ranges: Sequence[LeafRange], candidates: Sequence[OrgId]) -> list[FetchLeaves]:
-    """The leaves that `org` fetches: everybody's of the range that it sums, and the reducer's own as its second."""
+    """The leaves that `org` fetches: every candidate's as a range's reducer, and the reducer's own as its backup."""
     inputs: list[FetchLeaves] = []
     for range_ in ranges:
         if range_.reducer == org:
@@ -453,7 +479,7 @@ def _inputs(org: OrgId, range_: LeafRange, owners: Sequence[OrgId]) -> list[Fetc
 
 
 def follows(org: OrgId, job: JobView, model: Digest) -> Record | None:
-    """The training round for which `org` can train already, if the current one closes with `model`."""
+    """The next round, if `org` can start training for it on the assumption that this one closes with `model`."""
     expected = next_round(job, model)
     if expected is None or job.current is None or org not in job.current.cohort or org not in expected.cohort:
         return None
@@ -472,19 +498,19 @@ def _waited_for(record: Record) -> set[OrgId]:
     """Members that still have to act in this phase, by the rules of the contract."""
     match record.phase:
         case Phase.COMMITTING:
-            return set(record.cohort) - {made.org for made in record.commitments} - set(record.dropped)
+            return set(record.cohort) - {commitment.org for commitment in record.commitments} - set(record.dropped)
         case Phase.REDUCING:
             return {range_.reducer for range_ in record.ranges if range_.root is None}
         case _:
             return set()
 
 
-def _acted(record: Record) -> int:
+def _finished_count(record: Record) -> int:
     """How many members have finished their part of the phase."""
-    parties = record.candidates or tuple(made.org for made in record.commitments)
+    parties = record.candidates or tuple(commitment.org for commitment in record.commitments)
     return len(set(parties) - _waited_for(record))
 
 
-def in_words(reason: str) -> str:
+def _ledger_reason(reason: str) -> str:
     """Shorten a reason to one printable line, as the contract requires."""
     return " ".join("".join(char if char.isprintable() else " " for char in reason).split())[:REASON_CHARACTERS_MAX]

@@ -1,4 +1,4 @@
-"""Inputs and effects of a training round, and the tasks that it consists of."""
+"""The inputs, effects and work items of a training round."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -6,14 +6,14 @@ from typing import Any
 from node.base.types import Digest, OrgId, Tick
 from node.ledger.contracts.training import JobView, TrainingRound
 
-# Work takes long. The state machine asks for it with `BeginWork`; `node.engine.training` does it and answers.
+# Work items are long-running. The state machine requests them with `BeginWork`; `node.engine.training` runs them.
 
 
 @dataclass(frozen=True, slots=True)
 class Train:
-    """Train from the model `base`; in training round 0 compute the statistics of the rows. Outcome: `TrainOutcome`.
+    """Train locally, starting from the model `base`. Outcome: `TrainOutcome`.
 
-    In the round after the last one only judge the model.
+    Round 0 computes data statistics instead. The extra round after the last one only evaluates the model.
     """
 
     training_round: int
@@ -60,7 +60,7 @@ class FetchResult:
     stop: int
     root: Digest
     reducer: OrgId
-    second: OrgId
+    backup: OrgId
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,8 +80,8 @@ class TrainOutcome:
     root: Digest
     peak_exponent: int
     clipped: int
-    figure: int | None = None
-    """How good the base model is on this member's held-out rows, in steps; None if nobody is told."""
+    metric: int | None = None
+    """The base model's quantized score on this member's held-out rows; None if it is not published."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,12 +107,12 @@ class LedgerView:
     parted: frozenset[OrgId] = frozenset()
     """Participants that are no longer members of the network."""
     closing: TrainingRound | None = None
-    """The training round before, while it closes. `round` is then what this member expects to open next."""
+    """The previous round, while it is closing. `round` is then the one that this member expects to open next."""
 
 
 @dataclass(frozen=True, slots=True)
 class WorkDone:
-    """A work succeeded."""
+    """A work item succeeded."""
 
     work: Work
     outcome: WorkOutcome = None
@@ -120,9 +120,9 @@ class WorkDone:
 
 @dataclass(frozen=True, slots=True)
 class WorkFailed:
-    """Training failed, or nobody delivered the data for a whole deadline.
+    """Training failed, or no peer delivered the data within one deadline.
 
-    Fetching goes on, because others may still deliver it.
+    A fetch keeps running after this, because the data may still arrive.
     """
 
     work: Work
@@ -131,7 +131,7 @@ class WorkFailed:
 
 @dataclass(frozen=True, slots=True)
 class PeerProgressed:
-    """Data or a sign of progress arrived from this participant."""
+    """Data or a progress report arrived from this participant."""
 
     member: OrgId
 
@@ -150,21 +150,21 @@ Input = LedgerView | WorkDone | WorkFailed | PeerProgressed | OwnProgress | Tick
 
 @dataclass(frozen=True, slots=True)
 class BeginWork:
-    """Start a work."""
+    """Start a work item."""
 
     work: Work
 
 
 @dataclass(frozen=True, slots=True)
 class CancelWork:
-    """Stop a work that is no longer needed. Its data may be dropped."""
+    """Cancel a work item that is no longer needed. Its data may be dropped."""
 
     work: Work
 
 
 @dataclass(frozen=True, slots=True)
 class Submit:
-    """Submit a transaction of the contract `training`."""
+    """Submit a transaction to the `training` contract."""
 
     method: str
     payload: Any
@@ -173,11 +173,11 @@ class Submit:
 
 @dataclass(frozen=True, slots=True)
 class Announce:
-    """Tell the others that this member makes progress."""
+    """Send a progress report to the other participants."""
 
     training_round: int
     detail: str
-    """For people: `epoch 3 of 5`."""
+    """Text for display, such as `epoch 3 of 5`."""
 
 
 Effect = BeginWork | CancelWork | Submit | Announce

@@ -1,6 +1,6 @@
 """Chooses the training job that this member works on.
 
-Members work on one job at a time, in the order in which the jobs started on the ledger, so all work on the same one.
+Members run one job at a time, in the order in which the jobs started on the ledger, so they all pick the same one.
 """
 
 from node.core.scheduling.scheduler import (

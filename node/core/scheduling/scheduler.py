@@ -1,4 +1,11 @@
-"""Chooses the current job, reports this member as back after an absence, and requests missing models."""
+"""The state machine that schedules one member's training jobs.
+
+- The current job is the active one that started first. Jobs that exclude this member come last, and abandoned jobs are
+  skipped.
+- If the ledger lists this member as absent, it submits `present` to rejoin, but not while it is loading data or backing
+  off after a failure.
+- When a job is done, its result model is fetched once.
+"""
 
 from dataclasses import dataclass
 from typing import assert_never
@@ -10,7 +17,7 @@ PRESENT_AGAIN_MS = 5_000
 """A `present` transaction that is not on the ledger is submitted again after this long."""
 RETRY_FIRST_MS = 1_000
 RETRY_MAX_MS = 60_000
-"""After a failure this member stays out for `RETRY_FIRST_MS`. The time doubles with each further one, up to this."""
+"""Bounds of the exponential backoff before this member rejoins a job after a failure."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,14 +83,14 @@ class EndWork:
 
 @dataclass(frozen=True, slots=True)
 class SendPresent:
-    """Tell the ledger that this member is back."""
+    """Submit `present` to rejoin the job."""
 
     job: Digest
 
 
 @dataclass(frozen=True, slots=True)
 class FetchModel:
-    """Fetch the model that a finished job resulted in from other participants, if it is not here."""
+    """Fetch a finished job's result from other participants, unless it is already on disk."""
 
     job: Digest
     training_round: int
@@ -101,12 +108,12 @@ class Scheduler:
         self._jobs: tuple[JobView, ...] = ()
         self._current: Digest | None = None
         self._failures: dict[Digest, int] = {}
-        """How often in a row each job has failed here."""
+        """The number of consecutive local failures, by job."""
         self._retry_ms: dict[Digest, int] = {}
         self._abandoned: set[Digest] = set()
         self._loading: set[Digest] = set()
         self._present_again_ms: dict[Digest, int] = {}
-        self._asked: dict[Digest, Digest] = {}  # job -> the model asked for or held
+        self._requested: dict[Digest, Digest] = {}  # job -> the model requested or stored
         self._wake_at: int | None = None
 
     @property
@@ -136,28 +143,28 @@ class Scheduler:
             case Loading(job, is_running):
                 self._loading = self._loading | {job} if is_running else self._loading - {job}
             case ModelHeld(job, model):
-                self._asked[job] = model
+                self._requested[job] = model
             case Tick():
                 pass
             case _:
                 assert_never(input_)
-        return [*self._choose(), *self._return(now.mono_ms), *self._fetch()]
+        return [*self._choose(), *self._rejoin(now.mono_ms), *self._fetch()]
 
     def _forget_others(self, kept: set[Digest]) -> None:
         self._abandoned &= kept
-        for known in (self._failures, self._retry_ms, self._present_again_ms, self._asked):
-            for job in known.keys() - kept:
-                del known[job]
+        for by_job in (self._failures, self._retry_ms, self._present_again_ms, self._requested):
+            for job in by_job.keys() - kept:
+                del by_job[job]
 
-    def _mine(self) -> list[JobView]:
-        """Active jobs of this member, the next one first. Jobs that go on without this member come last."""
+    def _queue(self) -> list[JobView]:
+        """This member's active jobs in scheduling order."""
         active = [job for job in self._jobs if job.active and self._org in job.terms.participants]
         active = [job for job in active if job.id not in self._abandoned]
         return sorted(active, key=lambda job: (job.is_left_out(self._org), job.started, job.id))
 
     def _choose(self) -> list[Effect]:
-        mine = self._mine()
-        chosen = mine[0].id if mine else None
+        queue = self._queue()
+        chosen = queue[0].id if queue else None
         if chosen == self._current:
             return []
         effects: list[Effect] = [EndWork(self._current)] if self._current is not None else []
@@ -166,9 +173,9 @@ class Scheduler:
             effects.append(WorkOn(chosen))
         return effects
 
-    def _return(self, now_ms: int) -> list[Effect]:
+    def _rejoin(self, now_ms: int) -> list[Effect]:
         self._wake_at = None
-        job = next((job for job in self._mine() if job.id == self._current), None)
+        job = next((job for job in self._queue() if job.id == self._current), None)
         if job is None or self._org not in job.absent:
             if job is not None:
                 self._present_again_ms.pop(job.id, None)
@@ -185,11 +192,11 @@ class Scheduler:
     def _fetch(self) -> list[Effect]:
         effects: list[Effect] = []
         for job in self._jobs:
-            mine = job.state is JobState.DONE and self._org in job.terms.participants
-            wanted = job.result if mine else None
-            if wanted is not None and self._asked.get(job.id) != wanted.model:
-                self._asked[job.id] = wanted.model
-                effects.append(FetchModel(job.id, wanted.training_round, wanted.model))
+            is_done = job.state is JobState.DONE and self._org in job.terms.participants
+            result = job.result if is_done else None
+            if result is not None and self._requested.get(job.id) != result.model:
+                self._requested[job.id] = result.model
+                effects.append(FetchModel(job.id, result.training_round, result.model))
         return effects
 
 

@@ -1,8 +1,8 @@
-"""Takes part in the ledger's training jobs, as `core.scheduling` and `core.averaging` decide.
+"""Runs training jobs by performing the effects of `core.scheduling` and `core.averaging`.
 
-Start with `engine`, the event loop. `work` trains, sums updates and makes models, and `loading` reads a job's data
-across rounds. `pieces` and `serving` exchange data with other members. `egress` limits what may leave this
-organisation.
+Start with `engine`, the event loop. `work` trains, aggregates updates and computes models, and `loading` loads a job's
+data across rounds. `pieces` and `serving` exchange data with other members. `files` stores updates and models, and
+`retention` restores and prunes them. `egress` limits what may leave this organisation.
 """
 
 from node.engine.training.egress import EgressPolicy

@@ -1,7 +1,7 @@
-"""What may leave this organisation in an update, whatever the job and the learner ask for.
+"""The egress policy: an organisation's limits on its outgoing updates, regardless of the job.
 
-Applied in the daemon, after the learner and before anything is committed: an application cannot get around it
-(FLIP#852). What a policy changes or refuses is told to the operator.
+The daemon applies it between local training and the commitment, so a training program cannot bypass it. Clipped and
+rejected updates are logged.
 """
 
 from collections.abc import Callable
@@ -13,29 +13,29 @@ from node.core.averaging import flat, limit_norm
 
 @dataclass(frozen=True, slots=True)
 class EgressPolicy:
-    """An organisation's own limits; None limits nothing."""
+    """An organisation's limits. None means unlimited."""
 
     norm_max: float | None = None
-    """Longer updates (Euclidean norm, in the model's units) are shortened to this."""
+    """Updates are clipped to this L2 norm, in parameter units."""
     values_max: int | None = None
-    """No update of more values leaves: a large model can carry whole rows out."""
+    """The largest allowed model size, in values. A large model can leak entire rows."""
 
     def check_size(self, length: int) -> None:
-        """Raises `LearnerError` for a model of more values than may leave."""
+        """Raise `LearnerError` if the model exceeds `values_max`."""
         if self.values_max is not None and length > self.values_max:
             raise LearnerError(
-                f"the model has {length} values and this member's egress policy lets {self.values_max} out: "
+                f"the model has {length} values, but this member's egress policy allows {self.values_max}: "
                 "refuse such jobs, or raise egress.values_max in node.toml"
             )
 
     def apply(self, base: bytes, new: bytes, log: Callable[[str], None]) -> bytes:
-        """The parameters that may be compared with `base`; flat little-endian float32, as both arguments are."""
+        """Return `new` with its distance from `base` clipped. All three are flat little-endian float32."""
         if self.norm_max is None:
             return new
         limited, norm = limit_norm(flat(base), flat(new), self.norm_max)
         if norm <= self.norm_max:
             return new
-        log(f"egress policy: the update of norm {norm:.4g} was shortened to {self.norm_max:g}")
+        log(f"egress policy: clipped the update's norm from {norm:.4g} to {self.norm_max:g}")
         return limited.astype("<f4", copy=False).tobytes()
 
 

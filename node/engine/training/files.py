@@ -21,12 +21,18 @@ from node.edge.storage.errors import FileError
 from node.edge.storage.files import PRIVATE_MODE, PUBLIC_MODE, make_private_folder, remove_drafts, write_atomically
 
 MODELS_KEPT = 20
-"""Where `node.toml` says nothing, models of this many training rounds stay here."""
-FIGURES_KEPT = 1_000
-"""Figures of this many training rounds stay here."""
-_FIGURES = "figures.json"
+"""The default number of rounds whose models are kept for each job."""
+METRICS_KEPT = 1_000
+"""The number of rounds whose local metrics are kept for each job."""
+_METRICS_FILE = "figures.json"
 
 STARTS = "starts"
+
+DISK_ATTEMPTS = 3
+"""A disk error is reported to the operator after this many attempts."""
+DISK_PAUSE_S = 1.0
+DISK_DOUBLINGS_MAX = 8
+"""After `DISK_ATTEMPTS`, the pause doubles up to about four minutes, since each attempt may download data again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,12 +49,12 @@ class OwnUpdate:
 
     @property
     def values(self) -> Int32s:
-        """Whole leaves."""
+        """The quantized values, laid out in leaves."""
         return unpack24(self.packed)
 
 
 def pack_update(values: Int32s) -> bytes:
-    """The form of `OwnUpdate.packed`."""
+    """Encode values for `OwnUpdate.packed`."""
     return pack24(values)
 
 
@@ -58,7 +64,7 @@ class TrainingFiles:
     def __init__(
         self, models: Path, inputs: Path, sealer: Sealer, log: Callable[[str], None], kept: int = MODELS_KEPT
     ) -> None:
-        """`kept` is how many training rounds' models stay for each job, beside the best one; 0 keeps all."""
+        """Each job keeps its best model and those of the last `kept` rounds; 0 keeps all."""
         self._kept = kept
         self._models = models
         self._inputs = inputs
@@ -90,15 +96,15 @@ class TrainingFiles:
         try:
             return decode(OwnUpdate, content)
         except (DecodeError, RuleError) as error:
-            self._log(f"the kept update of training round {training_round} is not used: {error}")
+            self._log(f"ignoring the stored update of round {training_round}, which is corrupt: {error}")
             return None
 
     def write_model(self, job: Digest, training_round: int, file: bytes) -> Digest:
-        """Write a model file, synced; returns its SHA-256. Raises `OSError`."""
+        """Write and fsync a model file, and return its SHA-256. Raises `OSError`."""
         path, digest = self.path(job, training_round), file_digest(file)
         make_private_folder(path.parent)
         write_atomically(path, file, mode=PUBLIC_MODE)
-        _removed(path).unlink(missing_ok=True)
+        _tombstone(path).unlink(missing_ok=True)
         status = path.stat()
         self._digests[path] = (status.st_mtime_ns, status.st_size, digest)
         return digest
@@ -121,24 +127,24 @@ class TrainingFiles:
             file.seek(start)
             return file.read(count)
 
-    def write_figures(self, job: Digest, training_round: int, judged: Evaluation) -> None:
-        """Note how good a training round's model is on this member's held-out rows. Raises `OSError`."""
-        first = training_round - FIGURES_KEPT
-        known = {str(number): asdict(found) for number, found in self.figures(job).items() if number > first}
-        path = self._folder(job) / _FIGURES
+    def write_metrics(self, job: Digest, training_round: int, evaluation: Evaluation) -> None:
+        """Store a model's metrics on this member's held-out rows. Raises `OSError`."""
+        first = training_round - METRICS_KEPT
+        kept = {str(number): asdict(stored) for number, stored in self.metrics(job).items() if number > first}
+        path = self._folder(job) / _METRICS_FILE
         make_private_folder(path.parent)
-        content = json.dumps(known | {str(training_round): asdict(judged)}).encode()
+        content = json.dumps(kept | {str(training_round): asdict(evaluation)}).encode()
         write_atomically(path, content, mode=PRIVATE_MODE)
 
-    def figures(self, job: Digest) -> dict[int, Evaluation]:
-        """This member's figures of a job's models, by training round."""
+    def metrics(self, job: Digest) -> dict[int, Evaluation]:
+        """This member's metrics for a job's models, by round."""
         try:
-            content = read_object((self._folder(job) / _FIGURES).read_bytes())
-            return {int(number): Evaluation(**found) for number, found in content.items()}
+            content = read_object((self._folder(job) / _METRICS_FILE).read_bytes())
+            return {int(number): Evaluation(**fields) for number, fields in content.items()}
         except FileNotFoundError:
             return {}
         except (TypeError, ValueError) as error:
-            self._log(f"the figures of earlier training rounds cannot be read: {error}")
+            self._log(f"cannot read the metrics of earlier rounds: {error}")
             return {}
 
     def find_model(self, job: Digest, training_round: int, digest: Digest) -> Path | None:
@@ -147,39 +153,39 @@ class TrainingFiles:
         return path if self._digest_of(path) == digest else None
 
     def _digest_of(self, path: Path) -> Digest | None:
-        """Hash each version of a file only once, because every list of jobs needs the digest."""
+        """The file's SHA-256, cached by mtime and size because every job listing needs it."""
         try:
             status = path.stat()
-            known = self._digests.get(path)
-            if known is None or known[:2] != (status.st_mtime_ns, status.st_size):
+            cached = self._digests.get(path)
+            if cached is None or cached[:2] != (status.st_mtime_ns, status.st_size):
                 with path.open("rb") as file:
                     digest = Digest(hashlib.file_digest(file, "sha256").digest())
-                known = (status.st_mtime_ns, status.st_size, digest)
-                self._digests[path] = known
+                cached = (status.st_mtime_ns, status.st_size, digest)
+                self._digests[path] = cached
         except FileNotFoundError:
             return None
-        return known[2]
+        return cached[2]
 
     def path(self, job: Digest, training_round: int) -> Path:
         """The path of a training round's model."""
         return self._folder(job) / f"round-{training_round}.safetensors"
 
     def start_path(self, digest: Digest) -> Path:
-        """The path of a file with first parameters."""
+        """The path of an initial model."""
         return start_path(self._models, digest)
 
     def write_start(self, digest: Digest, file: bytes) -> None:
-        """Keep a file with first parameters, for other participants too. Raises `OSError`."""
+        """Store an initial model, which other participants may fetch. Raises `OSError`."""
         path = self.start_path(digest)
         make_private_folder(path.parent)
         write_atomically(path, file, mode=PUBLIC_MODE)
 
     def forget_start(self, digest: Digest) -> None:
-        """Delete a file with first parameters. Raises `OSError`."""
+        """Delete an initial model. Raises `OSError`."""
         self.start_path(digest).unlink(missing_ok=True)
 
     def start(self, digest: Digest) -> bytes | None:
-        """The file with first parameters that has this SHA-256, if it exists."""
+        """The initial model with this SHA-256, if it exists."""
         try:
             file = self.start_path(digest).read_bytes()
         except FileNotFoundError:
@@ -187,9 +193,9 @@ class TrainingFiles:
         return file if file_digest(file) == digest else None
 
     def forget(self, job: Digest, training_round: int, best: int | None = None, *, ended: bool = False) -> None:
-        """Delete the updates before this training round, and the models before it that are not to be kept.
+        """Delete the updates before this round, and the models past the retention limit.
 
-        Nobody asks for updates of a job that has ended.
+        If the job has `ended`, all its updates are deleted.
         """
         for path in self._inputs.glob(f"{_short(job)}-*.sealed"):
             if ended or int(path.stem.rpartition("-")[2]) < training_round:
@@ -198,29 +204,29 @@ class TrainingFiles:
             if self._kept and number < training_round - self._kept and number != best:
                 self._delete(path)
             elif ended and number not in (best, training_round - 1):
-                # Lists of jobs need only the digest of each result.
+                # Job listings only need the digest of each job's result.
                 self._digests.pop(path, None)
 
     def remove(self, job: Digest, training_round: int) -> Path:
-        """Delete a model for good: no restart fetches it again. Raises `OSError`."""
+        """Delete a model and leave a tombstone, so that it is not fetched again after a restart. Raises `OSError`."""
         path = self.path(job, training_round)
         make_private_folder(path.parent)
-        write_atomically(_removed(path), b"", mode=PRIVATE_MODE)
+        write_atomically(_tombstone(path), b"", mode=PRIVATE_MODE)
         self._delete(path)
         return path
 
     def is_removed(self, job: Digest, training_round: int) -> bool:
         """Whether the operator deleted this model."""
-        return _removed(self.path(job, training_round)).exists()
+        return _tombstone(self.path(job, training_round)).exists()
 
     def _delete(self, path: Path) -> None:
         path.unlink(missing_ok=True)
         self._digests.pop(path, None)
 
     def _rounds(self, job: Digest) -> list[tuple[int, Path]]:
-        """The models on disk, by training round. Other files, such as copies that somebody made, are ignored."""
-        found = ((path.stem.removeprefix("round-"), path) for path in self._folder(job).glob("round-*.safetensors"))
-        return [(int(number), path) for number, path in found if number.isdecimal()]
+        """The models on disk, by round. Other files, such as a user's copies, are ignored."""
+        numbered = ((path.stem.removeprefix("round-"), path) for path in self._folder(job).glob("round-*.safetensors"))
+        return [(int(number), path) for number, path in numbered if number.isdecimal()]
 
     def _folder(self, job: Digest) -> Path:
         return self._models / _short(job)
@@ -239,13 +245,18 @@ class TrainingFiles:
 
 
 def start_path(models: Path, digest: Digest) -> Path:
-    """Where the operator's commands leave a file with first parameters for the daemon, in the folder of models."""
+    """The path under `models` where the CLI leaves an initial model for the daemon."""
     return models / STARTS / f"{digest.hex()}.safetensors"
 
 
 def file_digest(file: bytes) -> Digest:
     """The SHA-256 of the file, which identifies the model on the ledger."""
     return Digest(hashlib.sha256(file).digest())
+
+
+def disk_pause_s(attempt: int) -> float:
+    """The backoff after a disk error. `attempt` counts from 1."""
+    return DISK_PAUSE_S * (1 << min(max(0, attempt - DISK_ATTEMPTS), DISK_DOUBLINGS_MAX))
 
 
 def _short(job: Digest) -> str:
@@ -256,6 +267,6 @@ def _input_name(job: Digest, training_round: int) -> str:
     return f"{_short(job)}-{training_round}.sealed"
 
 
-def _removed(model: Path) -> Path:
-    """The file that says that the operator deleted this model."""
+def _tombstone(model: Path) -> Path:
+    """The path of the marker which records that the operator deleted this model."""
     return model.with_suffix(".removed")

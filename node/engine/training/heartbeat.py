@@ -8,7 +8,7 @@ from node.engine.exchange import Watch
 
 BEAT_S = 1.0
 STEP_MS_MAX = 120_000
-"""The others are kept waiting at most this long for one step, even if it uses CPU time."""
+"""Heartbeats for a single step stop after this long, even if it still uses CPU time."""
 
 
 class Heartbeat:
@@ -23,7 +23,7 @@ class Heartbeat:
         quiet_ms: int = STEP_MS_MAX,
         must_wait: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`worked_s` is the CPU time of the process that does the work. It may stand still for `quiet_ms`.
+        """`worked_s` returns the worker process's CPU time. Heartbeats stop if it is unchanged for `quiet_ms`.
 
         While `must_wait()` is true, neither that limit nor `STEP_MS_MAX` applies.
         """
@@ -36,7 +36,7 @@ class Heartbeat:
         self._since_ms = clock.now().mono_ms
 
     def line(self, line: str) -> None:
-        """A step is finished; `line` describes it for people."""
+        """Report a completed step, with text for display."""
         self._line, self._since_ms = line, self._clock.now().mono_ms
         self._watch.waiting(line)
 

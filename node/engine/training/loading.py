@@ -1,7 +1,7 @@
 """Loads a job's data in a task that outlives the training round.
 
-Cancelling a request kills the learning process. If loading ended with the round that it is too slow for, it would start
-from the beginning in every round and never finish.
+Cancelling a request kills the learner process. If loading were cancelled with its round, a load that takes longer than
+a round would restart every time and never finish.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ IDLE_S = 300.0
 
 
 class LoadEvents(Protocol):
-    """Receives what happens to the loading of a job's data."""
+    """Callbacks for the progress of a load."""
 
     def on_loading(self, job: Digest, is_running: bool) -> None:
         """Loading began or ended."""
@@ -41,7 +41,7 @@ class Loader:
     """Runs at most one load for each job."""
 
     def __init__(self, worked_s: Callable[[Digest], float | None], events: LoadEvents) -> None:
-        """`worked_s` returns the CPU time of a job's learning process."""
+        """`worked_s` returns the CPU time of a job's learner process."""
         self._worked_s = worked_s
         self._events = events
         self._loads: dict[Digest, _Load] = {}

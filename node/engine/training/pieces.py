@@ -1,4 +1,4 @@
-"""What a training round fetches, each chunk held against the ledger's roots. They implement `exchange.Piece`."""
+"""The data that a training round fetches, as `exchange.Piece`s that verify each chunk against the ledger."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -25,7 +25,7 @@ MODEL_HEADER_BYTES_MAX = 4 << 20
 
 
 def model_bytes_max(length: int) -> int:
-    """The most that a file with a model of so many values may have."""
+    """The maximum file size of a model with `length` values."""
     return 4 * length + MODEL_HEADER_BYTES_MAX
 
 
@@ -40,23 +40,20 @@ class StatisticsPiece:
 
     @property
     def missing(self) -> Sequence[int]:
-        """See `Piece`."""
         return (0,)
 
     def request(self, start: int, stop: int) -> StatisticsRequest:
-        """See `Piece`."""
         return StatisticsRequest(self.job, self.owner)
 
     async def take(self, index: int, message: bytes | memoryview) -> bool:
-        """See `Piece`."""
         if len(message) > STATISTICS_BYTES_MAX:
-            raise BadChunk(f"statistics of {len(message)} bytes")
+            raise BadChunk(f"the statistics have {len(message)} bytes; the limit is {STATISTICS_BYTES_MAX}")
         try:
             statistics = decode(SaltedStatistics, bytes(message))
         except DecodeError as error:
-            raise BadChunk(f"no statistics: {error}") from error
+            raise BadChunk(f"malformed statistics: {error}") from error
         if statistics_digest(statistics) != self.root:
-            raise BadChunk("the statistics are not the committed ones")
+            raise BadChunk("the statistics do not match the commitment")
         self.statistics = statistics
         return True
 
@@ -65,17 +62,16 @@ class StatisticsPiece:
 class LeavesPiece:
     """Consecutive leaves of an update."""
 
-    asked: LeavesRequest
+    full_request: LeavesRequest
     root: Digest
     leaves: int
     """The number of leaves of the whole update."""
     leaf: int
-    """Values in each."""
+    """Values per leaf."""
     parts: dict[int, Int32s] = field(default_factory=dict)
 
     @property
     def missing(self) -> Sequence[int]:
-        """See `Piece`."""
         return range(len(self._bounds))
 
     @property
@@ -84,11 +80,9 @@ class LeavesPiece:
         return _joined(self.parts)
 
     def request(self, start: int, stop: int) -> LeavesRequest:
-        """See `Piece`."""
-        return replace(self.asked, have=self._bounds[start][0])
+        return replace(self.full_request, have=self._bounds[start][0])
 
     async def take(self, index: int, message: bytes | memoryview) -> bool:
-        """See `Piece`."""
         low, high = self._bounds[index]
         after, values = await to_thread_if_large(
             len(message), open_update_chunk, bytes(message), self.root, self.leaves, low, high, self.leaf
@@ -99,22 +93,21 @@ class LeavesPiece:
 
     @property
     def _bounds(self) -> list[tuple[int, int]]:
-        return list(chunk_bounds(self.asked.start, self.asked.stop, self.leaf))
+        return list(chunk_bounds(self.full_request.start, self.full_request.stop, self.leaf))
 
 
 @dataclass(slots=True)
 class ResultPiece:
     """The sum of a range."""
 
-    asked: ResultRequest
+    full_request: ResultRequest
     root: Digest
     leaf: int
-    """Values in each leaf."""
+    """Values per leaf."""
     parts: dict[int, Int32s] = field(default_factory=dict)
 
     @property
     def missing(self) -> Sequence[int]:
-        """See `Piece`."""
         return range(len(self._bounds))
 
     @property
@@ -123,27 +116,25 @@ class ResultPiece:
         return Result(_joined(self.parts), self.root, self.leaf)
 
     def request(self, start: int, stop: int) -> ResultRequest:
-        """See `Piece`."""
-        return replace(self.asked, have=self._bounds[start][0])
+        return replace(self.full_request, have=self._bounds[start][0])
 
     async def take(self, index: int, message: bytes | memoryview) -> bool:
-        """See `Piece`."""
         low, high = self._bounds[index]
-        leaves = self.asked.stop - self.asked.start
+        leaves = self.full_request.stop - self.full_request.start
         try:
             after, values = await to_thread_if_large(
                 len(message), open_result_chunk, bytes(message), self.root, leaves, low, self.leaf
             )
             _require_full(after, high)
         except BadChunk as error:
-            # No lie: a range is summed again when a contributor is dropped, and the source may know that earlier.
-            raise LinkError(f"another sum: {error}") from error
+            # Not a peer fault: a range is summed again when a contributor is dropped, and the peer may be ahead of us.
+            raise LinkError(f"the peer has a different sum: {error}") from error
         self.parts[index] = values
         return True
 
     @property
     def _bounds(self) -> list[tuple[int, int]]:
-        return list(chunk_bounds(0, self.asked.stop - self.asked.start, self.leaf))
+        return list(chunk_bounds(0, self.full_request.stop - self.full_request.start, self.leaf))
 
 
 def _joined(parts: Mapping[int, Int32s]) -> Int32s:
@@ -151,6 +142,6 @@ def _joined(parts: Mapping[int, Int32s]) -> Int32s:
 
 
 def _require_full(after: int, stop: int) -> None:
-    """Refuse chunks that are too short: with one leaf in each, a transfer would take hours. Raises `BadChunk`."""
+    """Raise `BadChunk` for a short chunk. With one leaf per chunk, a transfer would take hours."""
     if after < stop:
-        raise BadChunk(f"a chunk that ends at leaf {after}, though it should go on to leaf {stop}")
+        raise BadChunk(f"the chunk is too short: it ends at leaf {after} instead of {stop}")

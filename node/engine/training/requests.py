@@ -1,14 +1,16 @@
-"""What the participants of a job ask each other for. `serving` has the rules."""
+"""The requests that a job's participants send each other. `serving` has the access rules."""
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from node.base.types import Digest, OrgId
 
 
 @dataclass(frozen=True, slots=True)
 class StatisticsRequest:
-    """The owner's statistics, for the preparation. One chunk: `SaltedStatistics`."""
+    """The owner's statistics, for preprocessing. One chunk: `SaltedStatistics`."""
 
+    TAG: ClassVar[str] = "StatisticsRequest"
     job: Digest
     owner: OrgId
 
@@ -17,6 +19,7 @@ class StatisticsRequest:
 class LeavesRequest:
     """The owner's leaves [start, stop) of an update, from leaf `have` on. Chunks: `UpdateChunk`."""
 
+    TAG: ClassVar[str] = "LeavesRequest"
     job: Digest
     training_round: int
     owner: OrgId
@@ -29,6 +32,7 @@ class LeavesRequest:
 class ResultRequest:
     """The sum over the leaves [start, stop), from the range's leaf `have` on. Chunks: `ResultChunk`."""
 
+    TAG: ClassVar[str] = "ResultRequest"
     job: Digest
     training_round: int
     start: int
@@ -38,8 +42,9 @@ class ResultRequest:
 
 @dataclass(frozen=True, slots=True)
 class ModelRequest:
-    """The model file of a closed training round, or the first parameters that the recipe names."""
+    """The model file of a closed training round, or the initial model that the recipe names."""
 
+    TAG: ClassVar[str] = "ModelRequest"
     job: Digest
     training_round: int
     model: Digest

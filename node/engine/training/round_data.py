@@ -14,8 +14,8 @@ from node.engine.training.files import TrainingFiles
 class RoundData:
     """Written by the work of a training round, and read by the server."""
 
-    def __init__(self, shelf: TrainingFiles, job: Digest, training_round: int, leaf: int) -> None:
-        """`leaf` is how many values each leaf of an update has."""
+    def __init__(self, store: TrainingFiles, job: Digest, training_round: int, leaf: int) -> None:
+        """`leaf` is the number of values per leaf."""
         self.job = job
         self.training_round = training_round
         self.statistics: dict[OrgId, SaltedStatistics] = {}
@@ -23,7 +23,7 @@ class RoundData:
         self.results: dict[tuple[int, int], Result] = {}
         self.lost: set[tuple[int, int]] = set()
         """Ranges whose sum this member could not fetch."""
-        self._shelf = shelf
+        self._store = store
         self._leaf = leaf
         self._own: CommittedUpdate | None = None
         self._loading = asyncio.Lock()
@@ -45,7 +45,7 @@ class RoundData:
             return self.inputs[owner, start, stop]
         own = await self.own()
         if own is None:
-            raise FileNotFoundError("this member's own update is no longer on its disk")
+            raise FileNotFoundError("this member's update is missing from its disk")
         return own.leaves(start, stop)
 
     def total(self, leaves: int, leaf_values: int) -> Int32s:
@@ -56,7 +56,7 @@ class RoundData:
         return total
 
     def _load(self) -> CommittedUpdate | None:
-        update = self._shelf.update(self.job, self.training_round)
+        update = self._store.update(self.job, self.training_round)
         return None if update is None else CommittedUpdate(update.values, update.seed, self._leaf)
 
 
@@ -65,19 +65,19 @@ class RunningRound:
     """A running training round: its state machine, its data, and the tasks that perform its work."""
 
     machine: AveragingRound
-    holdings: RoundData
+    data: RoundData
     view: LedgerView | None = None
-    """The record on the ledger that the state machine was last given. Its effects refer to this one."""
+    """The ledger view that the state machine last received, and to which its effects refer."""
     tasks: dict[Work, asyncio.Task[None]] = field(default_factory=dict)
     applied: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the new model is on disk."""
     model: Digest | None = None
-    """The new model, as this member made it last."""
-    moved_ms: int = 0
+    """The digest of the model that this member last computed for this round."""
+    progress_ms: int = 0
     """When data last arrived or a step was finished, on the monotonic clock."""
 
-    def is_making_model(self, moved_since_ms: int) -> bool:
-        """Whether the new model is still to come from this member's own work, which has moved since this moment."""
-        if self.applied.is_set() or self.holdings.lost or self.moved_ms <= moved_since_ms:
+    def is_making_model(self, progress_since_ms: int) -> bool:
+        """Whether this member is still computing the new model, and has made progress since `progress_since_ms`."""
+        if self.applied.is_set() or self.data.lost or self.progress_ms <= progress_since_ms:
             return False
         return any(not task.done() for task in self.tasks.values())

@@ -1,8 +1,10 @@
-"""What other participants may have of this member's training, and when, by the ledger.
+"""Serves training data to peers, under access rules that follow from the ledger.
 
-An update's leaves go to the range's reducer, and to its second once their owner cannot get the sum itself; a result to
-the job's participants and not before the contributors are final; a model to participants once the ledger has closed its
-training round.
+- Statistics go to the cohort, during the `PREPARING` phase.
+- A range of an update goes to the range's reducer. The backup reducer gets the reducer's own leaves, and another
+  member's only once that member has itself failed to fetch the sum.
+- Sums go to the job's participants, once the contributors are final.
+- Models go to the job's participants, once their round is closed.
 """
 
 import asyncio
@@ -21,7 +23,7 @@ from node.engine.training.threads import to_thread_if_large
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, Phase, TrainingRound, job, training_round
 
-NO_PARTICIPANT = "only the job's participants may have this"
+NOT_A_PARTICIPANT = "only the job's participants may fetch this"
 
 
 class Server:
@@ -31,19 +33,19 @@ class Server:
         self,
         org: OrgId,
         state: StateReader,
-        shelf: TrainingFiles,
+        store: TrainingFiles,
         running: Mapping[tuple[Digest, int], RunningRound],
         start_of: Callable[[bytes], tuple[Digest, int] | None],
     ) -> None:
-        """`start_of` tells which file of first parameters a recipe names; see `Learner`."""
+        """`start_of` returns the digest and size of the initial model that a recipe names."""
         self._org = org
         self._state = state
-        self._shelf = shelf
+        self._store = store
         self._running = running
         self._start_of = start_of
 
     def served(self) -> tuple[Served[Any], ...]:
-        """What peers may ask for."""
+        """The request types, each with its access check and handler."""
         return (
             Served(StatisticsRequest, self._why_no_statistics, self._statistics),
             Served(LeavesRequest, self._why_no_leaves, self._leaves),
@@ -51,107 +53,109 @@ class Server:
             Served(ModelRequest, self._why_no_model, self._model),
         )
 
-    def _why_no_statistics(self, asker: OrgId, asked: StatisticsRequest) -> str | None:
-        found = self._job(asked.job)
-        if found is None or found.current is None or asked.owner not in found.current.candidates:
-            return f"{asked.owner} is no candidate in a training round under way"
-        if found.current.phase is not Phase.PREPARING or asker not in found.current.cohort:
-            return "statistics go to the cohort, while the job is being prepared"
+    def _why_no_statistics(self, peer: OrgId, request: StatisticsRequest) -> str | None:
+        job_view = self._job(request.job)
+        if job_view is None or job_view.current is None or request.owner not in job_view.current.candidates:
+            return f"{request.owner} is not a candidate in the current round"
+        if job_view.current.phase is not Phase.PREPARING or peer not in job_view.current.cohort:
+            return "statistics are served only to the cohort, and only while the job is being prepared"
         return None
 
-    async def _statistics(self, asker: OrgId, asked: StatisticsRequest) -> Chunks:
-        """Statistics of this member or another one. The whole cohort may have them, and their owner may be gone."""
-        if asked.owner == self._org:
-            found = await asyncio.to_thread(self._shelf.statistics, asked.job)
+    async def _statistics(self, peer: OrgId, request: StatisticsRequest) -> Chunks:
+        """Serve any candidate's statistics. The whole cohort may read them, and their owner may be offline."""
+        if request.owner == self._org:
+            statistics = await asyncio.to_thread(self._store.statistics, request.job)
         else:
-            running = self._running.get((asked.job, 0))
-            found = None if running is None else running.holdings.statistics.get(asked.owner)
-        if found is None:
-            raise BulkRefused(f"the statistics of {asked.owner} are not here")
-        yield encode(found)
+            running = self._running.get((request.job, 0))
+            statistics = None if running is None else running.data.statistics.get(request.owner)
+        if statistics is None:
+            raise BulkRefused(f"this member does not have the statistics of {request.owner}")
+        yield encode(statistics)
 
-    def _why_no_leaves(self, asker: OrgId, asked: LeavesRequest) -> str | None:
-        """Only who sums a range, or must be able to, sees its inputs."""
-        found = self._job(asked.job)
-        record = None if found is None else found.current
-        if record is None or asked.owner != self._org or self._org not in record.candidates:
-            return f"{self._org} is no candidate here and has nothing to give"
-        if asked.training_round != record.training_round or record.phase not in (Phase.REDUCING, Phase.CLOSING):
-            return "these leaves are not exchanged now"
-        return self._why_not_range(asker, asked, record)
+    def _why_no_leaves(self, peer: OrgId, request: LeavesRequest) -> str | None:
+        """Only a range's reducer and backup reducer may see its inputs."""
+        job_view = self._job(request.job)
+        record = None if job_view is None else job_view.current
+        if record is None or request.owner != self._org or self._org not in record.candidates:
+            return f"{self._org} has no update of {request.owner} to serve in this round"
+        if request.training_round != record.training_round or record.phase not in (Phase.REDUCING, Phase.CLOSING):
+            return f"updates of round {request.training_round} are not being exchanged now"
+        return self._why_not_range(peer, request, record)
 
-    def _why_not_range(self, asker: OrgId, asked: LeavesRequest, record: TrainingRound) -> str | None:
+    def _why_not_range(self, peer: OrgId, request: LeavesRequest, record: TrainingRound) -> str | None:
         for range_ in record.ranges:
-            if (range_.start, range_.stop) != (asked.start, asked.stop):
+            if (range_.start, range_.stop) != (request.start, request.stop):
                 continue
-            # The second keeps a copy of the reducer's own leaves, and needs the others' only to replace it at the end.
-            if asker == range_.reducer or (asker == range_.second and range_.reducer == asked.owner):
+            # The backup keeps a copy of the reducer's own leaves. It needs the others' only to recompute a lost sum.
+            if peer == range_.reducer or (peer == range_.second and range_.reducer == request.owner):
                 return None
-            if asker == range_.second and record.phase is Phase.CLOSING:
-                # Its word that the reducer is gone is not enough: it would see a second range of everybody's update.
-                running = self._running.get((asked.job, asked.training_round))
-                if running is not None and (range_.start, range_.stop) in running.holdings.lost:
+            if peer == range_.second and record.phase is Phase.CLOSING:
+                # Don't trust the backup's claim that the reducer is gone: it would see another range of every update.
+                running = self._running.get((request.job, request.training_round))
+                if running is not None and (range_.start, range_.stop) in running.data.lost:
                     return None
-                return f"as far as {self._org} knows, the sum can be had from {range_.reducer}"
-        return f"{asker} neither sums this range nor stands in for who does"
+                return f"{self._org} has not failed to fetch the sum from {range_.reducer}, so no backup is needed"
+        return f"{peer} is neither the reducer nor the active backup reducer of this range"
 
-    async def _leaves(self, asker: OrgId, asked: LeavesRequest) -> Chunks:
-        if not asked.start <= asked.have < asked.stop:
-            raise BulkRefused(f"leaf {asked.have} is not between {asked.start} and {asked.stop}")
-        running = self._running.get((asked.job, asked.training_round))
-        own = await running.holdings.own() if running is not None else None
+    async def _leaves(self, peer: OrgId, request: LeavesRequest) -> Chunks:
+        if not request.start <= request.have < request.stop:
+            raise BulkRefused(f"leaf {request.have} is not between {request.start} and {request.stop}")
+        running = self._running.get((request.job, request.training_round))
+        own = await running.data.own() if running is not None else None
         if own is None:
             raise BulkRefused("the update is not on this member's disk")
-        for start, stop in chunk_bounds(asked.have, asked.stop, own.leaf):
+        for start, stop in chunk_bounds(request.have, request.stop, own.leaf):
             yield await to_thread_if_large(own.values.nbytes, own.chunk, start, stop)
 
-    def _why_no_result(self, asker: OrgId, asked: ResultRequest) -> str | None:
-        found = self._job(asked.job)
-        if found is None or asker not in found.terms.participants:
-            return NO_PARTICIPANT
-        record = self._record(asked.job, asked.training_round)
+    def _why_no_result(self, peer: OrgId, request: ResultRequest) -> str | None:
+        job_view = self._job(request.job)
+        if job_view is None or peer not in job_view.terms.participants:
+            return NOT_A_PARTICIPANT
+        record = self._record(request.job, request.training_round)
         # Before the contributors are final, two sums could differ by one member's update and so reveal it.
         if record is None or record.phase not in (Phase.CLOSING, Phase.CLOSED):
-            return "results are given once the contributors are final"
+            return "sums are served only once the contributors are final"
         return None
 
-    async def _result(self, asker: OrgId, asked: ResultRequest) -> Chunks:
-        record = self._record(asked.job, asked.training_round)
-        running = self._running.get((asked.job, asked.training_round))
-        result = running.holdings.results.get((asked.start, asked.stop)) if running is not None else None
+    async def _result(self, peer: OrgId, request: ResultRequest) -> Chunks:
+        record = self._record(request.job, request.training_round)
+        running = self._running.get((request.job, request.training_round))
+        result = running.data.results.get((request.start, request.stop)) if running is not None else None
         ranges = () if record is None else record.ranges
-        wanted = {range_.root for range_ in ranges if (range_.start, range_.stop) == (asked.start, asked.stop)}
-        if result is None or result.root not in wanted:
-            raise BulkRefused("this member does not hold the result")
-        if not 0 <= asked.have < result.leaves:
-            raise BulkRefused(f"the range has {result.leaves} leaves")
-        for start, stop in chunk_bounds(asked.have, result.leaves, result.leaf):
+        roots = {range_.root for range_ in ranges if (range_.start, range_.stop) == (request.start, request.stop)}
+        if result is None or result.root not in roots:
+            raise BulkRefused("this member does not have the sum")
+        if not 0 <= request.have < result.leaves:
+            raise BulkRefused(f"leaf {request.have} is not between 0 and {result.leaves}")
+        for start, stop in chunk_bounds(request.have, result.leaves, result.leaf):
             yield await to_thread_if_large(result.values.nbytes, result.chunk, start, stop)
 
-    def _why_no_model(self, asker: OrgId, asked: ModelRequest) -> str | None:
-        found = self._job(asked.job)
-        if found is None or asker not in found.terms.participants:
-            return NO_PARTICIPANT
-        if self._is_start(found, asked):
+    def _why_no_model(self, peer: OrgId, request: ModelRequest) -> str | None:
+        job_view = self._job(request.job)
+        if job_view is None or peer not in job_view.terms.participants:
+            return NOT_A_PARTICIPANT
+        if self._is_start(job_view, request):
             return None
-        record = self._record(asked.job, asked.training_round)
-        return "the ledger has no such model" if record is None or record.model != asked.model else None
+        record = self._record(request.job, request.training_round)
+        return "the ledger has no such model" if record is None or record.model != request.model else None
 
-    async def _model(self, asker: OrgId, asked: ModelRequest) -> Chunks:
-        found = self._job(asked.job)
-        is_start = found is not None and self._is_start(found, asked)
-        path = self._shelf.start_path(asked.model) if is_start else self._shelf.path(asked.job, asked.training_round)
-        size = await asyncio.to_thread(self._shelf.size_of, path, asked.model)
+    async def _model(self, peer: OrgId, request: ModelRequest) -> Chunks:
+        job_view = self._job(request.job)
+        is_start = job_view is not None and self._is_start(job_view, request)
+        path = (
+            self._store.start_path(request.model) if is_start else self._store.path(request.job, request.training_round)
+        )
+        size = await asyncio.to_thread(self._store.size_of, path, request.model)
         if size is None:
-            raise BulkRefused("this member does not hold the model")
-        # Do not load the whole file: eight slow readers of each participant would need gigabytes.
+            raise BulkRefused("this member does not have the model")
+        # Stream the file. Loading it whole for eight slow readers per participant would take gigabytes.
         for begin in range(0, size, PIECE_BYTES):
-            yield await asyncio.to_thread(self._shelf.part_of, path, begin, PIECE_BYTES)
+            yield await asyncio.to_thread(self._store.part_of, path, begin, PIECE_BYTES)
 
-    def _is_start(self, found: JobView, asked: ModelRequest) -> bool:
-        """Whether the file has the first parameters of the job."""
-        start = self._start_of(found.terms.recipe)
-        return start is not None and start[0] == asked.model
+    def _is_start(self, job_view: JobView, request: ModelRequest) -> bool:
+        """Whether the request is for the job's initial model."""
+        start = self._start_of(job_view.terms.recipe)
+        return start is not None and start[0] == request.model
 
     def _job(self, id_: Digest) -> JobView | None:
         return job(view(self._state, CONTRACT), id_)

@@ -7,11 +7,11 @@ from typing import TypeVar, TypeVarTuple
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-LITTLE_BYTES = 16 << 10
-"""Hashing this many bytes is faster than switching to another thread, which a round does twenty times. Hashing more
-would delay the event loop's votes."""
+INLINE_BYTES_MAX = 16 << 10
+"""Up to this size, hashing is faster than a thread switch, of which a round needs about twenty. Hashing more on the
+event loop would delay consensus votes."""
 
 
 async def to_thread_if_large(size: int, work: Callable[[*Ts], T], *args: *Ts) -> T:
-    """Run `work`, which processes `size` bytes, on a worker thread if that is worth it. Returns its result."""
-    return work(*args) if size <= LITTLE_BYTES else await asyncio.to_thread(work, *args)
+    """Call `work`, which processes `size` bytes, on a worker thread if `size` exceeds `INLINE_BYTES_MAX`."""
+    return work(*args) if size <= INLINE_BYTES_MAX else await asyncio.to_thread(work, *args)

@@ -1,7 +1,8 @@
 """Training jobs: proposed by a member, approved by every participant, and trained in rounds.
 
-`jobs` has the methods for a job, `rounds` those for a training round. `phases` moves a training round on, `quorums`
-says how many members must agree, and `judging` compares the models.
+The contract takes the place of the FedAvg server as coordinator. It stores only commitments and digests, never updates.
+`jobs` and `rounds` have its methods, `phases` the state machine of a round, `quorums` the voting thresholds, and
+`model_selection` the choice of the best model and early stopping.
 
 ===========================  =================================================
 key                          value
@@ -11,10 +12,11 @@ key                          value
 ``round/<job>/<number>``     `TrainingRound`
 ``figures/<job>/<number>``   `RoundMetrics` of this training round's model, from members with enough held-out rows
 ``early/<job>``              `EarlyCommits`: commitments to the next training round, while this one closes
-``best/<job>``               `Version`: the best model so far; only where there are figures
-``gain/<job>``               `Version`: the last one that was better than those before; patience counts from it
+``best/<job>``               `Version`: the best model so far; only if members report metrics
+``gain/<job>``               `Version`: the last model that improved; patience counts from it
 ``leaves/<job>``             `LeafSize`; jobs without it have leaves of `LEAF_VALUES`
-``patience/<job>``           `Patience`; only of jobs that may end early
+``holds-out/<job>``          empty; present if the participants hold out rows
+``patience/<job>``           `Patience`; only for jobs with early stopping
 ``listed/all/...``           jobs, newest first: `Context.enlist`
 ``listed/of-<org>/...``      jobs that started with this participant
 ===========================  =================================================

@@ -3,7 +3,7 @@
 A granted request permits training only in jobs whose purpose is exactly that of the request. An `authorize` permits any
 purpose. Members may always use their own data.
 
-A permission that has ended never becomes valid again, so a participant that is left out stays out.
+An expired or revoked permission never becomes valid again, so exclusion from a job is permanent.
 """
 
 from dataclasses import replace
@@ -17,51 +17,52 @@ from node.ledger.contracts.training.types import USED_MAX, Job, LeftOut, Used
 
 COST_OF_LOOKING = 1_000
 """Steps charged for checking one data set, which takes a tenth of a millisecond."""
-LOOKED_MAX = 256
-"""The most data sets charged when a round opens. It must always fit into a block, or the job could not go on."""
+CHARGED_MAX = 256
+"""The most data sets charged for when a round opens. The charge must fit in a block, or the job would stall."""
 
 
 def why_not_used(ledger: Readable, used: tuple[Used, ...], org: OrgId, purpose: str, *, time_ms: int) -> Refusal | None:
     """Why the member may not train on these data sets for this purpose at this time; None if it may."""
-    for one in used:
-        if one.basis is None:
+    for dataset in used:
+        if dataset.basis is None:
             continue
-        why = access.why_not_usable(ledger, one.basis, org, one.data, Operation.TRAIN, time_ms=time_ms)
+        why = access.why_not_usable(ledger, dataset.basis, org, dataset.data, Operation.TRAIN, time_ms=time_ms)
         if why is not None:
-            return Refusal("not-usable", f"{one.data}: {why}")
-        basis = access.basis(ledger, one.basis)
+            return Refusal("not-usable", f"{dataset.data}: {why}")
+        basis = access.basis(ledger, dataset.basis)
         if basis is not None and basis.purpose not in ("", purpose):
             return Refusal(
                 "purpose-outside",
-                f"{one.data}: It was granted for the purpose {basis.purpose}, and the job is for another: {purpose}.",
+                f"{dataset.data}: It was granted for the purpose {basis.purpose}, "
+                f"and the job is for another: {purpose}.",
             )
     return None
 
 
 def check_used(context: Context, used: tuple[Used, ...], purpose: str) -> None:
     """Raise `Rejected` if a data set does not exist, or the caller may not train on it for this purpose."""
-    names = [(one.data, one.version) for one in used]
+    names = [(dataset.data, dataset.version) for dataset in used]
     if len(used) > USED_MAX or names != sorted(set(names)):
         raise Rejected("bad-used", f"name at most {USED_MAX} data sets, each once, in ascending order")
     # Each check may have to read a long agreement.
     context.frame.budget.spend(context.org, COST_OF_LOOKING * len(used))
-    for one in used:
-        if sharing.version(context.other(sharing.NAME), one.data, one.version) is None:
+    for dataset in used:
+        if sharing.version(context.other(sharing.NAME), dataset.data, dataset.version) is None:
             raise Rejected("unknown-data", "no such version of this data set is registered; list the data sets")
-        if one.basis is None and data_owner(one.data) != context.org:
+        if dataset.basis is None and data_owner(dataset.data) != context.org:
             raise Rejected("no-basis", "the data set is another's: name the grant that lets you train on it")
     if refusal := why_not_used(context.ledger, used, context.org, purpose, time_ms=context.time_ms):
         raise Rejected(*refusal)
 
 
 def leave_out(context: Context, id_: Digest, job: Job, purpose: str) -> Job:
-    """Leave out participants that may no longer use their data, with an event for each. Returns the changed job."""
-    out = {left.org for left in job.left_out}
+    """Exclude participants that may no longer use their data, with an event for each. Returns the updated job."""
+    excluded = {left.org for left in job.left_out}
     # Charge for this, because one member alone can open hundreds of training rounds in a block.
-    looked = sum(one.basis is not None for approval in job.approvals for one in approval.used)
-    context.frame.budget.spend(context.org, COST_OF_LOOKING * min(looked, LOOKED_MAX))
+    checked = sum(dataset.basis is not None for approval in job.approvals for dataset in approval.used)
+    context.frame.budget.spend(context.org, COST_OF_LOOKING * min(checked, CHARGED_MAX))
     for approval in job.approvals:
-        if approval.org in out:
+        if approval.org in excluded:
             continue
         refusal = why_not_used(context.ledger, approval.used, approval.org, purpose, time_ms=context.time_ms)
         if refusal is None:

@@ -1,4 +1,4 @@
-"""The methods that propose, approve, refuse and withdraw jobs, and by which late members take part again."""
+"""Contract methods to propose, approve, refuse, withdraw and rejoin a job."""
 
 from dataclasses import replace
 
@@ -58,24 +58,24 @@ def propose(context: Context, terms: JobTerms) -> None:
     emit(context, "proposed", id_, 0, terms.name)
 
 
-def propose_patient(context: Context, asked: PatientTerms) -> None:
-    """Propose a job that ends after some training rounds in a row without a better model."""
-    if not 1 <= asked.patience <= ROUNDS_MAX:
+def propose_patient(context: Context, call: PatientTerms) -> None:
+    """Propose a job with early stopping."""
+    if not 1 <= call.patience <= ROUNDS_MAX:
         raise Rejected("bad-patience", f"wait 1 to {ROUNDS_MAX} training rounds for a better model")
-    propose(context, asked.terms)
-    context.store(patience_key(context.transaction), Patience(asked.patience))
+    propose(context, call.terms)
+    context.store(patience_key(context.transaction), Patience(call.patience))
 
 
-def propose_with_leaves(context: Context, asked: LeafTerms) -> None:
-    """Propose a job and say how large the leaves of its updates may be."""
-    if asked.leaf_values_max not in LEAF_SIZES:
+def propose_with_leaves(context: Context, call: LeafTerms) -> None:
+    """Propose a job with a maximum Merkle leaf size."""
+    if call.leaf_values_max not in LEAF_SIZES:
         raise Rejected("bad-leaves", f"a leaf has {LEAF_VALUES} to {LEAF_VALUES_MAX} values, in powers of two")
-    if asked.patience is None:
-        propose(context, asked.terms)
+    if call.patience is None:
+        propose(context, call.terms)
     else:
-        propose_patient(context, PatientTerms(asked.terms, asked.patience))
-    context.store(leaves_key(context.transaction), LeafSize(asked.leaf_values_max))
-    if asked.holds_out:
+        propose_patient(context, PatientTerms(call.terms, call.patience))
+    context.store(leaves_key(context.transaction), LeafSize(call.leaf_values_max))
+    if call.holds_out:
         context.put(holds_out_key(context.transaction), b"")
 
 
@@ -111,18 +111,18 @@ def _conditions(context: Context, terms: JobTerms) -> list[tuple[str, bool, str]
     ]
 
 
-def approve(context: Context, asked: Approve) -> None:
+def approve(context: Context, call: Approve) -> None:
     """Approve a job as a participant. The last approval fixes the weights and opens training round 0."""
-    proposed, job = _proposed_for(context, asked.job)
+    proposed, job = _proposed_for(context, call.job)
     if any(approval.org == context.org for approval in job.approvals):
         raise Rejected("already", "you have approved this job; it starts when all participants have")
-    if not 1 <= asked.rows <= ROWS_MAX:
+    if not 1 <= call.rows <= ROWS_MAX:
         raise Rejected("bad-rows", f"a data set has 1 to {ROWS_MAX} training rows")
-    check_used(context, asked.used, proposed.terms.purpose)
-    job = replace(job, approvals=(*job.approvals, Approval(context.org, asked.data, asked.rows, asked.used)))
-    emit(context, "approved", asked.job, 0, context.org)
+    check_used(context, call.used, proposed.terms.purpose)
+    job = replace(job, approvals=(*job.approvals, Approval(context.org, call.data, call.rows, call.used)))
+    emit(context, "approved", call.job, 0, context.org)
     if len(job.approvals) < len(proposed.terms.participants):
-        context.store(job_key(asked.job), job)
+        context.store(job_key(call.job), job)
         return
     ordered = tuple(sorted(job.approvals, key=lambda approval: approval.org))
     weights = weights_of([approval.rows for approval in ordered], proposed.terms.weight_cap_permille)
@@ -130,34 +130,34 @@ def approve(context: Context, asked: Approve) -> None:
         job, state=JobState.PREPARING, approvals=ordered, weights=weights, started=context.height, training_round=0
     )
     for org in proposed.terms.participants:
-        context.enlist(f"of-{org}", asked.job.hex())
-    open_round(context, asked.job, proposed.terms, job)
+        context.enlist(f"of-{org}", call.job.hex())
+    open_round(context, call.job, proposed.terms, job)
 
 
-def refuse(context: Context, asked: Refuse) -> None:
+def refuse(context: Context, call: Refuse) -> None:
     """Refuse a job as a participant, which ends the job before it starts."""
-    _, job = _proposed_for(context, asked.job)
-    if not is_text(asked.why, REASON_CHARACTERS_MAX):
+    _, job = _proposed_for(context, call.job)
+    if not is_text(call.why, REASON_CHARACTERS_MAX):
         raise Rejected("bad-reason", f"give the reason in at most {REASON_CHARACTERS_MAX} printable characters")
-    reason = f"{context.org} refused: {asked.why}" if asked.why else f"{context.org} refused"
-    context.store(job_key(asked.job), replace(job, state=JobState.REFUSED, reason=reason))
-    emit(context, "refused", asked.job, 0, reason)
+    reason = f"{context.org} refused: {call.why}" if call.why else f"{context.org} refused"
+    context.store(job_key(call.job), replace(job, state=JobState.REFUSED, reason=reason))
+    emit(context, "refused", call.job, 0, reason)
 
 
-def withdraw(context: Context, asked: Withdraw) -> None:
+def withdraw(context: Context, call: Withdraw) -> None:
     """Withdraw a job as its proposer, before all participants have approved it."""
-    proposed, job = _load(context, asked.job)
+    proposed, job = _load(context, call.job)
     if context.org != proposed.proposer:
         raise Rejected("not-proposer", f"only {proposed.proposer}, who proposed the job, withdraws it")
     if job.state is not JobState.PROPOSED:
         raise Rejected("wrong-state", f"the job is {job.state.name.lower()}; only a proposed job can be withdrawn")
-    context.store(job_key(asked.job), replace(job, state=JobState.WITHDRAWN, reason="withdrawn by its proposer"))
-    emit(context, "withdrawn", asked.job, 0)
+    context.store(job_key(call.job), replace(job, state=JobState.WITHDRAWN, reason="withdrawn by its proposer"))
+    emit(context, "withdrawn", call.job, 0)
 
 
-def present(context: Context, asked: Present) -> None:
-    """Take part again after the caller was late: from the next training round on, or at once if only two are left."""
-    proposed, job = _load(context, asked.job)
+def present(context: Context, call: Present) -> None:
+    """Rejoin a job after being dropped: from the next round, or immediately if only two members remain."""
+    proposed, job = _load(context, call.job)
     _require_participant(proposed, context.org)
     if job.state not in (JobState.PREPARING, JobState.TRAINING):
         raise Rejected("wrong-state", f"the job is {job.state.name.lower()}; there is no training round to join")
@@ -166,14 +166,14 @@ def present(context: Context, asked: Present) -> None:
     if context.org not in job.absent:
         raise Rejected("already", "you are not absent: the next training round counts on you")
     absent = tuple(org for org in job.absent if org != context.org)
-    context.store(job_key(asked.job), replace(job, absent=absent))
-    emit(context, "present", asked.job, job.training_round, context.org)
+    context.store(job_key(call.job), replace(job, absent=absent))
+    emit(context, "present", call.job, job.training_round, context.org)
     if context.protocol >= TWO_OF_THREE_SINCE:
-        _join_pair(context, asked.job)
+        _join_pair(context, call.job)
 
 
 def _join_pair(context: Context, id_: Digest) -> None:
-    """Add the caller to a cohort of two that is still committing, which cannot continue if one of them is away."""
+    """Add the caller to a cohort of two that is still committing, since such a cohort stalls if either is offline."""
     open_ = load_open(context, id_)
     record = open_.round
     if record.phase is not Phase.COMMITTING or len(record.cohort) != 2:

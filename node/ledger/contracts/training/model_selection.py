@@ -1,7 +1,7 @@
-"""Judges each training round's model by what members report of it, and remembers the best one.
+"""Best-model selection and early stopping, based on the metrics that members report.
 
-A figure is that of one member's held-out rows, in whole steps. Members report it of the model from which they train, so
-that a model is judged in the training round after its own.
+A metric is a model's score on one member's held-out rows, quantized to integer steps. Members evaluate the model that
+they start training from, so each model is evaluated in the round after its own.
 """
 
 from collections.abc import Mapping
@@ -9,45 +9,45 @@ from collections.abc import Mapping
 from node.base.metrics import STEPS
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
-from node.ledger.contracts.training.store import best_key, emit, figures_key, gain_key, holds_out_key, patience_key
+from node.ledger.contracts.training.store import best_key, emit, gain_key, holds_out_key, metrics_key, patience_key
 from node.ledger.contracts.training.types import Patience, ReportedMetric, RoundMetrics, Version
 
 TRIMMED_MIN = 4
-"""From so many members on, the highest and the lowest change do not count, so that no single one decides."""
+"""With at least this many members, the mean change is trimmed by one at each end, so that no single member decides."""
 
 
-def record_figure(context: Context, id_: Digest, training_round: int, org: OrgId, steps: int) -> None:
-    """Record a member's figure of this training round's model."""
-    check_figure(steps)
-    key = figures_key(id_, training_round)
-    found = context.load(RoundMetrics, key)
-    reported = () if found is None else found.reported
+def record_metric(context: Context, id_: Digest, training_round: int, org: OrgId, steps: int) -> None:
+    """Record a member's metric for this round's model."""
+    check_metric(steps)
+    key = metrics_key(id_, training_round)
+    metrics = context.load(RoundMetrics, key)
+    reported = () if metrics is None else metrics.reported
     context.store(key, RoundMetrics((*reported, ReportedMetric(org, steps))))
 
 
-def check_figure(steps: int) -> None:
-    """Raises `Rejected` for what is no figure."""
+def check_metric(steps: int) -> None:
+    """Raise `Rejected` if the metric is out of range."""
     if not 0 <= steps <= STEPS:
         raise Rejected("bad-figure", f"a figure is between 0 and {STEPS} steps")
 
 
-def is_judged(context: Context, id_: Digest) -> bool:
-    """Whether the members judge the job's models, so that the last one needs a training round of its own for that."""
+def is_evaluated(context: Context, id_: Digest) -> bool:
+    """Whether members evaluate the job's models, in which case the final model needs an extra round."""
     return context.get(best_key(id_)) is not None or context.get(holds_out_key(id_)) is not None
 
 
-def judge(context: Context, id_: Digest, version: Version) -> bool:
-    """Compare a model with the best one so far, which it may replace. Returns whether the job should end.
+def select_model(context: Context, id_: Digest, version: Version) -> bool:
+    """Update the best model, and return whether the job should stop early.
 
-    It should if no model was better for as many training rounds as its proposer wants to wait.
+    It stops after `patience` consecutive rounds without improvement.
     """
     gain, best = (context.load(Version, key(id_)) for key in (gain_key, best_key))
-    if found := _figures_of(context, id_, version):
-        if is_better(found, _figures_of(context, id_, gain)):
+    if metrics := _metrics_of(context, id_, version):
+        if is_better(metrics, _metrics_of(context, id_, gain)):
             gain = version
             context.store(gain_key(id_), gain)
-        # Figures move in coarse steps. Of two models that look alike, the later one has usually learned more.
-        if gain == version or _is_no_worse(found, _figures_of(context, id_, best)):
+        # Metrics are coarsely quantized. In a tie, prefer the later model, which has usually learned more.
+        if gain == version or _is_no_worse(metrics, _metrics_of(context, id_, best)):
             context.store(best_key(id_), version)
             emit(context, "best", id_, version.training_round, version.model.hex())
     patience = context.load(Patience, patience_key(id_))
@@ -55,9 +55,9 @@ def judge(context: Context, id_: Digest, version: Version) -> bool:
 
 
 def is_better(new: Mapping[OrgId, int], best: Mapping[OrgId, int]) -> bool:
-    """Whether the members' mean change is above zero, of those that judged both models.
+    """Whether the mean change is positive among the members that evaluated both models.
 
-    Where nobody did, the new model counts: there is nobody any more to whom the other one is the best.
+    If no member evaluated both, the new model wins: no remaining member supports the old one.
     """
     changes = sorted(new[org] - best[org] for org in new.keys() & best.keys())
     if not changes:
@@ -68,10 +68,10 @@ def is_better(new: Mapping[OrgId, int], best: Mapping[OrgId, int]) -> bool:
 
 
 def _is_no_worse(new: Mapping[OrgId, int], best: Mapping[OrgId, int]) -> bool:
-    """Whether every member that judged the best model finds the new one at least as good."""
+    """Whether every member that evaluated the best model scores the new one at least as high."""
     return all(org in new and new[org] >= steps for org, steps in best.items())
 
 
-def _figures_of(context: Context, id_: Digest, version: Version | None) -> dict[OrgId, int]:
-    found = None if version is None else context.load(RoundMetrics, figures_key(id_, version.training_round))
-    return {} if found is None else {figure.org: figure.steps for figure in found.reported}
+def _metrics_of(context: Context, id_: Digest, version: Version | None) -> dict[OrgId, int]:
+    metrics = None if version is None else context.load(RoundMetrics, metrics_key(id_, version.training_round))
+    return {} if metrics is None else {metric.org: metric.steps for metric in metrics.reported}

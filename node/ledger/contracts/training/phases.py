@@ -1,11 +1,29 @@
-"""How a training round opens, moves from phase to phase, loses members, and closes. `rounds` decides when."""
+"""The state machine of a round on the ledger. The methods in `rounds` trigger its transitions.
+
+Phases:
+
+- `COMMITTING` ends when every cohort member has committed or been dropped. Those that committed are the candidates.
+- `PREPARING` (round 0 only) closes the round when a quorum reports the same preprocessing and initial model.
+- `REDUCING` ends when every range has a reported sum. The candidates are now the final contributors.
+- `CLOSING` closes the round when a quorum reports the same new model.
+- `CLOSED`: the next round opens, or the job is done.
+
+Rules:
+
+- A quorum of `late` reports drops a member, as do `missing` reports from more than a third of the cohort. A dropped
+  member stays out of later rounds until it calls `present`.
+- Dropping a candidate starts a new attempt, in which all sums are recomputed.
+- In `CLOSING`, the contributors never change. The backup reducer recomputes a lost sum.
+- The job fails if fewer than `minimum` contributors remain, or if no result can reach a quorum.
+- If members evaluate models, an extra `COMMITTING` phase after the last round evaluates the final one.
+"""
 
 from dataclasses import dataclass, replace
 
 from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.data_rights import leave_out
-from node.ledger.contracts.training.model_selection import is_judged, judge, record_figure
+from node.ledger.contracts.training.model_selection import is_evaluated, record_metric, select_model
 from node.ledger.contracts.training.store import (
     JobView,
     early_key,
@@ -57,17 +75,17 @@ class OpenRound:
         emit(self.context, "phase", self.id, self.round.training_round, phase.name.lower())
 
     @property
-    def is_judging(self) -> bool:
-        """Whether this is the round after the last one, in which members only judge its model."""
+    def is_evaluating(self) -> bool:
+        """Whether this is the extra round in which members only evaluate the final model."""
         return self.round.training_round > self.terms.rounds
 
     def end(self) -> None:
-        """End the job with the models that it has. The open training round leaves none."""
+        """End the job successfully, discarding the open round."""
         self.job = _done(self.context, self.id, self.job, self.round.training_round - 1)
 
     def fail(self, reason: str) -> None:
-        """End the job as failed, unless all that is left to do is to judge its last model."""
-        if self.is_judging:
+        """Fail the job, or end it successfully if only the final evaluation remained."""
+        if self.is_evaluating:
             self.end()
             return
         self.job = replace(self.job, state=JobState.FAILED, reason=reason)
@@ -121,8 +139,10 @@ def _opened(number: int, cohort: tuple[OrgId, ...], exponent: int, base: Digest,
 
 
 def next_round(job: JobView, model: Digest) -> TrainingRound | None:
-    """The training round that opens when the current one closes with `model`; None if it does not close yet, or ends
-    the job."""
+    """The round that will open if the current one closes with `model`.
+
+    Returns None if the current round is not closing yet, or is the last.
+    """
     closing = job.current
     if closing is None or closing.phase is not Phase.CLOSING:
         return None
@@ -133,14 +153,14 @@ def next_round(job: JobView, model: Digest) -> TrainingRound | None:
     return _opened(closing.training_round + 1, cohort, exponent_after(closing), model, closing.opened_ms)
 
 
-def add_commitment(open_: OpenRound, org: OrgId, asked: Commit) -> None:
-    """Record a commitment that has been checked."""
-    made = Commitment(org, asked.root, asked.peak_exponent, asked.clipped)
-    open_.round = replace(open_.round, commitments=(*open_.round.commitments, made))
+def add_commitment(open_: OpenRound, org: OrgId, call: Commit) -> None:
+    """Record a validated commitment."""
+    commitment = Commitment(org, call.root, call.peak_exponent, call.clipped)
+    open_.round = replace(open_.round, commitments=(*open_.round.commitments, commitment))
 
 
 def _take_early_commits(context: Context, id_: Digest) -> None:
-    """Count the commitments that were kept for the training round that has just opened, if it did."""
+    """Apply the early commitments to the round that has just opened, if any."""
     kept = context.load(EarlyCommits, early_key(id_))
     if kept is None:
         return
@@ -152,7 +172,7 @@ def _take_early_commits(context: Context, id_: Digest) -> None:
     for early in kept.made:
         if early.asked.base == open_.round.base and early.org in open_.round.cohort:
             if early.asked.figure is not None:
-                record_figure(context, id_, open_.round.training_round - 1, early.org, early.asked.figure)
+                record_metric(context, id_, open_.round.training_round - 1, early.org, early.asked.figure)
             add_commitment(open_, early.org, early.asked.commit)
     end_committing(open_)
     open_.save()
@@ -165,9 +185,9 @@ def load_open(context: Context, id_: Digest) -> OpenRound:
         raise Rejected("unknown-job", "no job has this id; list the jobs to see theirs")
     if job.state not in (JobState.PREPARING, JobState.TRAINING):
         raise Rejected("wrong-state", f"the job is {job.state.name.lower()}: no training round is open")
-    found = context.load(TrainingRound, round_key(id_, job.training_round))
-    assert found is not None, "an active job has an open training round"
-    return OpenRound(context, id_, proposed.terms, job, found)
+    record = context.load(TrainingRound, round_key(id_, job.training_round))
+    assert record is not None, "an active job has an open training round"
+    return OpenRound(context, id_, proposed.terms, job, record)
 
 
 def committed(round_: TrainingRound) -> set[OrgId]:
@@ -186,8 +206,8 @@ def awaited_in(round_: TrainingRound) -> set[OrgId]:
     return set()
 
 
-def _miss(open_: OpenRound, member: OrgId, why: str) -> None:
-    """Leave a member out of the next training rounds until it calls `present`."""
+def _mark_absent(open_: OpenRound, member: OrgId, why: str) -> None:
+    """Mark a member absent from later rounds until it calls `present`."""
     if member not in open_.job.absent:
         open_.job = replace(open_.job, absent=tuple(sorted((*open_.job.absent, member))))
     emit(open_.context, why, open_.id, open_.round.training_round, member)
@@ -200,19 +220,19 @@ def remove_from_cohort(open_: OpenRound, member: OrgId) -> None:
     open_.round = replace(round_, cohort=cohort, attempt=round_.attempt + 1, lates=(), missing=(), haves=())
     if round_.phase is Phase.CLOSING:
         # The contributors are final, and its sum may still be available.
-        _miss(open_, member, "late")
+        _mark_absent(open_, member, "late")
         return
     if round_.phase is Phase.COMMITTING:
-        commitments = tuple(made for made in round_.commitments if made.org != member)
+        commitments = tuple(commitment for commitment in round_.commitments if commitment.org != member)
         open_.round = replace(open_.round, commitments=commitments)
     drop(open_, member, "late")
 
 
 def relieve_reducer(open_: OpenRound, member: OrgId) -> bool:
-    """Give the ranges of a reducer that cannot get another member's leaves to a third member, if there is one.
+    """Reassign the ranges of a reducer that cannot fetch another member's leaves. Returns whether that was possible.
 
-    Either of the two may be at fault, so both remain contributors. If the third member cannot get the leaves either,
-    there are two complaints. The accused member never gets the ranges, so that it gains nothing by withholding leaves.
+    Either of the two may be at fault, so both remain contributors. If the new reducer cannot fetch the leaves either,
+    that makes two complaints. The accused member never gets the ranges, so it gains nothing by withholding leaves.
     """
     round_ = open_.round
     accused = {complaint.member for complaint in round_.missing if complaint.by == member}
@@ -224,9 +244,9 @@ def relieve_reducer(open_: OpenRound, member: OrgId) -> bool:
 
 
 def stand_ins(round_: TrainingRound, member: OrgId) -> list[OrgId]:
-    """Who may take the ranges that a reducer passes on; nobody unless it owes a sum and misses somebody's leaves.
+    """The members that may take over a reducer's ranges; none unless it owes a sum and has reported missing leaves.
 
-    A member that has complained takes none, so that ranges cannot go round in a circle.
+    Members that have complained are excluded, so that ranges cannot be passed around in a cycle.
     """
     accused = {complaint.member for complaint in round_.missing if complaint.by == member}
     if not accused or member not in awaited_in(round_):
@@ -244,12 +264,12 @@ def give_ranges(open_: OpenRound, member: OrgId, others: list[OrgId]) -> None:
 
 
 def hand_over(open_: OpenRound, member: OrgId, why: str) -> None:
-    """Have the second reducer compute a reported sum again that nobody can get. If it is the second's, the job fails.
+    """Have the backup reducer recompute a reported sum that cannot be fetched. Fails the job if no backup is left.
 
     The contributors must stay the same: other sums are already published, and two sums that differ by one member would
     reveal that member's update.
     """
-    _miss(open_, member, why)
+    _mark_absent(open_, member, why)
     ranges = open_.round.ranges
     lost = [range_.reducer == member and range_.start < range_.stop for range_ in ranges]
     if any(range_.second == member for range_, is_lost in zip(ranges, lost, strict=True) if is_lost):
@@ -264,7 +284,7 @@ def hand_over(open_: OpenRound, member: OrgId, why: str) -> None:
 
 def drop(open_: OpenRound, member: OrgId, why: str) -> None:
     """Drop a member from this training round, and from the next ones until it calls `present`."""
-    _miss(open_, member, why)
+    _mark_absent(open_, member, why)
     open_.round = replace(open_.round, dropped=(*open_.round.dropped, member))
     if open_.round.phase is Phase.COMMITTING:
         end_committing(open_)
@@ -273,20 +293,20 @@ def drop(open_: OpenRound, member: OrgId, why: str) -> None:
     open_.round = replace(
         open_.round, attempt=open_.round.attempt + 1, candidates=candidates, lates=(), missing=(), prepared=()
     )
-    if _enough(open_):
+    if _check_minimum(open_):
         open_.round = replace(open_.round, ranges=without(open_.round.ranges, member, candidates))
 
 
 def end_committing(open_: OpenRound) -> None:
-    """Go on to the next phase once every member of the cohort has committed or was late."""
+    """Advance to the next phase once every cohort member has committed or been dropped."""
     if awaited_in(open_.round):
         return
     number = open_.round.training_round
-    if (number and judge(open_.context, open_.id, Version(number - 1, open_.round.base))) or open_.is_judging:
+    if (number and select_model(open_.context, open_.id, Version(number - 1, open_.round.base))) or open_.is_evaluating:
         open_.end()
         return
     open_.round = replace(open_.round, candidates=tuple(sorted(committed(open_.round))))
-    if not _enough(open_):
+    if not _check_minimum(open_):
         return
     if number == 0:
         open_.move(Phase.PREPARING)
@@ -297,7 +317,7 @@ def end_committing(open_: OpenRound) -> None:
     open_.move(Phase.REDUCING)
 
 
-def _enough(open_: OpenRound) -> bool:
+def _check_minimum(open_: OpenRound) -> bool:
     left = len(open_.round.candidates)
     if left >= open_.terms.minimum:
         return True
@@ -309,14 +329,14 @@ def _enough(open_: OpenRound) -> bool:
 
 
 def exponent_after(round_: TrainingRound) -> int:
-    """The scale of the next training round: one step above the largest update, and close to the last scale.
+    """The next round's quantization exponent: one above the largest declared peak, and close to the current one.
 
-    Members declare the size of their updates themselves. A value above what more than a third declared counts only up
-    to a limit. Otherwise a liar could raise the scale until the others' updates are rounded to zero.
+    Peaks are self-reported, so they count only up to `PEAK_ABOVE_MAX` above what more than a third of the members
+    declared. Otherwise a Byzantine member could raise the scale until the other updates round to zero.
     """
-    peaks = sorted(made.peak_exponent for made in round_.commitments if made.org in round_.candidates)
-    believed = peaks[-more_than_third(len(peaks))]
-    wanted = min(peaks[-1], believed + PEAK_ABOVE_MAX) + 1
+    peaks = sorted(commitment.peak_exponent for commitment in round_.commitments if commitment.org in round_.candidates)
+    trusted = peaks[-more_than_third(len(peaks))]
+    wanted = min(peaks[-1], trusted + PEAK_ABOVE_MAX) + 1
     near = min(max(wanted, round_.exponent - EXPONENT_STEP_MAX), round_.exponent + EXPONENT_STEP_MAX)
     return min(max(near, EXPONENT_MIN), EXPONENT_MAX)
 
@@ -328,7 +348,7 @@ def close_round(open_: OpenRound, model: Digest, next_exponent: int) -> None:
     open_.move(Phase.CLOSED)
     open_.job = replace(open_.job, model=model)
     emit(open_.context, "closed", open_.id, number, model.hex())
-    if number == open_.terms.rounds and not is_judged(open_.context, open_.id):
+    if number == open_.terms.rounds and not is_evaluated(open_.context, open_.id):
         open_.job = _done(open_.context, open_.id, open_.job, number)
         open_.save()
         return
@@ -339,7 +359,7 @@ def close_round(open_: OpenRound, model: Digest, next_exponent: int) -> None:
 
 
 def _done(context: Context, id_: Digest, job: Job, number: int) -> Job:
-    """The job once it has succeeded, with the model of training round `number` as its last one."""
+    """Mark the job as done, with the model of round `number` as its last."""
     assert job.model is not None, "a closed training round has a model"
     emit(context, "done", id_, number, job.model.hex())
     return replace(job, state=JobState.DONE, training_round=number)

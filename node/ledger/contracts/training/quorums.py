@@ -1,7 +1,7 @@
 """How many members of a round's cohort must agree to drop a member or to accept a model.
 
-A quorum is always a majority, and each member's first report alone counts. So no member decides for another, and two
-different models never both reach a quorum.
+A quorum is always a majority, and only a member's first report counts. So no member can decide for another, and two
+different models can never both reach a quorum.
 """
 
 from collections import Counter
@@ -24,18 +24,18 @@ def round_quorum(record: TrainingRound, terms: JobTerms, protocol: int) -> int:
 
 
 def decisive_reports(record: TrainingRound, needed: int) -> list[tuple[OrgId, Report]]:
-    """Recorded reports on which `needed` members agree although they have had no effect, each with its author.
+    """Reports that have `needed` matching votes but have not taken effect, each with its author.
 
-    They exist only if an upgrade has lowered the quorum since. They take effect when one of them is submitted again.
+    This happens only after an upgrade lowers the quorum. Resubmitting one of them makes them take effect.
     """
     lates = Counter(late.member for late in record.lates if late.member in awaited_in(record))
     reports: list[tuple[OrgId, Report]] = [(late.by, late) for late in record.lates if lates[late.member] >= needed]
     if record.phase is Phase.PREPARING:
-        results = Counter(made.result for made in record.prepared)
-        reports += [(made.org, made) for made in record.prepared if results[made.result] >= needed]
+        results = Counter(report.result for report in record.prepared)
+        reports += [(report.org, report) for report in record.prepared if results[report.result] >= needed]
     if record.phase is Phase.CLOSING:
-        models = Counter(made.model for made in record.haves)
-        reports += [(made.org, made) for made in record.haves if models[made.model] >= needed]
+        models = Counter(report.model for report in record.haves)
+        reports += [(report.org, report) for report in record.haves if models[report.model] >= needed]
     return reports
 
 

@@ -1,6 +1,6 @@
-"""The methods by which members report on a training round.
+"""Contract methods with which members report on a training round.
 
-No member is in charge: a phase ends when enough members of the round's cohort have reported, so any of them may fail.
+There is no leader: a phase ends when enough members of the cohort have reported, so any one of them may fail.
 """
 
 from collections import Counter
@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
-from node.ledger.contracts.training.model_selection import check_figure, record_figure
+from node.ledger.contracts.training.model_selection import check_metric, record_metric
 from node.ledger.contracts.training.phases import (
     OpenRound,
     add_commitment,
@@ -63,71 +63,71 @@ from node.ledger.contracts.training.types import (
 )
 
 
-def commit(context: Context, asked: Commit) -> None:
+def commit(context: Context, call: Commit) -> None:
     """Commit to an update, or in training round 0 to the statistics of the caller's rows."""
-    open_ = _load(context, asked.job, asked.training_round, Phase.COMMITTING)
+    open_ = _load(context, call.job, call.training_round, Phase.COMMITTING)
     if context.org in committed(open_.round):
         raise Rejected("already", "you have committed to this training round")
     if context.org in open_.round.dropped:
         raise Rejected("dropped", "you were called late; announce that you are present to join the next one")
-    _check_commitment(open_, asked)
-    add_commitment(open_, context.org, asked)
+    _check_commitment(open_, call)
+    add_commitment(open_, context.org, call)
     end_committing(open_)
     open_.save()
 
 
-def _check_commitment(open_: OpenRound, asked: Commit) -> None:
-    if not EXPONENT_MIN <= asked.peak_exponent <= EXPONENT_MAX:
+def _check_commitment(open_: OpenRound, call: Commit) -> None:
+    if not EXPONENT_MIN <= call.peak_exponent <= EXPONENT_MAX:
         raise Rejected("bad-exponent", f"the peak exponent is between {EXPONENT_MIN} and {EXPONENT_MAX}")
-    if not 0 <= asked.clipped <= open_.job.length:
+    if not 0 <= call.clipped <= open_.job.length:
         raise Rejected("bad-clipped", "no more values are clipped than the model has")
 
 
-def commit_evaluated(context: Context, asked: EvaluatedCommit) -> None:
-    """Commit as `commit` does, and report how good the model is from which the caller trained."""
-    if asked.commit.training_round == 0:
+def commit_evaluated(context: Context, call: EvaluatedCommit) -> None:
+    """Like `commit`, and also report the base model's metric."""
+    if call.commit.training_round == 0:
         raise Rejected("bad-figure", "there is no model yet to be judged")
-    # Before the commitment, which may be the last one, and then all figures are compared.
-    record_figure(context, asked.commit.job, asked.commit.training_round - 1, context.org, asked.figure)
-    commit(context, asked.commit)
+    # Record the metric first: if this is the last commitment, it triggers model selection.
+    record_metric(context, call.commit.job, call.commit.training_round - 1, context.org, call.figure)
+    commit(context, call.commit)
 
 
-def commit_from(context: Context, asked: CommitFrom) -> None:
-    """Commit to an update of the model `asked.base`, which the caller has stored.
+def commit_from(context: Context, call: CommitFrom) -> None:
+    """Commit to an update of the model `call.base`, which the caller has stored.
 
-    While the training round that makes this model closes, this counts as `have`, and the commitment is kept: it counts
-    if the round closes with this model.
+    If the round that produces this model is still closing, the call also counts as `have`. The commitment is then held,
+    and takes effect if the round closes with this model.
     """
-    open_ = load_open(context, asked.commit.job)
-    if open_.round.phase is Phase.CLOSING and asked.commit.training_round == open_.round.training_round + 1:
-        _commit_early(open_, asked)
+    open_ = load_open(context, call.commit.job)
+    if open_.round.phase is Phase.CLOSING and call.commit.training_round == open_.round.training_round + 1:
+        _commit_early(open_, call)
         return
-    if asked.commit.training_round == open_.round.training_round and asked.base != open_.round.base:
+    if call.commit.training_round == open_.round.training_round and call.base != open_.round.base:
         raise Rejected("wrong-base", "this training round starts from another model; train from that one")
-    if asked.figure is None:
-        commit(context, asked.commit)
+    if call.figure is None:
+        commit(context, call.commit)
     else:
-        commit_evaluated(context, EvaluatedCommit(asked.commit, asked.figure))
+        commit_evaluated(context, EvaluatedCommit(call.commit, call.figure))
 
 
-def _commit_early(open_: OpenRound, asked: CommitFrom) -> None:
+def _commit_early(open_: OpenRound, call: CommitFrom) -> None:
     context, number = open_.context, open_.round.training_round
     if context.org not in open_.round.cohort:
         raise Rejected("not-in-cohort", "commit to the next training round when it has opened")
-    _check_commitment(open_, asked.commit)
-    check_figure(asked.figure or 0)
+    _check_commitment(open_, call.commit)
+    check_metric(call.figure or 0)
     kept = context.load(EarlyCommits, early_key(open_.id)) or EarlyCommits(())
-    # Until its training round opens, a commitment can be replaced: the new model may have to be made again.
+    # An early commitment can be replaced until its round opens, because the base model may be recomputed.
     others = tuple(early for early in kept.made if early.org != context.org)
-    context.store(early_key(open_.id), EarlyCommits((*others, EarlyCommit(context.org, asked))))
-    if HaveBy(context.org, asked.base) not in (*open_.round.haves, *open_.round.conflicts):
-        have(context, Have(open_.id, number, asked.base))
+    context.store(early_key(open_.id), EarlyCommits((*others, EarlyCommit(context.org, call))))
+    if HaveBy(context.org, call.base) not in (*open_.round.haves, *open_.round.conflicts):
+        have(context, Have(open_.id, number, call.base))
 
 
-def stop(context: Context, asked: Stop) -> None:
+def stop(context: Context, call: Stop) -> None:
     """End a job as its proposer. The best model so far is its result."""
-    proposed = context.load(Proposed, proposed_key(asked.job))
-    open_ = load_open(context, asked.job)
+    proposed = context.load(Proposed, proposed_key(call.job))
+    open_ = load_open(context, call.job)
     if proposed is None or context.org != proposed.proposer:
         raise Rejected("not-proposer", "only the member that proposed the job stops it")
     if open_.round.training_round > 1:
@@ -138,75 +138,75 @@ def stop(context: Context, asked: Stop) -> None:
     open_.save()
 
 
-def late(context: Context, asked: Late) -> None:
+def late(context: Context, call: Late) -> None:
     """Report that a member has shown no progress for one deadline. A quorum of reports drops it from the round.
 
     One report is enough if the member reports itself, or no longer belongs to the network.
     """
-    open_ = _load(context, asked.job, asked.training_round, asked.phase, asked.attempt)
-    if asked.member in open_.round.cohort and asked.member not in context.members.keys:
-        remove_from_cohort(open_, asked.member)
+    open_ = _load(context, call.job, call.training_round, call.phase, call.attempt)
+    if call.member in open_.round.cohort and call.member not in context.members.keys:
+        remove_from_cohort(open_, call.member)
         open_.save()
         return
-    if asked.member not in awaited_in(open_.round):
-        raise Rejected("not-awaited", f"nobody waits for {asked.member} in this phase")
-    made = Complaint(asked.member, context.org)
-    if not _is_decisive(open_, made):
-        open_.round = replace(open_.round, lates=_with(open_.round.lates, made))
-    signed = sum(complaint.member == asked.member for complaint in open_.round.lates)
+    if call.member not in awaited_in(open_.round):
+        raise Rejected("not-awaited", f"nobody waits for {call.member} in this phase")
+    new_complaint = Complaint(call.member, context.org)
+    if not _is_decisive(open_, new_complaint):
+        open_.round = replace(open_.round, lates=_add_complaint(open_.round.lates, new_complaint))
+    votes = sum(complaint.member == call.member for complaint in open_.round.lates)
     closing = open_.round.phase is Phase.CLOSING
-    if signed >= _quorum(open_) or (context.org == asked.member and not closing):
+    if votes >= _quorum(open_) or (context.org == call.member and not closing):
         if closing:
-            hand_over(open_, asked.member, "late")
-        elif context.org == asked.member or not relieve_reducer(open_, asked.member):
-            drop(open_, asked.member, "late")
+            hand_over(open_, call.member, "late")
+        elif context.org == call.member or not relieve_reducer(open_, call.member):
+            drop(open_, call.member, "late")
     open_.save()
 
 
-def leave(context: Context, asked: Leave) -> None:
-    """Leave the job for good, in any phase. Sums that were already published remain valid."""
-    open_ = load_open(context, asked.job)
+def leave(context: Context, call: Leave) -> None:
+    """Leave the job permanently, in any phase. Sums that were already published remain valid."""
+    open_ = load_open(context, call.job)
     if context.org not in open_.terms.participants:
         raise Rejected("not-participant", "the job's terms do not name you as a participant")
     if any(left.org == context.org for left in open_.job.left_out):
         raise Rejected("left-out", "you take no part in this job any more")
-    if not is_text(asked.why, REASON_CHARACTERS_MAX):
+    if not is_text(call.why, REASON_CHARACTERS_MAX):
         raise Rejected("bad-reason", f"give the reason in at most {REASON_CHARACTERS_MAX} printable characters")
     rest = [org for org in open_.round.cohort if org != context.org]
     if len(rest) < open_.terms.minimum:
         open_.fail(f"{context.org} left and the job asks for {open_.terms.minimum}")
     elif context.org in open_.round.cohort:
         remove_from_cohort(open_, context.org)
-    why = f"it left: {asked.why}" if asked.why else "it left"
+    why = f"it left: {call.why}" if call.why else "it left"
     absent = tuple(org for org in open_.job.absent if org != context.org)
     open_.job = replace(open_.job, absent=absent, left_out=(*open_.job.left_out, LeftOut(context.org, why)))
-    emit(context, "left-out", asked.job, open_.round.training_round, f"{context.org}: {why}")
+    emit(context, "left-out", call.job, open_.round.training_round, f"{context.org}: {why}")
     open_.save()
 
 
-def missing(context: Context, asked: Missing) -> None:
-    """Report that a candidate's update cannot be fetched. More than a third of the cohort drops it from the round.
+def missing(context: Context, call: Missing) -> None:
+    """Report that a candidate's update cannot be fetched.
 
-    At least one of that many members is honest.
+    Reports from more than a third of the cohort, which must include an honest member, drop it from the round.
     """
-    open_ = _load(context, asked.job, asked.training_round, None, asked.attempt)
-    if open_.round.phase not in (Phase.PREPARING, Phase.REDUCING) or asked.member not in open_.round.candidates:
-        raise Rejected("not-candidate", f"nothing of {asked.member} is exchanged in this phase")
-    if asked.member == context.org:
+    open_ = _load(context, call.job, call.training_round, None, call.attempt)
+    if open_.round.phase not in (Phase.PREPARING, Phase.REDUCING) or call.member not in open_.round.candidates:
+        raise Rejected("not-candidate", f"nothing of {call.member} is exchanged in this phase")
+    if call.member == context.org:
         raise Rejected("not-candidate", "a member cannot miss what is its own")
-    open_.round = replace(open_.round, missing=_with(open_.round.missing, Complaint(asked.member, context.org)))
-    signed = sum(complaint.member == asked.member for complaint in open_.round.missing)
-    if signed >= more_than_third(len(open_.round.cohort)):
-        drop(open_, asked.member, "missing")
+    open_.round = replace(open_.round, missing=_add_complaint(open_.round.missing, Complaint(call.member, context.org)))
+    votes = sum(complaint.member == call.member for complaint in open_.round.missing)
+    if votes >= more_than_third(len(open_.round.cohort)):
+        drop(open_, call.member, "missing")
     open_.save()
 
 
-def pass_on(context: Context, asked: PassOn) -> None:
-    """Leave the caller's ranges to a third member, which then gets the missing leaves or complains as well.
+def pass_on(context: Context, call: PassOn) -> None:
+    """Pass the caller's ranges to a third member, which either fetches the missing leaves or complains as well.
 
-    The others cannot always relieve the caller by `late`: without it and the accused member, they may be no quorum.
+    `late` is not always enough for this: without the caller and the accused member, the rest may lack a quorum.
     """
-    open_ = _load(context, asked.job, asked.training_round, Phase.REDUCING, asked.attempt)
+    open_ = _load(context, call.job, call.training_round, Phase.REDUCING, call.attempt)
     others = stand_ins(open_.round, context.org)
     if not others:
         raise Rejected("no-stand-in", "a range is passed on for missing leaves, to a member that misses none")
@@ -214,58 +214,58 @@ def pass_on(context: Context, asked: PassOn) -> None:
     open_.save()
 
 
-def prepared(context: Context, asked: Prepared) -> None:
+def prepared(context: Context, call: Prepared) -> None:
     """Report the result of combining the candidates' statistics. A quorum of equal results opens training round 1."""
-    open_ = _load(context, asked.job, 0, Phase.PREPARING, asked.attempt)
-    if not 1 <= asked.length <= MODEL_VALUES_MAX:
+    open_ = _load(context, call.job, 0, Phase.PREPARING, call.attempt)
+    if not 1 <= call.length <= MODEL_VALUES_MAX:
         raise Rejected("bad-length", f"a model has 1 to {MODEL_VALUES_MAX} values")
-    if not _report(open_, PreparedBy(context.org, asked.preparation, asked.model, asked.length)):
+    if not _report(open_, PreparedBy(context.org, call.preparation, call.model, call.length)):
         open_.save()
         return
     open_.job = replace(
-        open_.job, state=JobState.TRAINING, preparation=asked.preparation, length=asked.length, model=asked.model
+        open_.job, state=JobState.TRAINING, preparation=call.preparation, length=call.length, model=call.model
     )
-    close_round(open_, asked.model, open_.terms.exponent)
+    close_round(open_, call.model, open_.terms.exponent)
 
 
-def unable(context: Context, asked: Unable) -> None:
+def unable(context: Context, call: Unable) -> None:
     """Report that the statistics cannot be combined. A quorum of such reports ends the job as failed."""
-    open_ = _load(context, asked.job, 0, Phase.PREPARING, asked.attempt)
-    if not is_text(asked.why, REASON_CHARACTERS_MAX):
+    open_ = _load(context, call.job, 0, Phase.PREPARING, call.attempt)
+    if not is_text(call.why, REASON_CHARACTERS_MAX):
         raise Rejected("bad-reason", f"give the reason in at most {REASON_CHARACTERS_MAX} printable characters")
     if _report(open_, PreparedBy(context.org, ZERO_DIGEST, ZERO_DIGEST, 0)):
-        open_.fail(f"the data cannot be prepared: {asked.why}")
+        open_.fail(f"the data cannot be prepared: {call.why}")
     open_.save()
 
 
-def _report(open_: OpenRound, made: PreparedBy) -> bool:
-    """Record a member's result of the preparation. Returns whether a quorum has the same one."""
-    if _is_decisive(open_, made):
+def _report(open_: OpenRound, new_report: PreparedBy) -> bool:
+    """Record a member's preprocessing result. Returns whether a quorum agrees with it."""
+    if _is_decisive(open_, new_report):
         return True
-    if any(report.org == made.org for report in open_.round.prepared):
+    if any(report.org == new_report.org for report in open_.round.prepared):
         raise Rejected("already", "you have reported your preparation")
-    open_.round = replace(open_.round, prepared=(*open_.round.prepared, made))
+    open_.round = replace(open_.round, prepared=(*open_.round.prepared, new_report))
     outcomes = Counter(report.result for report in open_.round.prepared)
-    agreed = outcomes[made.result] >= _quorum(open_)
-    if not agreed and _hopeless(open_, outcomes.values()):
+    agreed = outcomes[new_report.result] >= _quorum(open_)
+    if not agreed and _is_quorum_impossible(open_, outcomes.values()):
         open_.fail("the members derived different preparations from the same statistics")
     return agreed
 
 
-def reduced(context: Context, asked: Reduced) -> None:
+def reduced(context: Context, call: Reduced) -> None:
     """Report the sum of a range as its reducer. Once all ranges are reported, the round's contributors are final."""
-    open_ = _load(context, asked.job, asked.training_round, None, asked.attempt)
+    open_ = _load(context, call.job, call.training_round, None, call.attempt)
     ranges = open_.round.ranges
     if all(range_.root is not None for range_ in ranges):
         raise Rejected("wrong-phase", f"the training round is {open_.round.phase.name.lower()} and waits for no sum")
-    if not 0 <= asked.range_index < len(ranges):
+    if not 0 <= call.range_index < len(ranges):
         raise Rejected("unknown-range", f"the ranges of this training round are 0 to {len(ranges) - 1}")
-    if ranges[asked.range_index].reducer != context.org:
-        raise Rejected("not-reducer", f"{ranges[asked.range_index].reducer} sums this range")
-    if ranges[asked.range_index].root is not None:
+    if ranges[call.range_index].reducer != context.org:
+        raise Rejected("not-reducer", f"{ranges[call.range_index].reducer} sums this range")
+    if ranges[call.range_index].root is not None:
         raise Rejected("already", "you have reported this range")
     done = tuple(
-        replace(range_, root=asked.root) if at == asked.range_index else range_ for at, range_ in enumerate(ranges)
+        replace(range_, root=call.root) if at == call.range_index else range_ for at, range_ in enumerate(ranges)
     )
     open_.round = replace(open_.round, ranges=done)
     if all(range_.root is not None for range_ in done):
@@ -273,55 +273,53 @@ def reduced(context: Context, asked: Reduced) -> None:
     open_.save()
 
 
-def have(context: Context, asked: Have) -> None:
+def have(context: Context, call: Have) -> None:
     """Report that the caller has stored the new model. A quorum of equal models closes the training round."""
-    open_ = _load(context, asked.job, asked.training_round, Phase.CLOSING)
-    made = HaveBy(context.org, asked.model)
-    if _is_decisive(open_, made):
-        close_round(open_, asked.model, exponent_after(open_.round))
+    open_ = _load(context, call.job, call.training_round, Phase.CLOSING)
+    new_report = HaveBy(context.org, call.model)
+    if _is_decisive(open_, new_report):
+        close_round(open_, call.model, exponent_after(open_.round))
         return
     before = [report for report in open_.round.haves if report.org == context.org]
-    if before and (before[0] == made or any(report.org == context.org for report in open_.round.conflicts)):
+    if before and (before[0] == new_report or any(report.org == context.org for report in open_.round.conflicts)):
         raise Rejected("already", "you have reported the new model")
     if before:
-        open_.round = replace(open_.round, conflicts=(*open_.round.conflicts, made))
-        emit(context, "conflict", asked.job, asked.training_round, context.org)
+        open_.round = replace(open_.round, conflicts=(*open_.round.conflicts, new_report))
+        emit(context, "conflict", call.job, call.training_round, context.org)
         open_.save()
         return
-    open_.round = replace(open_.round, haves=(*open_.round.haves, made))
+    open_.round = replace(open_.round, haves=(*open_.round.haves, new_report))
     models = Counter(report.model for report in open_.round.haves)
-    if models[asked.model] >= _quorum(open_):
-        close_round(open_, asked.model, exponent_after(open_.round))
+    if models[call.model] >= _quorum(open_):
+        close_round(open_, call.model, exponent_after(open_.round))
         return
-    if _hopeless(open_, models.values()):
+    if _is_quorum_impossible(open_, models.values()):
         open_.fail("the members derived different models from the same results")
     open_.save()
 
 
-def companions(
-    view: View, asked: Commit | EvaluatedCommit | CommitFrom | Prepared | Reduced | Have
-) -> frozenset[OrgId]:
+def companions(view: View, call: Commit | EvaluatedCommit | CommitFrom | Prepared | Reduced | Have) -> frozenset[OrgId]:
     """Members expected to submit the same call soon, as all finish a phase at about the same time."""
-    if isinstance(asked, CommitFrom):
-        closing = training_round(view, asked.commit.job, asked.commit.training_round - 1)
+    if isinstance(call, CommitFrom):
+        closing = training_round(view, call.commit.job, call.commit.training_round - 1)
         if closing is not None and closing.phase is Phase.CLOSING:
-            kept = view.load(EarlyCommits, early_key(asked.commit.job)) or EarlyCommits(())
+            kept = view.load(EarlyCommits, early_key(call.commit.job)) or EarlyCommits(())
             return frozenset(closing.cohort) - {early.org for early in kept.made}
-    if isinstance(asked, EvaluatedCommit | CommitFrom):
-        asked = asked.commit
-    number = 0 if isinstance(asked, Prepared) else asked.training_round
-    round_ = training_round(view, asked.job, number)
+    if isinstance(call, EvaluatedCommit | CommitFrom):
+        call = call.commit
+    number = 0 if isinstance(call, Prepared) else call.training_round
+    round_ = training_round(view, call.job, number)
     if round_ is None:
         return frozenset()
-    match asked:
+    match call:
         case Commit() if round_.phase is Phase.COMMITTING:
             return frozenset(awaited_in(round_))
         case Prepared() if round_.phase is Phase.PREPARING:
-            return frozenset(round_.cohort) - {made.org for made in round_.prepared}
+            return frozenset(round_.cohort) - {report.org for report in round_.prepared}
         case Reduced() if round_.phase is Phase.REDUCING:
             return frozenset(awaited_in(round_))
         case Have() if round_.phase is Phase.CLOSING:
-            return frozenset(round_.cohort) - {made.org for made in round_.haves}
+            return frozenset(round_.cohort) - {report.org for report in round_.haves}
         case _:
             return frozenset()
 
@@ -331,20 +329,20 @@ def _load(context: Context, id_: Digest, number: int, phase: Phase | None, attem
     open_ = load_open(context, id_)
     if number != open_.job.training_round:
         raise Rejected("wrong-round", f"training round {open_.job.training_round} is open, not {number}")
-    found = open_.round
-    if context.org not in found.cohort:
+    record = open_.round
+    if context.org not in record.cohort:
         raise Rejected("not-in-cohort", "this training round's cohort was fixed without you")
-    if phase is not None and found.phase is not phase:
-        raise Rejected("wrong-phase", f"the training round is {found.phase.name.lower()}, not {phase.name.lower()}")
-    if attempt is not None and found.attempt != attempt:
-        raise Rejected("wrong-attempt", f"attempt {found.attempt} is under way, not {attempt}")
+    if phase is not None and record.phase is not phase:
+        raise Rejected("wrong-phase", f"the training round is {record.phase.name.lower()}, not {phase.name.lower()}")
+    if attempt is not None and record.attempt != attempt:
+        raise Rejected("wrong-attempt", f"attempt {record.attempt} is under way, not {attempt}")
     return open_
 
 
-def _with(complaints: tuple[Complaint, ...], made: Complaint) -> tuple[Complaint, ...]:
-    if made in complaints:
-        raise Rejected("already", f"you have said this of {made.member}")
-    return (*complaints, made)
+def _add_complaint(complaints: tuple[Complaint, ...], new_complaint: Complaint) -> tuple[Complaint, ...]:
+    if new_complaint in complaints:
+        raise Rejected("already", f"you have said this of {new_complaint.member}")
+    return (*complaints, new_complaint)
 
 
 def _quorum(open_: OpenRound) -> int:
@@ -359,7 +357,7 @@ def _is_decisive(open_: OpenRound, report: Report) -> bool:
     )
 
 
-def _hopeless(open_: OpenRound, counts: Iterable[int]) -> bool:
+def _is_quorum_impossible(open_: OpenRound, counts: Iterable[int]) -> bool:
     """Whether no result can reach a quorum any more, even if all members that have not reported agree."""
     reported = sum(counts := list(counts))
     return max(counts) + len(open_.round.cohort) - reported < _quorum(open_)

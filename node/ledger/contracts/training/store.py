@@ -37,7 +37,7 @@ _CHANGING = tuple(f"{CONTRACT}/{kind}/".encode() for kind in ("job", "round", "e
 
 @dataclass(frozen=True, slots=True)
 class JobView:
-    """All data of a job."""
+    """A read-only view of a job, assembled from its state entries."""
 
     id: Digest
     name: str
@@ -59,24 +59,24 @@ class JobView:
     current: TrainingRound | None
     """The open training round, or the last one."""
     best: Version | None = None
-    """The best model so far, by the members' figures; None if they have none."""
+    """The best model so far; None if no member has reported metrics."""
     patience: int | None = None
-    """After how many training rounds without a better model it ends."""
+    """Early stopping: the number of rounds without improvement after which the job ends."""
     early: tuple[EarlyCommit, ...] = ()
     """Commitments to the next training round."""
     leaf_values_max: int = LEAF_VALUES
-    """The most values in one leaf."""
+    """The maximum number of values per leaf."""
     protocol: int = LATEST
     """The ledger's protocol version."""
 
     @property
     def leaf_values(self) -> int:
-        """How many values each leaf has room for."""
+        """The number of slots per leaf."""
         return leaf_values(self.length, len(self.terms.participants), self.leaf_values_max)
 
     @property
     def leaf_width(self) -> int:
-        """How many values of the model each leaf contains."""
+        """The number of slots per leaf that hold model values."""
         return leaf_width(self.length, len(self.terms.participants), self.leaf_values_max)
 
     @property
@@ -96,14 +96,14 @@ class JobView:
 
     @property
     def result(self) -> Version | None:
-        """The best model, or the last one if the members have no figures."""
+        """The best model, or the last one if no member has reported metrics."""
         if self.best is not None or self.model is None:
             return self.best
         return Version(self.training_round if self.state is JobState.DONE else self.training_round - 1, self.model)
 
     @property
-    def is_judging(self) -> bool:
-        """Whether all training rounds are done, and the members only judge the last model."""
+    def is_evaluating(self) -> bool:
+        """Whether training is complete and the members are evaluating the final model."""
         return self.active and self.training_round > self.terms.rounds
 
     def is_left_out(self, org: OrgId) -> bool:
@@ -111,17 +111,18 @@ class JobView:
         return any(left.org == org for left in self.left_out)
 
     def weight(self, org: OrgId) -> int:
-        """A participant's weight in every sum. Raises `ValueError` for others and before the start."""
+        """A participant's FedAvg weight. Raises `ValueError` for a non-participant; defined once the job has
+        started."""
         return self.weights[self.terms.participants.index(org)]
 
 
 def job(view: View, id_: Digest) -> JobView | None:
     """The job with this id. `view` must be of the contract `training`."""
     proposed = view.load(Proposed, proposed_key(id_))
-    found = view.load(Job, job_key(id_))
-    if proposed is None or found is None:
+    record = view.load(Job, job_key(id_))
+    if proposed is None or record is None:
         return None
-    return _job_view(view, id_, proposed, found)
+    return _job_view(view, id_, proposed, record)
 
 
 def newest_jobs(view: View, count: int) -> list[JobView]:
@@ -135,8 +136,8 @@ def jobs_of(view: View, org: OrgId) -> list[JobView]:
 
 
 def _listed(view: View, name: str, count: int | None) -> list[JobView]:
-    found = (job(view, Digest(bytes.fromhex(id_))) for id_ in view.listed(name, count))
-    return [one for one in found if one is not None]
+    jobs = (job(view, Digest(bytes.fromhex(id_))) for id_ in view.listed(name, count))
+    return [job_view for job_view in jobs if job_view is not None]
 
 
 def changed_jobs(writes: Writes) -> frozenset[Digest]:
@@ -146,7 +147,7 @@ def changed_jobs(writes: Writes) -> frozenset[Digest]:
 
 
 def training_round(view: View, id_: Digest, number: int) -> TrainingRound | None:
-    """The record of a training round. Number 0 is the preparation."""
+    """The record of a training round. Round 0 computes the preprocessing."""
     return view.load(TrainingRound, round_key(id_, number))
 
 
@@ -157,31 +158,31 @@ def training_rounds(view: View, id_: Digest) -> Iterator[TrainingRound]:
 
 
 def figures_of(view: View, id_: Digest, number: int) -> RoundMetrics | None:
-    """What the members reported of a training round's model; None if nobody did."""
-    return view.load(RoundMetrics, figures_key(id_, number))
+    """The metrics reported for a round's model; None if there are none."""
+    return view.load(RoundMetrics, metrics_key(id_, number))
 
 
-def _job_view(view: View, id_: Digest, proposed: Proposed, found: Job) -> JobView:
+def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobView:
     patience = view.load(Patience, patience_key(id_))
     early = view.load(EarlyCommits, early_key(id_))
     return JobView(
         id=id_,
         name=proposed.terms.name,
-        state=found.state,
-        reason=found.reason,
+        state=record.state,
+        reason=record.reason,
         proposer=proposed.proposer,
         proposed=proposed.height,
-        started=found.started,
+        started=record.started,
         terms=proposed.terms,
-        approvals=found.approvals,
-        weights=found.weights,
-        absent=found.absent,
-        left_out=found.left_out,
-        training_round=found.training_round,
-        preparation=found.preparation,
-        length=found.length,
-        model=found.model,
-        current=training_round(view, id_, found.training_round),
+        approvals=record.approvals,
+        weights=record.weights,
+        absent=record.absent,
+        left_out=record.left_out,
+        training_round=record.training_round,
+        preparation=record.preparation,
+        length=record.length,
+        model=record.model,
+        current=training_round(view, id_, record.training_round),
         best=view.load(Version, best_key(id_)),
         patience=None if patience is None else patience.rounds,
         early=() if early is None else early.made,
@@ -192,8 +193,8 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, found: Job) -> JobVie
 
 def leaf_values_max(view: View, id_: Digest) -> int:
     """The most values in one leaf of a job's updates."""
-    found = view.load(LeafSize, leaves_key(id_))
-    return LEAF_VALUES if found is None else found.values_max
+    size = view.load(LeafSize, leaves_key(id_))
+    return LEAF_VALUES if size is None else size.values_max
 
 
 def proposed_key(id_: Digest) -> str:
@@ -202,7 +203,7 @@ def proposed_key(id_: Digest) -> str:
 
 
 def job_key(id_: Digest) -> str:
-    """The key of a job's changing part."""
+    """The key of a job's mutable state."""
     return f"job/{id_.hex()}"
 
 
@@ -211,13 +212,13 @@ def round_key(id_: Digest, number: int) -> str:
     return f"round/{id_.hex()}/{number:06d}"
 
 
-def figures_key(id_: Digest, number: int) -> str:
-    """The key of the members' figures of a training round's model."""
+def metrics_key(id_: Digest, number: int) -> str:
+    """The key of the metrics reported for a round's model."""
     return f"figures/{id_.hex()}/{number:06d}"
 
 
 def gain_key(id_: Digest) -> str:
-    """The key of the last model of a job that was better than those before it."""
+    """The key of the last model that improved on its predecessors."""
     return f"gain/{id_.hex()}"
 
 
@@ -237,7 +238,7 @@ def leaves_key(id_: Digest) -> str:
 
 
 def holds_out_key(id_: Digest) -> str:
-    """The key that is there if a job's participants hold out rows."""
+    """The key that exists if a job's participants hold out rows."""
     return f"holds-out/{id_.hex()}"
 
 
@@ -247,7 +248,7 @@ def patience_key(id_: Digest) -> str:
 
 
 def awaited(record: TrainingRound) -> tuple[OrgId, ...]:
-    """Whom the training round waits for. Never empty while it is open."""
+    """The members that the round is waiting for. Never empty while it is open."""
     owing = {part.reducer for part in record.ranges if part.root is None}
     match record.phase:
         case Phase.COMMITTING:
@@ -255,7 +256,7 @@ def awaited(record: TrainingRound) -> tuple[OrgId, ...]:
         case Phase.PREPARING:
             done = {prepared.org for prepared in record.prepared}
         case Phase.REDUCING:
-            return tuple(sorted(owing | {made.member for made in record.missing if made.by in owing}))
+            return tuple(sorted(owing | {complaint.member for complaint in record.missing if complaint.by in owing}))
         case Phase.CLOSING if owing:
             return tuple(sorted(owing))
         case Phase.CLOSING:

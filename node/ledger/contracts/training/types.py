@@ -18,15 +18,15 @@ WEIGHT_CAP_PERMILLE_MAX = 1_000_000
 EXPONENT_MIN = -40
 EXPONENT_MAX = 40
 EXPONENT_STEP_MAX = 3
-"""How far the scale may move between two rounds, so that one liar cannot ruin the others' precision at once."""
+"""The largest change of the exponent between rounds, so that a Byzantine member cannot ruin precision at once."""
 PEAK_ABOVE_MAX = 6
-"""How far the scale follows values that only liars may have declared. Everybody else keeps at least 14 bits."""
+"""How far the exponent may follow peaks that only Byzantine members may have declared. Others keep at least 14 bits."""
 LEAF_VALUES = 256
 """Values in a leaf of a small model: 1 KiB as int32. Very small models don't fill their leaves: see `leaf_width`."""
 LEAF_VALUES_MAX = 1 << 14
 """Values in a leaf of a large model, unless the job's terms say less."""
 LEAVES_EACH_MIN = 64
-"""Leaves grow with the model as long as each participant sums at least so many."""
+"""The leaf size doubles until each participant sums at most this many leaves, or the size limit is reached."""
 MODEL_VALUES_MAX = 1 << 28
 
 
@@ -63,7 +63,7 @@ class JobTerms:
     """Sorted; empty means all members at the time of the proposal."""
     rounds: int
     minimum: int
-    """The least number of contributors in a training round; with fewer the job fails."""
+    """The minimum number of contributors per round; with fewer, the job fails."""
     recipe: bytes
     """Instructions for the learner, which the ledger does not interpret."""
     exponent: int = 2
@@ -76,23 +76,23 @@ class JobTerms:
 
 @dataclass(frozen=True, slots=True)
 class PatientTerms:
-    """`propose-patient`: as `propose`, for a job that may end early."""
+    """`propose-patient`: like `propose`, with early stopping."""
 
     terms: JobTerms
     patience: int
-    """The job ends after this many training rounds in a row without a better model."""
+    """The job ends after this many consecutive rounds without improvement."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeafTerms:
-    """`propose-with-leaves`: as `propose`, with the size of leaves. With `patience` the job may end early."""
+    """`propose-with-leaves`: like `propose`, with a maximum leaf size and optional early stopping."""
 
     terms: JobTerms
     leaf_values_max: int
     """The most values in one leaf, a power of two. Smaller models have smaller leaves: see `leaf_values`."""
     patience: int | None
     holds_out: bool = False
-    """Whether members hold out rows. They then judge the last model, even if all have too few to report figures."""
+    """Whether members hold out rows. If so, they evaluate the final model, even if none may publish its metric."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,24 +156,24 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class EvaluatedCommit:
-    """`commit-judged`: as `commit`, with how good the model is from which the caller trained."""
+    """`commit-judged`: like `commit`, with the base model's metric."""
 
     commit: Commit
     figure: int
-    """On the caller's held-out rows, in steps (`node.base.metrics.STEPS`)."""
+    """The score on the caller's held-out rows, in steps (`node.base.metrics.STEPS`)."""
 
 
 @dataclass(frozen=True, slots=True)
 class CommitFrom:
-    """`commit-from`: as `commit`, with the model from which the caller trained, which it has stored.
+    """`commit-from`: like `commit`, and names the base model, which the caller has stored.
 
-    It may come while the training round that makes this model closes.
+    It may be submitted early, while the round that produces that model is closing.
     """
 
     commit: Commit
     base: Digest
     figure: int | None
-    """How good the base is: see `EvaluatedCommit`. None if nobody is told."""
+    """The base model's metric, as in `EvaluatedCommit`; None if it is not published."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,7 +206,7 @@ class Missing:
 
 @dataclass(frozen=True, slots=True)
 class PassOn:
-    """`pass-on`: a reducer that has reported another's update as missing leaves its ranges to a third member."""
+    """`pass-on`: a reducer that has reported an update as missing passes its ranges to a third member."""
 
     job: Digest
     training_round: int
@@ -256,14 +256,14 @@ class Have:
 
 @dataclass(frozen=True, slots=True)
 class Present:
-    """`present`: a member that was late takes part again."""
+    """`present`: a dropped member rejoins the job."""
 
     job: Digest
 
 
 @dataclass(frozen=True, slots=True)
 class Proposed:
-    """The part of a job that never changes."""
+    """The immutable part of a job."""
 
     terms: JobTerms
     """The terms, with the participants filled in."""
@@ -292,7 +292,7 @@ class LeftOut:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """The changing part of a job."""
+    """The mutable state of a job."""
 
     state: JobState
     reason: str
@@ -335,7 +335,7 @@ class EarlyCommit:
 
 @dataclass(frozen=True, slots=True)
 class EarlyCommits:
-    """Commitments that came before their training round opened, in order of arrival."""
+    """Commitments that arrived before their round opened, in order of arrival."""
 
     made: tuple[EarlyCommit, ...]
 
@@ -350,13 +350,13 @@ class Complaint:
 
 @dataclass(frozen=True, slots=True)
 class LeafRange:
-    """A range of leaves [start, stop), the member that sums it, and the one that takes over if it fails."""
+    """A range of leaves [start, stop) in the all-reduce, with the member that sums it."""
 
     start: int
     stop: int
     reducer: OrgId
     second: OrgId
-    """The reducer itself if no other candidate is left."""
+    """The backup reducer. It equals `reducer` if no other candidate is left."""
     root: Digest | None
     """The Merkle root of the sum; None until it is reported for the current attempt."""
 
@@ -391,7 +391,7 @@ class TrainingRound:
     training_round: int
     phase: Phase
     attempt: int
-    """Grows whenever sums must be computed again. Reports for an earlier attempt do not count."""
+    """Incremented whenever sums must be recomputed. Reports for an earlier attempt are rejected."""
     cohort: tuple[OrgId, ...]
     exponent: int
     base: Digest
@@ -407,13 +407,13 @@ class TrainingRound:
     prepared: tuple[PreparedBy, ...]
     haves: tuple[HaveBy, ...]
     conflicts: tuple[HaveBy, ...]
-    """Members' second `have`s with another model, which are recorded but not counted."""
+    """Each member's conflicting second `have`, if any. These are recorded but not counted."""
     model: Digest | None
 
 
 @dataclass(frozen=True, slots=True)
 class ReportedMetric:
-    """One member's figure of a model."""
+    """One member's metric for a model."""
 
     org: OrgId
     steps: int
@@ -421,7 +421,7 @@ class ReportedMetric:
 
 @dataclass(frozen=True, slots=True)
 class RoundMetrics:
-    """The members' figures of one training round's model, in order of arrival."""
+    """The members' metrics for one round's model, in order of arrival."""
 
     reported: tuple[ReportedMetric, ...]
 
@@ -436,7 +436,7 @@ class Version:
 
 @dataclass(frozen=True, slots=True)
 class Patience:
-    """After how many training rounds without a better model a job ends."""
+    """Early stopping: the number of rounds without improvement after which a job ends."""
 
     rounds: int
 
@@ -463,14 +463,14 @@ def quorum(count: int) -> int:
 
 
 def more_than_third(count: int) -> int:
-    """The number of members of which at least one is honest: floor(c/3) + 1."""
+    """The smallest number of members that must include an honest one: floor(c/3) + 1."""
     return count // 3 + 1
 
 
 def leaf_values(length: int, participants: int, most: int = LEAF_VALUES) -> int:
-    """How many values each leaf of a model with `length` values has room for.
+    """The number of slots per leaf for a model with `length` values.
 
-    Hashing many small leaves takes far longer than the same values in large ones.
+    Larger models get larger leaves, because hashing many small leaves is much slower.
     """
     values = LEAF_VALUES
     while values < most and values * participants * LEAVES_EACH_MIN < length:
@@ -482,7 +482,7 @@ def leaf_width(length: int, participants: int, most: int = LEAF_VALUES) -> int:
     """How many values of a model with `length` values each leaf contains.
 
     Small models are spread over one leaf for each participant. If they had a single leaf, the member that sums it would
-    see everybody's whole update.
+    see every update in full.
     """
     return min(leaf_values(length, participants, most), -(-length // participants))
 

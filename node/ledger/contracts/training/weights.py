@@ -1,4 +1,4 @@
-"""Computes the participants' weights, and which member sums which leaves. Uses integers only."""
+"""FedAvg weights, and the assignment of ranges to reducers for butterfly all-reduce. Integer arithmetic only."""
 
 from collections.abc import Sequence
 
@@ -12,35 +12,35 @@ WEIGHT_SUM_MAX = (1 << 9) - 1
 def weights_of(rows: Sequence[int], cap_permille: int) -> tuple[int, ...]:
     """A weight of at least 1 for each member, proportional to its rows, with no share above cap / (1000 n).
 
-    `rows` has at most `WEIGHT_SUM_MAX // 2` positive numbers; `cap_permille` is at least 1000. What the cap cuts off is
-    divided among the other members in proportion to their rows. The sum is at most `WEIGHT_SUM_MAX`.
+    `rows` has at most `WEIGHT_SUM_MAX // 2` positive numbers; `cap_permille` is at least 1000. Any excess is
+    redistributed among the other members in proportion to their rows. The sum is at most `WEIGHT_SUM_MAX`.
     """
     count = len(rows)
-    budget = WEIGHT_SUM_MAX - count  # one each is given first, so that nobody's share rounds to nothing
-    most = max(0, (budget + count) * cap_permille // (1000 * count) - 1)
-    given: dict[int, int] = {}
+    budget = WEIGHT_SUM_MAX - count  # reserve 1 per member, so that no weight rounds to zero
+    share_max = max(0, (budget + count) * cap_permille // (1000 * count) - 1)
+    shares: dict[int, int] = {}
     # Members above the cap get the cap, and the rest is divided again among the others.
     while True:
-        open_ = [at for at in range(count) if at not in given]
-        left = budget - sum(given.values())
-        total = sum(rows[at] for at in open_)
-        over = [at for at in open_ if left * rows[at] > most * total]
+        uncapped = [at for at in range(count) if at not in shares]
+        remaining = budget - sum(shares.values())
+        total = sum(rows[at] for at in uncapped)
+        over = [at for at in uncapped if remaining * rows[at] > share_max * total]
         if not over:
             break
         for at in over:
-            given[at] = most
-        if len(given) == count:
+            shares[at] = share_max
+        if len(shares) == count:
             break
-    for at in open_:
-        given.setdefault(at, left * rows[at] // total)
-    weights = [1 + given[at] for at in range(count)]
+    for at in uncapped:
+        shares.setdefault(at, remaining * rows[at] // total)
+    weights = [1 + shares[at] for at in range(count)]
     return _under_cap(weights, cap_permille)
 
 
 def _under_cap(weights: list[int], cap_permille: int) -> tuple[int, ...]:
     """Reduce weights whose share is slightly above the cap, because rounding down made the sum smaller.
 
-    This ends, because equal weights are below every cap of at least 1000.
+    This terminates, because equal weights satisfy every cap of at least 1000.
     """
     count = len(weights)
     while True:
@@ -52,7 +52,7 @@ def _under_cap(weights: list[int], cap_permille: int) -> tuple[int, ...]:
 
 
 def map_ranges(leaves: int, candidates: Sequence[OrgId]) -> tuple[LeafRange, ...]:
-    """Divide the leaves evenly among the candidates. The next candidate in order takes over if one fails."""
+    """Split the leaves evenly among the candidates. Each range's backup reducer is the next candidate in order."""
     count = len(candidates)
     return tuple(
         LeafRange(
@@ -67,28 +67,28 @@ def map_ranges(leaves: int, candidates: Sequence[OrgId]) -> tuple[LeafRange, ...
 
 
 def without(ranges: Sequence[LeafRange], dropped: OrgId, candidates: Sequence[OrgId]) -> tuple[LeafRange, ...]:
-    """The ranges after a candidate was dropped: the second reducer takes over its ranges.
+    """Reassign a dropped candidate's ranges to their backup reducers.
 
-    `candidates` are the remaining ones, sorted. All sums must be reported again, as they have one contributor less.
+    `candidates` are the remaining ones, sorted. All sums must be reported again, because they lose a contributor.
     """
     moved = []
     for range_ in ranges:
         reducer = range_.second if range_.reducer == dropped else range_.reducer
-        second = range_.second
-        if second in (dropped, reducer):
-            second = _next_after(reducer, candidates)
-        moved.append(LeafRange(range_.start, range_.stop, reducer, second, None))
+        backup = range_.second
+        if backup in (dropped, reducer):
+            backup = _next_after(reducer, candidates)
+        moved.append(LeafRange(range_.start, range_.stop, reducer, backup, None))
     return tuple(moved)
 
 
 def relieve(
     ranges: Sequence[LeafRange], member: OrgId, others: Sequence[OrgId], candidates: Sequence[OrgId]
 ) -> tuple[LeafRange, ...]:
-    """The ranges after one of `others` took over those that `member` has not summed. Reported sums remain valid."""
+    """Reassign the ranges that `member` has not summed to one of `others`. Reported sums remain valid."""
     reducer = _next_after(member, others)
-    second = _next_after(reducer, candidates)
+    backup = _next_after(reducer, candidates)
     return tuple(
-        LeafRange(range_.start, range_.stop, reducer, second, None)
+        LeafRange(range_.start, range_.stop, reducer, backup, None)
         if range_.reducer == member and range_.root is None
         else range_
         for range_ in ranges

@@ -85,13 +85,13 @@ def test_the_largest_sum_fits():
 @pytest.mark.parametrize(
     ("inputs", "weights", "words"),
     [
-        ([[1], [1]], [256, 256], "sum of at most"),
+        ([[1], [1]], [256, 256], "sum to at most"),
         ([[1]], [0], "at least 1"),
         ([[VALUE_MAX + 1]], [1], "22 bits"),
         ([[VALUE_MIN - 1]], [1], "22 bits"),
-        ([[1], [1, 2]], [1, 1], "one length"),
-        ([[1]], [1, 1], "make no sum"),
-        ([], [], "make no sum"),
+        ([[1], [1, 2]], [1, 1], "the same length"),
+        ([[1]], [1, 1], "one weight per input"),
+        ([], [], "one weight per input"),
     ],
 )
 def test_what_could_overflow_is_refused(inputs, weights, words):

@@ -57,19 +57,19 @@ def crafted(**change):
 @pytest.mark.parametrize(
     ("chunk", "words"),
     [
-        (b"nonsense", "not a chunk"),
-        (crafted(start=3), "were asked for"),
-        (crafted(start=-1), "were asked for"),
-        (crafted(values=pack24(np.zeros(3 * 256, dtype=np.int32))), "not the committed"),
+        (b"nonsense", "malformed update chunk"),
+        (crafted(start=3), "expected a chunk at leaf"),
+        (crafted(start=-1), "expected a chunk at leaf"),
+        (crafted(values=pack24(np.zeros(3 * 256, dtype=np.int32))), "does not match the commitment"),
         (crafted(values=b""), "whole leaves"),
         (crafted(values=bytes(3 * 255)), "whole leaves"),
-        (crafted(values=bytes(10)), "not a chunk"),
+        (crafted(values=bytes(10)), "malformed update chunk"),
         (crafted(values=bytes(3 * 256 * 4)), "whole leaves"),
         (crafted(values=b"\x00\x00\x20" * 768), "22 bits"),
-        (crafted(salts=bytes(3 * 16)), "not the committed"),
+        (crafted(salts=bytes(3 * 16)), "does not match the commitment"),
         (crafted(salts=bytes(16)), "salts"),
-        (crafted(proof=()), "not the committed"),
-        (crafted(proof=(Digest(bytes(32)),) * 50), "not the committed"),
+        (crafted(proof=()), "does not match the commitment"),
+        (crafted(proof=(Digest(bytes(32)),) * 50), "does not match the commitment"),
     ],
 )
 def test_crafted_chunks_of_an_update_are_refused(chunk, words):
@@ -78,7 +78,7 @@ def test_crafted_chunks_of_an_update_are_refused(chunk, words):
 
 
 def test_a_chunk_of_another_update_is_refused():
-    with pytest.raises(BadChunk, match="not the committed"):
+    with pytest.raises(BadChunk, match="does not match the commitment"):
         open_update_chunk(update(bytes(32)).chunk(0, 3), update().root, LEAVES, 0, 3)
 
 
@@ -89,14 +89,14 @@ def test_results_open_to_their_values_and_nothing_else():
     assert np.array_equal(values, result.values[3 * 256 : 8 * 256])
     good = decode(ResultChunk, result.chunk(3, 8))
     for bad, words in [
-        (replace(good, start=4), "were asked for"),
-        (replace(good, values=bytes(len(good.values))), "not those"),
-        (replace(good, values=good.values[:-1]), "no int32"),
+        (replace(good, start=4), "expected a chunk at leaf"),
+        (replace(good, values=bytes(len(good.values))), "does not match the reported sum"),
+        (replace(good, values=good.values[:-1]), "invalid int32"),
         (replace(good, values=bytes(4 * 256 * 9)), "whole leaves"),
     ]:
         with pytest.raises(BadChunk, match=words):
             open_result_chunk(encode(bad), result.root, LEAVES, 3)
-    with pytest.raises(BadChunk, match="not a chunk"):
+    with pytest.raises(BadChunk, match="malformed sum chunk"):
         open_result_chunk(b"", result.root, LEAVES, 0)
 
 

@@ -243,7 +243,7 @@ async def test_a_member_whose_disk_was_full_after_the_end_gets_the_model_once_th
         place.write_bytes(b"no room for a folder")
         member.start()
         async with asyncio.timeout(30):
-            while not any("is not kept" in line for line in member.log):  # noqa: ASYNC110 a log gives no event
+            while not any("cannot store the model" in line for line in member.log):  # noqa: ASYNC110 a log gives no event
                 await asyncio.sleep(0.1)
         place.unlink()
         assert member.org in await world.models()

@@ -22,7 +22,7 @@ def test_a_long_update_is_shortened_in_its_own_direction_and_told_of():
     moved = np.frombuffer(left, "<f4").astype(float) - BASE
     assert np.linalg.norm(moved) == pytest.approx(1.0, rel=1e-6)
     assert moved == pytest.approx(change / 5.0, rel=1e-6)
-    assert told == ["egress policy: the update of norm 5 was shortened to 1"]
+    assert told == ["egress policy: clipped the update's norm from 5 to 1"]
 
 
 def test_a_short_update_leaves_as_it_is():

@@ -182,7 +182,7 @@ async def test_a_member_whose_disk_was_full_makes_the_new_model_once_there_is_ro
         world.on_change = fill
         world.approve()
         async with asyncio.timeout(30):
-            while not any("the disk refuses" in line for line in member.log):  # noqa: ASYNC110 a log gives no event
+            while not any("disk error" in line for line in member.log):  # noqa: ASYNC110 a log gives no event
                 await asyncio.sleep(0.1)
         models.unlink()
         aside.rename(models)

@@ -31,7 +31,7 @@ async def test_relayed_leaves_cannot_be_read_by_who_carries_them(tmp_path):
         plain = {chunk for sender, _, chunk in carried if sender == m1}
         relayed = [chunk for sender, receiver, chunk in carried if receiver == m0 and sender != m1 and chunk in plain]
         # What a relay passes on came out of m1 sealed: the same bytes on both legs, and no chunk of an update.
-        own = await world.members[m1].engine._running[world.id, 1].holdings.own()
+        own = await world.members[m1].engine._running[world.id, 1].data.own()
         packed = own.chunk(*_range_of(world, m0))
         assert relayed
         assert packed not in relayed
@@ -122,7 +122,7 @@ async def test_a_contributor_that_gives_one_leaf_at_a_time_holds_up_nobody(tmp_p
         liar = world.members[world.orgs[2]].engine
 
         async def drip(asker, asked):
-            own = await liar._running[world.id, 1].holdings.own()
+            own = await liar._running[world.id, 1].data.own()
             for leaf in range(asked.have, asked.stop):
                 yield own.chunk(leaf, leaf + 1)
                 await asyncio.sleep(0.1)

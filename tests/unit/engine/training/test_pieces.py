@@ -18,10 +18,10 @@ async def test_a_sum_comes_in_full_chunks(leaf):
     piece = ResultPiece(ResultRequest(Digest(bytes(32)), 1, 0, leaves, 0), result.root, leaf)
     assert list(piece.missing) == [0, 1]
 
-    with pytest.raises(LinkError, match="should go on"):
+    with pytest.raises(LinkError, match="chunk is too short"):
         await piece.take(0, result.chunk(0, 1))
     assert await piece.take(0, result.chunk(0, full))
-    with pytest.raises(LinkError, match="should go on"):
+    with pytest.raises(LinkError, match="chunk is too short"):
         await piece.take(1, result.chunk(full, full + 1))
     assert await piece.take(1, result.chunk(full, leaves))
 

@@ -53,17 +53,17 @@ class Desk:
         self.id, _ = self.bench.call(M0, "propose", JobTerms("job", "tests", tuple(ORGS), 2, 1, b""))
         for org in ORGS:
             self.bench.call(org, "approve", Approve(self.id, Digest(bytes(32)), 1))
-        self.shelf = TrainingFiles(folder / "models", folder / "inputs", FileSealer(bytes(32)), lambda line: None)
-        self.shelf.write_statistics(self.id, SaltedStatistics(bytes(32), b"counts"))
-        self.holdings = holdings = RoundData(self.shelf, self.id, 1, LEAF)
-        holdings.keep(CommittedUpdate(np.arange(LENGTH, dtype=np.int32), bytes(32)))
-        holdings.results[0, 2] = Result(np.arange(512, dtype=np.int32))
-        self.result = holdings.results[0, 2]
-        self.model = self.shelf.write_model(self.id, 1, b"the model")
-        self.preparation = RoundData(self.shelf, self.id, 0, LEAF)
-        running = {(self.id, 0): RunningRound(None, self.preparation), (self.id, 1): RunningRound(None, holdings)}
+        self.store = TrainingFiles(folder / "models", folder / "inputs", FileSealer(bytes(32)), lambda line: None)
+        self.store.write_statistics(self.id, SaltedStatistics(bytes(32), b"counts"))
+        self.data = data = RoundData(self.store, self.id, 1, LEAF)
+        data.keep(CommittedUpdate(np.arange(LENGTH, dtype=np.int32), bytes(32)))
+        data.results[0, 2] = Result(np.arange(512, dtype=np.int32))
+        self.result = data.results[0, 2]
+        self.model = self.store.write_model(self.id, 1, b"the model")
+        self.preparation = RoundData(self.store, self.id, 0, LEAF)
+        running = {(self.id, 0): RunningRound(None, self.preparation), (self.id, 1): RunningRound(None, data)}
         self.server = Server(M0, NoTransport(), lambda org: None)
-        self.server.register(TrainingServer(M0, self.bench.state, self.shelf, running, lambda recipe: None).served())
+        self.server.register(TrainingServer(M0, self.bench.state, self.store, running, lambda recipe: None).served())
 
     def to(self, phase):
         steps = ["preparing", "committing", "reducing", "closing", "closed"]
@@ -123,22 +123,22 @@ async def test_a_request_that_the_next_block_allows_is_held_until_it_comes(desk)
 async def test_leaves_go_to_the_reducer_of_their_range_alone(desk):
     desk.to("reducing")
     assert len(await desk.ask(M1, desk.leaves(1))) == 1
-    assert "neither sums" in await desk.refused(M2, desk.leaves(1))
-    assert "neither sums" in await desk.refused(M3, desk.leaves(1))
-    assert "neither sums" in await desk.refused(OTHER, desk.leaves(1))
+    assert "neither the reducer" in await desk.refused(M2, desk.leaves(1))
+    assert "neither the reducer" in await desk.refused(M3, desk.leaves(1))
+    assert "neither the reducer" in await desk.refused(OTHER, desk.leaves(1))
 
 
 async def test_the_second_copies_the_reducers_own_leaves_only(desk):
     desk.to("reducing")
     # m1 is m0's second: it copies m0's leaves of range 0. m2 is m1's second and has to wait for the closing.
     assert len(await desk.ask(M1, desk.leaves(0))) == 1
-    assert "neither sums" in await desk.refused(M2, desk.leaves(1))
+    assert "neither the reducer" in await desk.refused(M2, desk.leaves(1))
     desk._closing()
-    assert "can be had from m1" in await desk.refused(M2, desk.leaves(1))
+    assert "not failed to fetch the sum from m1" in await desk.refused(M2, desk.leaves(1))
     # Only what m0 finds itself counts, not what m2 says of m1.
-    desk.holdings.lost.add((2, 4))
+    desk.data.lost.add((2, 4))
     assert len(await desk.ask(M2, desk.leaves(1))) == 1
-    assert "neither sums" in await desk.refused(M3, desk.leaves(1))
+    assert "neither the reducer" in await desk.refused(M3, desk.leaves(1))
 
 
 @pytest.mark.parametrize("phase", ["preparing", "committing", "closed"])
@@ -149,16 +149,16 @@ async def test_leaves_are_not_given_outside_the_exchange(desk, phase):
 
 async def test_leaves_of_another_round_range_or_owner_are_refused(desk):
     desk.to("reducing")
-    assert "not exchanged now" in await desk.refused(M1, desk.leaves(1, number=2))
-    assert "no candidate" in await desk.refused(M1, desk.leaves(1, owner=M2))
-    assert "neither sums" in await desk.refused(M1, LeavesRequest(desk.id, 1, M0, 0, 8, 0))
+    assert "not being exchanged now" in await desk.refused(M1, desk.leaves(1, number=2))
+    assert "has no update" in await desk.refused(M1, desk.leaves(1, owner=M2))
+    assert "neither the reducer" in await desk.refused(M1, LeavesRequest(desk.id, 1, M0, 0, 8, 0))
     assert "not between" in await desk.refused(M1, desk.leaves(1, have=4))
     assert "not between" in await desk.refused(M1, desk.leaves(1, have=-1))
-    assert "no candidate" in await desk.refused(M1, LeavesRequest(Digest(b"x" * 32), 1, M0, 0, 2, 0))
+    assert "has no update" in await desk.refused(M1, LeavesRequest(Digest(b"x" * 32), 1, M0, 0, 2, 0))
 
 
 async def test_statistics_go_to_the_cohort_during_the_preparation(desk):
-    assert "no candidate" in await desk.refused(M1, StatisticsRequest(desk.id, M0))
+    assert "not a candidate" in await desk.refused(M1, StatisticsRequest(desk.id, M0))
     desk.to("preparing")
     (chunk,) = await desk.ask(M1, StatisticsRequest(desk.id, M0))
     assert decode(SaltedStatistics, chunk).blob == b"counts"
@@ -170,7 +170,7 @@ async def test_statistics_go_to_the_cohort_during_the_preparation(desk):
 async def test_statistics_of_others_are_handed_on_to_the_cohort_alone(desk):
     desk.to("preparing")
     request = StatisticsRequest(desk.id, M3)
-    assert "are not here" in await desk.refused(M1, request)
+    assert "does not have the statistics" in await desk.refused(M1, request)
     desk.preparation.statistics[M3] = SaltedStatistics(bytes(32), b"of m3")
     (chunk,) = await desk.ask(M1, request)
     assert decode(SaltedStatistics, chunk).blob == b"of m3"
@@ -186,7 +186,7 @@ async def test_results_wait_until_the_contributors_are_final(desk):
     desk._closing()
     assert len(await desk.ask(M1, request)) == 1
     assert "participants" in await desk.refused(OTHER, request)
-    assert "does not hold" in await desk.refused(M1, ResultRequest(desk.id, 1, 2, 4, 0))
+    assert "does not have" in await desk.refused(M1, ResultRequest(desk.id, 1, 2, 4, 0))
     assert "2 leaves" in await desk.refused(M1, ResultRequest(desk.id, 1, 0, 2, 2))
     desk._closed()
     assert len(await desk.ask(M1, request)) == 1
@@ -195,7 +195,7 @@ async def test_results_wait_until_the_contributors_are_final(desk):
 async def test_a_result_that_is_not_the_reported_one_is_not_given(desk):
     desk.result = Result(np.ones(512, dtype=np.int32))
     desk.to("closing")
-    assert "does not hold" in await desk.refused(M1, ResultRequest(desk.id, 1, 0, 2, 0))
+    assert "does not have" in await desk.refused(M1, ResultRequest(desk.id, 1, 0, 2, 0))
 
 
 async def test_a_model_goes_to_participants_once_its_training_round_is_closed(desk):
@@ -209,7 +209,7 @@ async def test_a_model_goes_to_participants_once_its_training_round_is_closed(de
 
 
 async def test_slow_readers_of_a_model_do_not_hold_it_in_memory(desk):
-    desk.model = desk.shelf.write_model(desk.id, 1, bytes(16 << 20))
+    desk.model = desk.store.write_model(desk.id, 1, bytes(16 << 20))
     desk.to("closed")
     request = encode(ask_for(ModelRequest(desk.id, 1, desk.model)))
 
@@ -226,26 +226,26 @@ async def test_slow_readers_of_a_model_do_not_hold_it_in_memory(desk):
 
 async def test_models_and_updates_are_kept_as_long_as_they_are_needed(desk, tmp_path):
     for number in range(MODELS_KEPT + 4):
-        desk.shelf.write_model(desk.id, number, bytes([number]))
-    desk.shelf.forget(desk.id, MODELS_KEPT + 3, best=0)
+        desk.store.write_model(desk.id, number, bytes([number]))
+    desk.store.forget(desk.id, MODELS_KEPT + 3, best=0)
     names = {path.name for path in (tmp_path / "models").glob("*/*")}
     assert names == {f"round-{number}.safetensors" for number in (0, *range(3, MODELS_KEPT + 4))}
-    assert desk.shelf.statistics(desk.id) is None
-    assert desk.shelf.find_model(desk.id, 5, file_digest(b"\x05")).name == "round-5.safetensors"
-    assert desk.shelf.find_model(desk.id, 1, file_digest(b"\x01")) is None
+    assert desk.store.statistics(desk.id) is None
+    assert desk.store.find_model(desk.id, 5, file_digest(b"\x05")).name == "round-5.safetensors"
+    assert desk.store.find_model(desk.id, 1, file_digest(b"\x01")) is None
 
 
 async def test_files_that_somebody_put_beside_the_models_are_left_alone(desk, tmp_path):
-    copy = desk.shelf.path(desk.id, 1).with_name("round-1-best.safetensors")
+    copy = desk.store.path(desk.id, 1).with_name("round-1-best.safetensors")
     copy.write_bytes(b"a copy")
-    desk.shelf.forget(desk.id, MODELS_KEPT + 2)
-    assert desk.shelf.find_model(desk.id, 1, file_digest(b"a copy")) is None
+    desk.store.forget(desk.id, MODELS_KEPT + 2)
+    assert desk.store.find_model(desk.id, 1, file_digest(b"a copy")) is None
     assert copy.read_bytes() == b"a copy"
-    assert not desk.shelf.path(desk.id, 1).exists()
+    assert not desk.store.path(desk.id, 1).exists()
 
 
 async def test_private_files_are_sealed_on_disk(desk, tmp_path):
     (path,) = (tmp_path / "inputs").iterdir()
     assert b"counts" not in path.read_bytes()
     path.write_bytes(path.read_bytes()[:-1] + b"x")
-    assert desk.shelf.statistics(desk.id) is None
+    assert desk.store.statistics(desk.id) is None

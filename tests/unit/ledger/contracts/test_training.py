@@ -938,7 +938,7 @@ class JudgedWorld(World):
         """Training rounds, each with the members' figures of the model before it."""
         for number, told in enumerate(figures):
             self.judge(*told)
-            if self.job.state is JobState.TRAINING and not self.job.is_judging:
+            if self.job.state is JobState.TRAINING and not self.job.is_evaluating:
                 self.report_all()
                 self.close(model + number)
         return self
@@ -956,7 +956,7 @@ def test_the_result_is_the_best_model_and_not_the_last():
     world = JudgedWorld(3, rounds=3).to_training()
 
     world.train([25, 25, 25], [30, 40, 35], [30, 41, 30])
-    assert world.job.is_judging
+    assert world.job.is_evaluating
     world.judge(35, 30, 35)
 
     assert (world.job.state, world.job.reason) == (JobState.DONE, "")

@@ -1,0 +1,96 @@
+"""Decides which model files are on disk: fetches job results, restores deleted models, and prunes old files."""
+
+import asyncio
+from collections.abc import Callable
+from itertools import count
+from pathlib import Path
+
+from node.base.ports import LearnerError, StateReader
+from node.base.types import Digest
+from node.engine.exchange import Watch
+from node.engine.training.files import TrainingFiles, disk_pause_s
+from node.engine.training.round_data import RunningRound
+from node.engine.training.work import Worker
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import CONTRACT, JobState, JobView, newest_jobs
+
+JOBS_SCANNED_MAX = 100
+"""How many of the newest jobs are checked for a reference to an initial model before it is deleted."""
+
+
+class ModelRetention:
+    """Fetches and prunes one member's model files."""
+
+    def __init__(
+        self,
+        state: StateReader,
+        store: TrainingFiles,
+        worker: Worker,
+        start_of: Callable[[bytes], tuple[Digest, int] | None],
+        log: Callable[[str], None],
+    ) -> None:
+        """`start_of` returns the digest and size of the initial model that a recipe names."""
+        self._state = state
+        self._store = store
+        self._worker = worker
+        self._start_of = start_of
+        self._log = log
+
+    async def restore(self, job: JobView, training_round: int, model: Digest) -> Path:
+        """Fetch a round's model unless it is on disk. Raises `LearnerError` if no peer has it, and `OSError`."""
+        failure = asyncio.get_running_loop().create_future()
+
+        def unobtainable(reason: str) -> None:
+            if not failure.done():
+                failure.set_result(reason)
+
+        watch = Watch(lambda peer: None, lambda detail: None, unobtainable)
+        fetching = asyncio.create_task(self._worker.model_file(job, training_round, model, watch))
+        try:
+            await asyncio.wait({fetching, failure}, return_when=asyncio.FIRST_COMPLETED)
+            if not fetching.done():
+                raise LearnerError(
+                    f"no participant has the model of training round {training_round}: {failure.result()}"
+                )
+            await fetching
+        finally:
+            fetching.cancel()
+            failure.cancel()
+        return self._store.path(job.id, training_round)
+
+    async def fetch_result(
+        self, job: JobView, training_round: int, model: Digest, running: Callable[[], RunningRound | None]
+    ) -> None:
+        """Store a finished job's result unless the operator removed it. Disk errors are retried.
+
+        `running` returns the model's round while it is still running here.
+        """
+        if await asyncio.to_thread(self._store.is_removed, job.id, training_round):
+            return
+        watch = Watch(lambda peer: None, lambda detail: None, self._log)
+        for attempt in count(1):
+            try:
+                await self._worker.store_model(job, training_round, model, running(), watch)
+                return
+            except (LearnerError, OSError) as error:
+                self._log(f"cannot store the model of round {training_round}: {error}")
+                if isinstance(error, LearnerError):
+                    return
+            await asyncio.sleep(disk_pause_s(attempt))
+
+    async def prune(self, job: JobView, training_round: int) -> None:
+        """Delete the files that are obsolete once this round has opened, or the job has ended with the previous one."""
+        best = None if job.best is None else job.best.training_round
+        try:
+            await asyncio.to_thread(self._store.forget, job.id, training_round, best, ended=not job.active)
+            start = self._start_of(job.terms.recipe)
+            if start is not None and training_round > 1 and not self._is_needed(start):
+                await asyncio.to_thread(self._store.forget_start, start[0])
+        except OSError as error:
+            self._log(f"cannot delete old training files: {error}")
+
+    def _is_needed(self, start: tuple[Digest, int]) -> bool:
+        """Whether a job that has not started training needs this initial model."""
+        waiting = (JobState.PROPOSED, JobState.PREPARING)
+        jobs = newest_jobs(view(self._state, CONTRACT), JOBS_SCANNED_MAX)
+        return any(job.state in waiting and self._start_of(job.terms.recipe) == start for job in jobs)
