@@ -1,4 +1,4 @@
-"""Makes a new job out of one that ended: it begins with that one's model, its scaling and its schedule."""
+"""Builds a job that continues a finished one, with its model, feature scaling and learning-rate schedule."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -14,19 +14,21 @@ from node.learning.spec.recipe import Program, Recipe, Start, canonical_json, pa
 from node.ledger.contracts.training import JobTerms
 
 
-class NotToContinue(ExplainedError):
-    """A job that no other one can go on from; the text says why."""
+class ContinuationError(ExplainedError):
+    """The job cannot be continued."""
 
 
 def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> JobTerms:
-    """The terms of a job that goes on from the result of `job`, which is described as `lepton job show` does.
+    """Return the terms of a job that continues from the result of `job`, given as the JSON of `lepton job show`.
 
-    The others fetch the model from this member. Raises `NotToContinue`, `LearnerError`, `OSError`.
+    The other participants fetch the model from this member. Raises `ContinuationError`, `LearnerError`, `OSError`.
     """
     if job["model"] is None:
-        raise NotToContinue("the job has no model yet")
+        raise ContinuationError("the job has no model yet")
     if job["model_path"] is None:
-        raise NotToContinue(f"its model is not here: lepton model restore {job['id'][:16]}")
+        raise ContinuationError(
+            f"this member does not have the job's model; to fetch it, run: lepton model restore {job['id'][:16]}"
+        )
     file = Path(job["model_path"]).read_bytes()
     start = start_of(file)
     path = start_path(folder.models, Digest(bytes.fromhex(start.sha256)))
@@ -47,9 +49,9 @@ def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> Job
 
 
 def _start_after(recipe: Recipe, model: Start, model_round: int) -> Start:
-    """The start of a job that continues `recipe` from its model of this round."""
+    """The `start` entry of a recipe that continues `recipe` from the model of `model_round`."""
     if not isinstance(recipe.model, Program) and recipe.training.learning_rate_decay == 1:
-        # Without a schedule or a program, members on an earlier release can take part too.
+        # The extra fields only matter to a schedule or a program. Omitting them lets older releases take part.
         return Start(sha256=model.sha256, values=model.values)
     if recipe.start is None:
         return model.model_copy(update={"rounds": model_round})

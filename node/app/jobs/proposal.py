@@ -1,4 +1,4 @@
-"""What a proposer adds to a job that carries a program: the parameters that training begins with. Loads torch."""
+"""Adds the initial model to a job that has a custom program. Imports torch."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -15,9 +15,9 @@ from node.ledger.contracts.training import JobTerms
 
 
 def ready_to_propose(terms: JobTerms, folder: Folder, beside: Path | None = None) -> JobTerms:
-    """The terms with a program's first parameters, drawn here; whoever proposes a program also allows it.
+    """Return the terms with the program's initial model, which is generated here, and allowlist the program.
 
-    `beside` is where its further files may lie. Blocking. Raises `LearnerError`, `OSError`.
+    `beside` is the folder with the program's other files. Blocking. Raises `LearnerError`, `OSError`.
     """
     program = program_in(terms.recipe)
     if program is None:

@@ -65,11 +65,11 @@ def test_each_column_is_taken_for_what_it_is_or_left_out_with_the_reason(table):
     }
     assert [column.transform for column in draft.inputs if column.name == "income"] == ["signed_log"]
     left_out = {column.name: column.why_not for column in draft.inputs if not column.is_taken}
-    assert {name: why.split(",")[0] for name, why in left_out.items()} == {
-        "patient": "an identifier",
-        "seen": "a day is no input; an age in days would be one",
-        "words": "free text",
-        "site": "all rows have the same value here",
+    assert {name: why.split(" (")[0] for name, why in left_out.items()} == {
+        "patient": "probably an identifier",
+        "seen": "dates and times are not supported; convert to a number, such as an age in days",
+        "words": "probably free text",
+        "site": "all rows have the same value",
     }
 
 
@@ -87,7 +87,7 @@ def test_the_draft_can_be_trained_on_and_tells_the_others_nothing_of_single_rows
 
 def test_a_column_that_is_left_out_is_taken_in_by_removing_the_marks(table, tmp_path):
     text, _ = proposed(tmp_path, draft_from_rows(table, "ill"))
-    _, entry = text.split("identifier, it seems, as all 200 values differ. To take it in, uncomment:\n")
+    _, entry = text.split("identifier (all 200 values are distinct). To include it, uncomment:\n")
     entry = entry.split("\n\n")[0]
 
     (tmp_path / "job.toml").write_text(text.replace(entry, entry.replace("# ", "", 3)))
@@ -121,9 +121,9 @@ def test_what_is_predicted_may_be_of_0_and_1_of_classes_or_of_numbers(table, tmp
     ("label", "words"),
     [
         ("il", "the closest one is 'ill'"),
-        ("words", "words cannot be predicted: free text"),
+        ("words", "cannot use words as the label: probably free text"),
         ("site", "all rows have the same value"),
-        ("stage", "5 rows have no stage, which is to be predicted: take them out"),
+        ("stage", "the label stage is missing in 5 of 200 rows; remove those rows"),
     ],
 )
 def test_what_cannot_be_predicted_is_refused_with_what_to_do(table, label, words):
@@ -156,5 +156,5 @@ def test_a_schema_gives_units_ranges_and_categories(tmp_path):
         {"kind": "numeric", "name": "age", "unit": "years", "range": [0, 120]},
         {"kind": "categorical", "name": "sex", "categories": ["f", "m"]},
     ]
-    with pytest.raises(JobDraftError, match="has it as text without categories"):
+    with pytest.raises(JobDraftError, match="its type in the schema is text, without categories"):
         draft_from_schema("east/heart/1", columns, "note")
