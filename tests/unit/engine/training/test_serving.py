@@ -187,7 +187,7 @@ async def test_results_wait_until_the_contributors_are_final(desk):
     assert len(await desk.ask(M1, request)) == 1
     assert "participants" in await desk.refused(OTHER, request)
     assert "does not have" in await desk.refused(M1, ResultRequest(desk.id, 1, 2, 4, 0))
-    assert "2 leaves" in await desk.refused(M1, ResultRequest(desk.id, 1, 0, 2, 2))
+    assert "not between 0 and 2" in await desk.refused(M1, ResultRequest(desk.id, 1, 0, 2, 2))
     desk._closed()
     assert len(await desk.ask(M1, request)) == 1
 
