@@ -1,6 +1,6 @@
-"""Trains models on this member's rows, in a separate process.
+"""Local training, evaluation and prediction on a member's data.
 
-`learner` is the daemon's side. It and the modules that it uses import neither torch nor pyarrow, which a test checks,
-because both need much memory. `child` is the process: it reads rows, trains and evaluates. Commands and scripts use its
-modules directly.
+The daemon uses `worker.learner`, which runs each job in a `worker.process` subprocess. To keep the daemon small,
+`worker.learner` and its imports must not load torch or pyarrow; a test checks this. Commands and scripts import the
+other modules directly.
 """

@@ -1,4 +1,4 @@
-"""Reads a job's examples: rows by the recipe's columns, or by the program that the recipe carries."""
+"""Loads a job's examples, from the recipe's columns or with the program's `load_data`."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,18 +12,18 @@ from node.learning.program.instance import restart_program
 from node.learning.program.loader import ProgramError, read_examples
 from node.learning.spec.recipe import Recipe
 
-_TRUTH: Final = 2
+_BINARY_CLASSES: Final = 2
 
 
 def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> Rows:
-    """The examples of `path` in order, with their labels if `labelled`. Raises `LearnerError`."""
-    if not recipe.reads_itself:
+    """Read the examples in file order, with labels if `labelled`. Raises `LearnerError`."""
+    if not recipe.uses_load_data:
         return table.read_rows(recipe, path, labelled=labelled, read_as=read_as)
     # The module may depend on global variables that `load_data` sets.
     restart_program()
     inputs, labels = read_examples(recipe, path)
     if isinstance(recipe.label, str) or recipe.classes:
-        classes = len(recipe.classes) or _TRUTH
+        classes = len(recipe.classes) or _BINARY_CLASSES
         if not np.isin(labels, np.arange(classes)).all():
-            raise ProgramError(f"load_data must return the place of a class as target, from 0 to {classes - 1}.")
+            raise ProgramError(f"load_data must return class indices from 0 to {classes - 1} as targets.")
     return Rows(len(inputs), {}, {}, labels if labelled else None, (), examples=inputs)

@@ -1,7 +1,7 @@
-"""Rows to the model's inputs and to statistics: the one place that knows how a column becomes numbers.
+"""Encodes rows as model inputs, and computes their column statistics.
 
-A gap is 0 after standardising, that is the mean, and 1 in the column's own indicator, so that a column that is
-wholly empty at one member neither stops it nor moves what the others learn about its values.
+A missing value becomes 0 after standardization (mean imputation) and sets the column's indicator to 1. A member with an
+entirely empty column can therefore train without affecting the weights for that column's values.
 """
 
 from typing import Any, Final
@@ -15,92 +15,92 @@ from node.learning.spec.recipe import Numeric, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, categories_of, write_blob
 
 WEIGHT_MAX: Final = 10.0
-"""How much a row may count, where rows count 1 on average."""
-_TRUTH: Final = {"false": -1.0, "true": 1.0}
+"""Cap on sample weights, after normalizing their mean to 1."""
+_BOOLEAN_VALUES: Final = {"false": -1.0, "true": 1.0}
 
 Matrix = np.ndarray[tuple[int, ...], np.dtype[np.float32]]
-"""Features by row; or whatever a program reads, an entry for each example."""
+"""Model inputs, with examples along the first axis."""
 
 
-def features_of(preparation: Preprocessing, rows: Rows) -> Matrix:
-    """float32 of shape (rows, width): the columns in the recipe's order, each followed by its indicator of gaps.
+def features_of(preprocessing: Preprocessing, rows: Rows) -> Matrix:
+    """Return float32 features of shape (rows, width), in recipe order, each column followed by its missing indicator.
 
-    What a program read stays as it is.
+    Examples from `load_data` are returned unchanged.
     """
     if rows.examples is not None:
         return rows.examples
-    matrix: Matrix = np.zeros((rows.count, preparation.width), np.float32)
-    place = 0
-    for column in preparation.recipe.columns:
-        gaps: np.ndarray[Any, np.dtype[np.bool_]]
+    matrix: Matrix = np.zeros((rows.count, preprocessing.width), np.float32)
+    index = 0
+    for column in preprocessing.recipe.columns:
+        is_missing: np.ndarray[Any, np.dtype[np.bool_]]
         if isinstance(column, Numeric):
             values = rows.numeric[column.name]
-            gaps = np.isnan(values)
-            standard = preparation.numeric[column.name]
-            clip = preparation.recipe.clip
-            scaled = np.clip((values - standard.mean) / standard.scale, -clip, clip)
-            matrix[:, place] = np.where(gaps, 0.0, scaled)
-            place += 1
+            is_missing = np.isnan(values)
+            scaling = preprocessing.numeric[column.name]
+            clip = preprocessing.recipe.clip
+            scaled = np.clip((values - scaling.mean) / scaling.scale, -clip, clip)
+            matrix[:, index] = np.where(is_missing, 0.0, scaled)
+            index += 1
         else:
             codes = rows.codes[column.name]
-            gaps = codes == MISSING
+            is_missing = codes == MISSING
             declared = categories_of(column)
-            for category in preparation.categories[column.name]:
-                here = codes == declared.index(category)
+            for category in preprocessing.categories[column.name]:
+                matches = codes == declared.index(category)
                 if column.kind == "boolean":
-                    matrix[here, place] = _TRUTH[category]
+                    matrix[matches, index] = _BOOLEAN_VALUES[category]
                 else:
-                    matrix[here, place] = 1.0
-                    place += 1
-            place += column.kind == "boolean"
+                    matrix[matches, index] = 1.0
+                    index += 1
+            index += column.kind == "boolean"
         if column.indicate_missing:
-            matrix[:, place] = gaps
-            place += 1
+            matrix[:, index] = is_missing
+            index += 1
     return matrix
 
 
-def labels_of(preparation: Preprocessing, rows: Rows) -> Floats:
-    """The labels as they are trained on: numbers are standardised like a column of numbers."""
+def labels_of(preprocessing: Preprocessing, rows: Rows) -> Floats:
+    """Return the training targets. Numeric labels are standardized and clipped like numeric inputs."""
     assert rows.labels is not None, "labelled rows have labels"
-    label = preparation.recipe.label
+    label = preprocessing.recipe.label
     if not isinstance(label, Numeric):
         return rows.labels
-    standard, clip = preparation.numeric[label.name], preparation.recipe.clip
-    return np.clip((rows.labels - standard.mean) / standard.scale, -clip, clip)
+    scaling, clip = preprocessing.numeric[label.name], preprocessing.recipe.clip
+    return np.clip((rows.labels - scaling.mean) / scaling.scale, -clip, clip)
 
 
 def weights_of(recipe: Recipe, rows: Rows) -> Floats | None:
-    """How much each labelled row counts, 1 on average and `WEIGHT_MAX` at most; None where all count alike."""
+    """Return sample weights, normalized to mean 1 and capped at `WEIGHT_MAX`, or None if the job has no weights."""
     assert rows.labels is not None, "labelled rows have labels"
     if rows.weights is None and not recipe.training.class_weights:
         return None
-    found = np.ones(rows.count) if rows.weights is None else rows.weights
+    weights = np.ones(rows.count) if rows.weights is None else rows.weights
     if recipe.classes:
-        of_class = np.array([recipe.training.class_weights.get(name, 1.0) for name in recipe.classes])
-        found = found * of_class[rows.labels.astype(np.int64)]
-    # An update would tell of a single row that counts as much as all others.
-    counts: Floats = np.minimum(found / found.mean(), WEIGHT_MAX)
-    return counts
+        class_weights = np.array([recipe.training.class_weights.get(name, 1.0) for name in recipe.classes])
+        weights = weights * class_weights[rows.labels.astype(np.int64)]
+    # Without the cap, one heavy row could dominate the update and be revealed by it.
+    normalized: Floats = np.minimum(weights / weights.mean(), WEIGHT_MAX)
+    return normalized
 
 
-def to_train_on(preparation: Preprocessing, rows: Rows) -> tuple[Matrix, Floats, Floats | None]:
-    """Features, labels and weights of rows, without what an update would tell of a few. Raises `LearnerError`."""
-    features, labels = features_of(preparation, rows), labels_of(preparation, rows)
-    weights = weights_of(preparation.recipe, rows)
-    if isinstance(preparation.recipe.label, Numeric):
-        # A single odd label would move all weights as a single odd feature would.
-        labels = without_small_groups(labels.astype(np.float32).reshape(-1, 1)).astype(np.float64).reshape(-1)
-    kept = rows_to_train_on(preparation.recipe, labels)
+def to_train_on(preprocessing: Preprocessing, rows: Rows) -> tuple[Matrix, Floats, Floats | None]:
+    """Return features, labels and weights, with small groups suppressed for privacy. Raises `LearnerError`."""
+    features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)
+    weights = weights_of(preprocessing.recipe, rows)
+    if isinstance(preprocessing.recipe.label, Numeric):
+        # A rare label value would show in the update, just like a rare feature value.
+        labels = suppress_rare_values(labels.astype(np.float32).reshape(-1, 1)).astype(np.float64).reshape(-1)
+    kept = rows_to_train_on(preprocessing.recipe, labels)
     if not kept.all():
         features, labels = features[kept], labels[kept]
         weights = None if weights is None else weights[kept]
-    return (features if rows.examples is not None else without_small_groups(features)), labels, weights
+    return (features if rows.examples is not None else suppress_rare_values(features)), labels, weights
 
 
 def rows_to_train_on(recipe: Recipe, labels: Floats) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
-    """Which rows a member trains on with others: not those of a class that under five have.
+    """Return a mask that excludes classes with fewer than five rows, which an update could reveal.
 
-    All weights move by such rows, and the update would show them whole. Raises `LearnerError` where none are left.
+    Raises `LearnerError` if no rows remain.
     """
     if isinstance(recipe.label, Numeric):
         kept = np.full(len(labels), len(labels) >= CATEGORY_ROWS_MIN)
@@ -108,28 +108,31 @@ def rows_to_train_on(recipe: Recipe, labels: Floats) -> np.ndarray[tuple[int], n
         classes = labels.astype(np.int64)
         kept = np.bincount(classes)[classes] >= CATEGORY_ROWS_MIN
     if not kept.any():
-        raise LearnerError(f"No label has {CATEGORY_ROWS_MIN} rows: training on so few would tell each of them.")
+        raise LearnerError(
+            f"Too few rows to train on: at least one label needs {CATEGORY_ROWS_MIN} rows, "
+            "or an update could reveal them."
+        )
     return kept
 
 
-def without_small_groups(features: Matrix) -> Matrix:
-    """What a member trains on with others: where under five rows differ from the rest in a feature, all are alike.
+def suppress_rare_values(features: Matrix) -> Matrix:
+    """Make a feature constant if fewer than five rows differ from the rest. Modifies `features` in place.
 
-    The update would else tell of them: the weight of a category moves at a member only if there are rows of it, and
-    whether it has a feature is any member's word. Changes `features`.
+    Otherwise the update could reveal those rows: a category's weight changes only at members that have rows of it, and
+    any participant can cause a category to get a feature.
     """
     middle = len(features) // 2
     for feature in features.T:
         common = np.partition(feature, middle)[middle]
-        alike = np.count_nonzero(feature == common)
-        if len(feature) - alike < CATEGORY_ROWS_MIN:
-            # Of under ten rows the middle value may be that of a single one.
-            feature[:] = common if alike >= CATEGORY_ROWS_MIN else 0.0
+        common_count = np.count_nonzero(feature == common)
+        if len(feature) - common_count < CATEGORY_ROWS_MIN:
+            # With fewer than ten rows, the median itself may be a rare value.
+            feature[:] = common if common_count >= CATEGORY_ROWS_MIN else 0.0
     return features
 
 
 def statistics_of(recipe: Recipe, rows: Rows, *, withhold: bool = True) -> bytes:
-    """The blob about these rows; see `statistics.write_blob`."""
+    """Return the encoded statistics of these rows. With `withhold`, small groups are suppressed."""
     numeric = {}
     categories = {}
     for column in recipe.columns:

@@ -1,6 +1,7 @@
-"""Chooses the rows that a member keeps out of training, to judge models by them.
+"""Splits a member's rows into a training set and a held-out set.
 
-The choice belongs to the rows, not to the job: a later job never trains on rows that judged an earlier one's model.
+The split depends on the rows rather than the job, so later jobs that split the same way never train on rows that
+evaluated an earlier model.
 """
 
 import hashlib
@@ -23,8 +24,8 @@ ONE_IN: Final = 5
 Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]
 
 
-def set_apart(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> tuple[Rows, Rows | None]:
-    """(the rows to train on, those that are held out); all and None where the recipe holds out none."""
+def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> tuple[Rows, Rows | None]:
+    """Return (training rows, held-out rows). The latter is None if the recipe doesn't set `held_out`."""
     if not recipe.held_out:
         return rows, None
     by = recipe.held_out
@@ -34,71 +35,75 @@ def set_apart(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> tuple
         else:
             held = held_out_rows(data, split_key, by if isinstance(by, str) else None)
     elif by is not True:
-        raise LearnerError("held_out: a program that reads the data itself has no columns; write true.")
+        raise LearnerError("held_out cannot name a column when the program uses load_data. Set held_out = true.")
     else:
-        held = _not_all(np.array([_is_held_out(example.tobytes(), split_key) for example in rows.examples]))
-    assert len(held) == rows.count, "both readings see the same rows"
+        held = _unless_all(np.array([_is_held_out(example.tobytes(), split_key) for example in rows.examples]))
+    assert len(held) == rows.count, "both passes read the same rows"
     return rows.part(np.flatnonzero(~held).tolist()), rows.part(np.flatnonzero(held).tolist())
 
 
 def held_out_rows(path: Path, key: bytes, group: str | None = None) -> Mask:
-    """Which rows of the file are held out, in its order: by a hash of all cells, so equal rows go to one side.
+    """Return the held-out mask in file order, from a keyed hash of each row. Duplicate rows land on the same side.
 
-    With `group` only the cell in this column counts, if it has a value. `key` is the member's own secret, of at most 64
-    bytes: others could else guess which rows are held out. Where all rows would be, none is. Raises `LearnerError`.
+    With `group`, only that column is hashed, unless its cell is empty. `key` is a secret of at most 64 bytes that keeps
+    others from predicting the split. If every row would be held out, none is. Raises `LearnerError`.
     """
-    found: list[bool] = []
+    held: list[bool] = []
     try:
         source = file_source(path)
         names = column_names(source)
-        # As texts: what a column means is the job's matter, and may be unclear where no job needs it.
+        # Read everything as text: columns that the job doesn't use may have ambiguous types.
         for batch in open_rows(source, columns=names, texts=dict.fromkeys(names, ())).batches:
-            rows = _joined(batch.cells, batch.cells.schema.names)
+            rows = _join_cells(batch.cells, batch.cells.schema.names)
             if group is not None:
                 if group not in names:
-                    raise LearnerError(f"{path.name} lacks the column {group}, by which the job holds out rows.")
-                rows = [one or row for one, row in zip(_joined(batch.cells, [group]), rows, strict=True)]
-            found += [_is_held_out(row.encode(), key) for row in rows]
+                    raise LearnerError(f"{path.name} has no column {group}, which the job's held_out setting names.")
+                rows = [
+                    group_value or row for group_value, row in zip(_join_cells(batch.cells, [group]), rows, strict=True)
+                ]
+            held += [_is_held_out(row.encode(), key) for row in rows]
     except TableError as error:
         raise LearnerError(f"{error}.") from error
-    return _not_all(np.array(found, np.bool_))
+    return _unless_all(np.array(held, np.bool_))
 
 
 def latest_rows(path: Path, column: str) -> Mask:
-    """The last fifth of the rows by this column; rows of one moment stay together, and rows without one train.
+    """Return a mask of the latest fifth of the rows, ordered by `column`.
 
-    Raises `LearnerError`.
+    Ties stay together, and rows without a value are used for training. Raises `LearnerError`.
     """
     try:
         source = file_source(path)
         names = column_names(source)
         if column not in names:
-            raise LearnerError(f"{path.name} lacks the column {column}, whose latest rows the job holds out.")
+            raise LearnerError(f"{path.name} has no column {column}, which the job's held_out setting names.")
         rows = open_rows(source, columns=names, texts={name: () for name in names if name != column})
         cells = pa.table({column: pa.chunked_array([plain(batch.cells.column(column)) for batch in rows.batches])})
     except TableError as error:
         raise LearnerError(f"{error}.") from error
-    moments = with_types(cells, rows.types)[column]
-    if pa.types.is_string(moments.type) or pa.types.is_boolean(moments.type):
-        raise LearnerError(f"{path.name}, column {column}: its rows have no order; name a column of days or numbers.")
-    known = moments.drop_null()
+    times = with_types(cells, rows.types)[column]
+    if pa.types.is_string(times.type) or pa.types.is_boolean(times.type):
+        raise LearnerError(
+            f"{path.name}: cannot order rows by column {column}. held_out.latest needs a date, time or numeric column."
+        )
+    known = times.drop_null()
     if not len(known):
-        return np.zeros(len(moments), np.bool_)
-    fifth = min(len(known), -(-len(moments) // ONE_IN))
-    first = known[pc.sort_indices(known)[len(known) - fifth].as_py()]
-    held = pc.fill_null(pc.greater_equal(moments, first), False)
-    return _not_all(np.asarray(held.to_numpy(zero_copy_only=False), np.bool_))
+        return np.zeros(len(times), np.bool_)
+    held_count = min(len(known), -(-len(times) // ONE_IN))
+    cutoff = known[pc.sort_indices(known)[len(known) - held_count].as_py()]
+    held = pc.fill_null(pc.greater_equal(times, cutoff), False)
+    return _unless_all(np.asarray(held.to_numpy(zero_copy_only=False), np.bool_))
 
 
-def _not_all(held: Mask) -> Mask:
+def _unless_all(held: Mask) -> Mask:
     return held if not held.all() else np.zeros_like(held)
 
 
-def _joined(cells: Any, names: Sequence[str]) -> list[str]:
-    """Each row's cells in these columns as one text, whatever the columns' order, and without those that are empty."""
+def _join_cells(cells: Any, names: Sequence[str]) -> list[str]:
+    """Join each row's non-empty cells into one string, independent of the column order."""
     columns = [as_text(plain(cells.column(name))) for name in sorted(names)]
     columns = [pc.if_else(pc.equal(column, ""), pa.scalar(None, pa.string()), column) for column in columns]
-    # Arrow leaves out rows without any text.
+    # Arrow drops rows in which every value is null, so start each row with an empty string.
     start = pa.array([""] * len(cells), pa.string())
     joined = pc.binary_join_element_wise(start, *columns, "\x1f", null_handling="skip")
     texts: list[str] = joined.to_pylist()

@@ -1,4 +1,4 @@
-"""Says in words that columns lie outside the expected range, and how to go on; imports nothing that reads rows."""
+"""Reports out-of-range columns. Separate from `ranges` so that it can be imported without pyarrow."""
 
 import shlex
 from collections.abc import Collection, Mapping
@@ -7,12 +7,12 @@ from node.base.ports import LearnerError
 
 
 def require_ranges(outside: Mapping[str, str], accepted: Collection[str]) -> None:
-    """Raise `LearnerError` for columns `outside` (in words, by name) that are not `accepted`."""
-    left = {name: words for name, words in outside.items() if name not in accepted}
-    if left:
-        columns = "; ".join(f"column {name}: {words}" for name, words in left.items())
-        options = " ".join(f"--accept-range {shlex.quote(name)}" for name in left)
+    """Raise `LearnerError` if a column in `outside`, which maps names to reasons, is not in `accepted`."""
+    rejected = {name: reason for name, reason in outside.items() if name not in accepted}
+    if rejected:
+        columns = "; ".join(f"column {name}: {reason}" for name, reason in rejected.items())
+        options = " ".join(f"--accept-range {shlex.quote(name)}" for name in rejected)
         raise LearnerError(
-            f"{columns[0].upper()}{columns[1:]}. Is it another unit, or a point between thousands? Then mend the file, "
-            f"as with lepton data convert. If it is right, add {options}"
+            f"{columns[0].upper()}{columns[1:]}. Check the unit and the thousands separator, and fix the file with "
+            f"lepton data convert. If the values are correct, add {options}"
         )

@@ -1,6 +1,6 @@
-"""Finds numeric columns that lie far from where a job or a model expects them, as another unit puts them.
+"""Detects numeric columns that are far from the expected range, usually because of a unit mismatch.
 
-A single odd value is a matter for scaling; here it is whole columns, of which a model would learn or predict nonsense.
+The checks apply to whole columns. Individual outliers are clipped during preprocessing.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,78 +11,81 @@ from typing import Final
 import numpy as np
 
 from node.base.types import OrgId
-from node.learning.data.table import Floats, Rows, as_written, transformed
+from node.learning.data.table import Floats, Rows, transformed, untransformed
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Numeric, Recipe
 from node.learning.spec.statistics import SPREAD_MIN, Moments, read_blob
 
 ROWS_MIN: Final = 10
-"""Fewer rows may well be alike, and far from the usual."""
+"""Smaller samples can be far from the training distribution by chance."""
 SHIFT_MAX: Final = 3.0
-"""How many times the usual spread most values may lie away from the usual mean. Members of the shipped scenarios lie
-at most 1.4 away from each other."""
+"""Largest accepted shift of the mean, in standard deviations. In the built-in scenarios it is at most 1.4."""
 RATIO_MAX: Final = 16.0
-"""Beyond it the spread is another one; the shipped scenarios' members differ by 2 at most."""
+"""Largest accepted ratio between standard deviations. In the built-in scenarios it is at most 2."""
 NOTES_MAX: Final = 10
-"""A member that tells nonsense of hundreds of columns must not fill everybody's screen with it."""
+"""Keeps a member with bad statistics for hundreds of columns from flooding everyone's output."""
 
 
 def outside_recipe(recipe: Recipe, rows: Rows) -> dict[str, str]:
-    """By column, in words: most values are outside the range that the recipe states."""
-    found = {}
+    """Return a reason for each column in which most values are outside the recipe's `range`."""
+    reasons = {}
     for column in recipe.numeric:
-        own = rows.numeric.get(column.name, rows.labels)
-        if column.range is not None and own is not None:
-            values = _present(own)
-            least, most = transformed(column, np.array(column.range))
-            if 2 * np.count_nonzero((values < least) | (values > most)) > len(values):
-                found[column.name] = _words(
-                    column, values, _span(*(f"{end:.15g}" for end in column.range)), "the job expects"
+        raw = rows.numeric.get(column.name, rows.labels)
+        if column.range is not None and raw is not None:
+            values = _present(raw)
+            low, high = transformed(column, np.array(column.range))
+            if 2 * np.count_nonzero((values < low) | (values > high)) > len(values):
+                reasons[column.name] = _describe(
+                    column, values, _format_range(*(f"{end:.15g}" for end in column.range)), "the job expects"
                 )
-    return found
+    return reasons
 
 
-def outside_model(plan: Preprocessing, rows: Rows) -> dict[str, str]:
-    """As `outside_recipe`, and also columns that are far from what the model was trained on."""
-    found = outside_recipe(plan.recipe, rows)
-    for column in plan.recipe.columns:
-        if isinstance(column, Numeric) and column.name not in found:
-            values, usual = _present(rows.numeric[column.name]), plan.numeric[column.name]
+def outside_model(preprocessing: Preprocessing, rows: Rows) -> dict[str, str]:
+    """Like `outside_recipe`, but also report columns that are far from the model's training distribution."""
+    reasons = outside_recipe(preprocessing.recipe, rows)
+    for column in preprocessing.recipe.columns:
+        if isinstance(column, Numeric) and column.name not in reasons:
+            values, usual = _present(rows.numeric[column.name]), preprocessing.numeric[column.name]
             if len(values) >= ROWS_MIN and differs(
                 float(np.median(values)), float(np.std(values)), usual.mean, usual.scale
             ):
                 ends = usual.mean - 2 * usual.scale, usual.mean + 2 * usual.scale
-                known = _span(*(_short(column, end) for end in ends))
-                found[column.name] = _words(column, values, known, "the model was trained on about")
-    return found
+                known = _format_range(*(_format_value(column, end) for end in ends))
+                reasons[column.name] = _describe(column, values, known, "the model was trained on about")
+    return reasons
 
 
 def unlike_others(recipe: Recipe, blobs: Mapping[OrgId, bytes]) -> list[str]:
-    """Whose columns lie far from most other members', from what they told each other before training."""
-    told = {}
+    """Return warnings about columns in which a member's statistics differ from those of most other members."""
+    reported = {}
     for org, blob in sorted(blobs.items()):
-        # Whose statistics cannot be read is told elsewhere.
+        # `combine` reports invalid statistics.
         with suppress(ValueError):
-            told[org] = read_blob(recipe, blob).numeric
+            reported[org] = read_blob(recipe, blob).numeric
     notes = []
     for column in recipe.numeric:
-        # A spread of 0 says that a member withholds where its values lie.
-        here = {org: numeric[column.name] for org, numeric in told.items() if column.name in numeric}
-        notes += _far_apart(column, {org: own for org, own in here.items() if own.spread})
+        # A spread of 0 means that the member withheld its moments.
+        by_member = {org: numeric[column.name] for org, numeric in reported.items() if column.name in numeric}
+        notes += _outlier_warning(column, {org: moments for org, moments in by_member.items() if moments.spread})
     if len(notes) > NOTES_MAX:
-        notes[NOTES_MAX:] = [f"{len(notes) - NOTES_MAX} more columns lie as far apart"]
+        notes[NOTES_MAX:] = [f"other columns that differ between members: {len(notes) - NOTES_MAX}"]
     return notes
 
 
-def _far_apart(column: Numeric, here: Mapping[OrgId, Moments]) -> list[str]:
-    """One note, or none, on a column of which the members' values lie `here`."""
-    odd = [org for org in here if _differs_from_most(here[org], [here[other] for other in here if other != org])]
-    if not odd:
+def _outlier_warning(column: Numeric, by_member: Mapping[OrgId, Moments]) -> list[str]:
+    """Return a list with one warning if some members are outliers in this column, otherwise an empty list."""
+    outliers = [
+        org
+        for org in by_member
+        if _differs_from_most(by_member[org], [by_member[other] for other in by_member if other != org])
+    ]
+    if not outliers:
         return []
-    lie = [f"about {_short(column, here[org].mean)} at {org}" for org in odd]
-    if rest := [own.mean for org, own in here.items() if org not in odd]:
-        lie.append(f"about {_short(column, median(rest))} at the others")
-    return [f"column {column.name}: the values lie {', '.join(lie)}; is one of them in another unit?"]
+    descriptions = [f"about {_format_value(column, by_member[org].mean)} at {org}" for org in outliers]
+    if rest := [moments.mean for org, moments in by_member.items() if org not in outliers]:
+        descriptions.append(f"about {_format_value(column, median(rest))} at the others")
+    return [f"column {column.name}: the mean is {', '.join(descriptions)}; check that all members use the same unit"]
 
 
 def _differs_from_most(own: Moments, others: Sequence[Moments]) -> bool:
@@ -90,29 +93,29 @@ def _differs_from_most(own: Moments, others: Sequence[Moments]) -> bool:
 
 
 def differs(mean: float, spread: float, usual_mean: float, usual_spread: float) -> bool:
-    """Whether values lie so far from the usual ones, or so much closer together, that they are of another unit."""
-    least, most = sorted((spread, usual_spread))
-    shift = abs(mean - usual_mean) / max(most, SPREAD_MIN)
-    # Values that are all the same are a choice of rows, as patients of one age, and say nothing of a unit by that.
-    return shift > SHIFT_MAX or (shift > 1 and 0 < least < most / RATIO_MAX)
+    """Whether the shift or the ratio of spreads suggests a different unit."""
+    low, high = sorted((spread, usual_spread))
+    shift = abs(mean - usual_mean) / max(high, SPREAD_MIN)
+    # Zero spread alone suggests a filtered sample, such as patients of one age, rather than another unit.
+    return shift > SHIFT_MAX or (shift > 1 and 0 < low < high / RATIO_MAX)
 
 
 def _present(values: Floats) -> Floats:
     return values[~np.isnan(values)]
 
 
-def _words(column: Numeric, values: Floats, expected: str, who: str) -> str:
-    most = _span(*(_short(column, end) for end in np.quantile(values, (0.1, 0.9)).tolist()))
-    return f"most values are {most}, and {who} {expected}" + (f" {column.unit}" if column.unit else "")
+def _describe(column: Numeric, values: Floats, expected: str, expectation: str) -> str:
+    typical = _format_range(*(_format_value(column, end) for end in np.quantile(values, (0.1, 0.9)).tolist()))
+    return f"most values are {typical}, but {expectation} {expected}" + (f" {column.unit}" if column.unit else "")
 
 
-def _span(least: str, most: str) -> str:
-    return least if least == most else f"{least} to {most}"
+def _format_range(low: str, high: str) -> str:
+    return low if low == high else f"{low} to {high}"
 
 
-def _short(column: Numeric, value: float) -> str:
-    """A value as the file has it, with two digits that count, as 7400 and not 7.4e+03."""
-    # Members and model files may state any mean, also of logarithms.
+def _format_value(column: Numeric, value: float) -> str:
+    """Format a value in the file's units, with two significant digits and no exponent: 7400 rather than 7.4e+03."""
+    # The mean is untrusted, so inverting a log transform may overflow.
     with np.errstate(over="ignore"):
-        written = as_written(column, np.array([value]))[0]
-    return f"{float(f'{written:.2g}'):.15g}"
+        original = untransformed(column, np.array([value]))[0]
+    return f"{float(f'{original:.2g}'):.15g}"

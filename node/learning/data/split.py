@@ -1,6 +1,6 @@
-"""Cuts a scenario's rows into parts: held-out rows for the figures, and more members than there are files.
+"""Stratified splits of a table, for test sets and for partitioning a scenario's data among members.
 
-For scripts: imports pyarrow but not torch. Which row goes where follows from a seed by hashing, nothing else.
+Splits depend only on a hash of the seed, label and row number. This module imports pyarrow but not torch.
 """
 
 import hashlib
@@ -14,13 +14,13 @@ from node.tables import open_writer
 
 
 def split(table: pa.Table, label: str, fraction: float = 1 / 4, seed: int = 0) -> tuple[pa.Table, pa.Table]:
-    """(training rows, held-out rows), each in the table's order; the fraction is held within every label's rows."""
+    """Return (training rows, held-out rows), stratified by label and in their original order."""
     kept, held = split_rows(_labels(table, label), fraction, seed)
     return table.take(pa.array(kept, pa.int64())), table.take(pa.array(held, pa.int64()))
 
 
 def split_rows(labels: Sequence[object], fraction: float = 1 / 4, seed: int = 0) -> tuple[list[int], list[int]]:
-    """The numbers of the training rows and of the held-out rows, counted from 0, by each row's label."""
+    """Return the indices of the training rows and the held-out rows, stratified by label."""
     held: set[int] = set()
     for rows in _strata(labels, seed):
         held.update(rows[: int(len(rows) * fraction + 0.5)])
@@ -28,18 +28,18 @@ def split_rows(labels: Sequence[object], fraction: float = 1 / 4, seed: int = 0)
 
 
 def deal(table: pa.Table, label: str, parts: int, seed: int = 0) -> list[pa.Table]:
-    """`parts` tables of nearly equal size and share of each label, in the table's order."""
-    hands: list[list[int]] = [[] for _ in range(parts)]
-    place = 0
+    """Partition a table into `parts` stratified tables of nearly equal size, keeping the row order."""
+    partitions: list[list[int]] = [[] for _ in range(parts)]
+    position = 0
     for rows in _strata(_labels(table, label), seed):
         for row in rows:
-            hands[place % parts].append(row)
-            place += 1
-    return [table.take(pa.array(sorted(hand), pa.int64())) for hand in hands]
+            partitions[position % parts].append(row)
+            position += 1
+    return [table.take(pa.array(sorted(partition), pa.int64())) for partition in partitions]
 
 
 def write_table(table: pa.Table, path: Path) -> None:
-    """Write what `table.read_table` read, in the form that the suffix of `path` says."""
+    """Write a table from `read_table` in the format that the suffix of `path` indicates."""
     with open_writer(path, escape=False) as writer:
         for batch in table.combine_chunks().to_batches() or [pa.RecordBatch.from_pylist([], schema=table.schema)]:
             writer.write(batch)
@@ -47,13 +47,13 @@ def write_table(table: pa.Table, path: Path) -> None:
 
 def _labels(table: pa.Table, label: str) -> Sequence[object]:
     if label not in table.column_names:
-        raise LearnerError(f"The rows lack the label column {label}.")
+        raise LearnerError(f"The table has no label column {label}.")
     labels: list[object] = table[label].to_pylist()
     return labels
 
 
 def _strata(labels: Sequence[object], seed: int) -> Sequence[list[int]]:
-    """The row numbers of each label value, each stratum in the seed's order."""
+    """Group row indices by label, and shuffle each group by the seed."""
     strata: dict[str, list[int]] = {}
     for row, value in enumerate(labels):
         strata.setdefault(str(value), []).append(row)

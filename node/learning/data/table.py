@@ -1,8 +1,7 @@
-"""Checks a member's rows against the recipe, and says what is a gap, what is refused, and in which words.
+"""Reads a table and validates it against the recipe.
 
-Reading files is left to `node.tables`, scaling to `features`. Errors name the column and the row (the first one under
-the names is row 1) but no single person's value: errors travel to logs. Runs in the learner's child and in commands,
-never in the daemon.
+Errors give the column and row number (the first row after the header is 1). They never include an individual's value,
+because they end up in logs. This module runs in the worker and in commands, never in the daemon.
 """
 
 import contextlib
@@ -21,12 +20,12 @@ from node.learning.spec.recipe import VALUE_MAX, Categorical, Numeric, Recipe
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES
 from node.tables import TableError, cause_of, file_source, open_rows, parse_read_as, plain, typed, with_categories
 
-_WHOLE_MAX: Final = float(1 << 53)
-"""Above it floats are no longer every whole number."""
+_EXACT_INTEGER_MAX: Final = float(1 << 53)
+"""Above this, float64 cannot represent every integer."""
 MISSING: Final = -1
 UNKNOWN: Final = -2
 SHOWN_ROWS_MIN: Final = 5
-"""A text of fewer rows may tell of a single person: it is not shown where categories do not fit."""
+"""Errors quote an unknown category only if it has this many rows. A rarer value could identify a person."""
 
 Floats = np.ndarray[tuple[int], np.dtype[np.float64]]
 Codes = np.ndarray[tuple[int], np.dtype[np.int32]]
@@ -34,55 +33,55 @@ Codes = np.ndarray[tuple[int], np.dtype[np.int32]]
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """A member's rows as the recipe understands them."""
+    """A member's rows, parsed according to the recipe."""
 
     count: int
     numeric: Mapping[str, Floats]
-    """Per numeric column, transformed but not scaled; NaN is a gap."""
+    """Values of each numeric column, transformed but not standardized. NaN means missing."""
     codes: Mapping[str, Codes]
-    """Per categorical or boolean column the index of the category; `MISSING` or `UNKNOWN`."""
+    """Category indices of each categorical or boolean column, or `MISSING` or `UNKNOWN`."""
     labels: Floats | None
-    """0.0 and 1.0, or the index of the class, or the number."""
+    """0 or 1, a class index, or a regression target."""
     notes: tuple[str, ...]
-    """What the owner of the rows should hear: unknown categories, empty columns."""
+    """Warnings for the data's owner, such as unknown categories and empty columns."""
     reading: tuple[str, ...] = ()
-    """How the file was read; for the owner, too."""
+    """Notes for the data's owner on how the file was parsed."""
     weights: Floats | None = None
-    """How much each row counts, where the recipe has a column for it."""
+    """Sample weights, if the recipe has a weight column."""
     examples: np.ndarray[Any, Any] | None = None
-    """What a program read, an entry for each row, in place of columns."""
+    """The inputs from a program's `load_data`, which replace the columns."""
 
-    def part(self, chosen: slice | Sequence[int]) -> "Rows":
-        """Some of the rows, without the notes."""
-        places = np.arange(self.count)[chosen]
+    def part(self, selection: slice | Sequence[int]) -> "Rows":
+        """Return a subset of the rows, without the notes."""
+        indices = np.arange(self.count)[selection]
         return Rows(
-            len(places),
-            {name: values[chosen] for name, values in self.numeric.items()},
-            {name: codes[chosen] for name, codes in self.codes.items()},
-            None if self.labels is None else self.labels[chosen],
+            len(indices),
+            {name: values[selection] for name, values in self.numeric.items()},
+            {name: codes[selection] for name, codes in self.codes.items()},
+            None if self.labels is None else self.labels[selection],
             (),
-            weights=None if self.weights is None else self.weights[chosen],
-            examples=None if self.examples is None else self.examples[chosen],
+            weights=None if self.weights is None else self.weights[selection],
+            examples=None if self.examples is None else self.examples[selection],
         )
 
 
 @dataclass(frozen=True, slots=True)
 class _Column:
-    """The cells of one column, and the number of each one's row in the file."""
+    """A column's cells, with their row numbers in the file."""
 
     name: str
     cells: pa.Array
     rows: np.ndarray[tuple[int], np.dtype[np.int64]]
 
-    def refuse_where(self, wrong: Any, reason: str) -> None:
-        """Raise `LearnerError` for the first row that is wrong, if there is one."""
-        found = np.asarray(wrong)
-        if found.any():
-            raise LearnerError(f"Column {self.name}, row {self.rows[np.argmax(found)]}: {reason}.")
+    def reject_where(self, invalid: Any, reason: str) -> None:
+        """Raise `LearnerError` for the first row in which `invalid` is true, if any."""
+        mask = np.asarray(invalid)
+        if mask.any():
+            raise LearnerError(f"Column {self.name}, row {self.rows[np.argmax(mask)]}: {reason}.")
 
 
 def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> Rows:
-    """The rows of `path` in order, with the label if `labelled`. Raises `LearnerError`."""
+    """Read the rows in file order, with labels if `labelled`. Raises `LearnerError`."""
     wanted = [column.name for column in recipe.columns]
     if labelled:
         wanted += [recipe.label_name, *filter(None, [recipe.weight])]
@@ -96,45 +95,47 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
     table, rows, reading = _read(path, read_as, columns=wanted, texts=categorical, only=True)
     absent = [name for name in wanted if name not in table.column_names]
     if absent:
-        raise LearnerError(f"{path.name} lacks the column {_listed(absent)} that the recipe declares.")
+        noun = "column" if len(absent) == 1 else "columns"
+        raise LearnerError(f"{path.name} is missing the {noun} {_format_names(absent)}, which the recipe requires.")
     if not table.num_rows:
         raise LearnerError(f"{path.name} has no rows.")
     numeric: dict[str, Floats] = {}
     codes: dict[str, Codes] = {}
     notes: list[str] = []
     for declared in recipe.columns:
-        column = _Column(declared.name, _gaps_as_null(table[declared.name]), rows)
+        column = _Column(declared.name, _normalize_cells(table[declared.name]), rows)
         if isinstance(declared, Numeric):
             numeric[declared.name] = _numbers(declared, column)
             empty = bool(np.isnan(numeric[declared.name]).all())
         else:
-            found = _categories(declared, column) if isinstance(declared, Categorical) else _truths(column)
-            codes[declared.name] = found
-            empty = bool((found == MISSING).all())
-            unknown = int((found == UNKNOWN).sum())
+            column_codes = _categories(declared, column) if isinstance(declared, Categorical) else _booleans(column)
+            codes[declared.name] = column_codes
+            empty = bool((column_codes == MISSING).all())
+            unknown = int((column_codes == UNKNOWN).sum())
             if unknown:
-                notes.append(f"column {declared.name}: {unknown} rows of categories that the recipe does not name")
+                affected = "1 row has" if unknown == 1 else f"{unknown} rows have"
+                notes.append(f"column {declared.name}: {affected} a category that is not in the recipe")
         if empty:
             notes.append(f"column {declared.name}: no values")
     labels = weights = None
     if labelled:
-        labels = _labels(recipe, _Column(recipe.label_name, _gaps_as_null(table[recipe.label_name]), rows))
+        labels = _labels(recipe, _Column(recipe.label_name, _normalize_cells(table[recipe.label_name]), rows))
         if recipe.weight is not None:
-            weights = _weights(_Column(recipe.weight, _gaps_as_null(table[recipe.weight]), rows))
+            weights = _weights(_Column(recipe.weight, _normalize_cells(table[recipe.weight]), rows))
     return Rows(table.num_rows, numeric, codes, labels, tuple(notes), tuple(reading), weights)
 
 
 def read_table(path: Path) -> pa.Table:
-    """All columns of a file, as text where the file has text. Raises `LearnerError`."""
+    """Read all columns of a file without converting text cells. Raises `LearnerError`."""
     return _read(path)[0]
 
 
 def _read(
-    path: Path, read_as: Sequence[str] = (), **choice: Any
+    path: Path, read_as: Sequence[str] = (), **options: Any
 ) -> tuple[pa.Table, np.ndarray[tuple[int], np.dtype[np.int64]], list[str]]:
-    """The table, its rows' numbers, and what its owner should hear; `choice` as `open_rows` takes it."""
+    """Return the table, its row numbers and parsing notes. `options` are passed to `open_rows`."""
     try:
-        rows = open_rows(file_source(path), read_as=parse_read_as(read_as), **choice)
+        rows = open_rows(file_source(path), read_as=parse_read_as(read_as), **options)
         batches = list(rows.batches)
     except TableError as error:
         raise LearnerError(f"{error}.") from error
@@ -144,8 +145,8 @@ def _read(
     return table, np.concatenate([batch.rows for batch in batches]), list(rows.notes)
 
 
-def _gaps_as_null(column: pa.ChunkedArray) -> pa.Array:
-    """One array; a dictionary spelled out; an empty text and NaN a gap; 1.00 a number like 1.0."""
+def _normalize_cells(column: pa.ChunkedArray) -> pa.Array:
+    """Combine chunks, decode dictionaries, and convert NaN and empty strings to null and decimals to floats."""
     cells = plain(column.combine_chunks())
     if pa.types.is_decimal(cells.type) and cells.type.scale:
         return cells.cast(pa.float64())
@@ -153,59 +154,61 @@ def _gaps_as_null(column: pa.ChunkedArray) -> pa.Array:
 
 
 def _weights(column: _Column) -> Floats:
-    values = _floats(column, (), "a row's weight must be one")
-    column.refuse_where(~(values > 0), "a row's weight must be greater than 0; leave out rows that count nothing")
+    values = _floats(column, (), "sample weights must be numeric")
+    column.reject_where(~(values > 0), "the sample weight must be greater than 0; remove rows that should not count")
     return values
 
 
 def _numbers(declared: Numeric, column: _Column) -> Floats:
-    gaps = [text for text in declared.missing if isinstance(text, str)]
-    values = _floats(column, gaps, "where it stands for a gap, the job's recipe must name it in `missing`")
-    for gap in declared.missing:
-        # Also of "999", which is the number 999 in a Parquet file, and 999.0 where pandas wrote it beside gaps.
+    markers = [text for text in declared.missing if isinstance(text, str)]
+    values = _floats(column, markers, "if it marks a missing value, add it to the column's `missing` list")
+    for marker in declared.missing:
+        # The marker "999" must also match 999 in Parquet, and the 999.0 that pandas writes in columns with NaN.
         with contextlib.suppress(ValueError), np.errstate(over="ignore"):
-            number = float(gap)
-            # A Parquet file may hold it in single precision, where -99.9 is a bit less.
+            number = float(marker)
+            # Parquet may store the marker as float32, which rounds values such as -99.9.
             values[(values == number) | (values == float(np.float32(number)))] = np.nan
-    column.refuse_where(np.abs(values) > VALUE_MAX, f"a number beyond {VALUE_MAX:g} cannot be used")
+    column.reject_where(np.abs(values) > VALUE_MAX, f"the magnitude exceeds {VALUE_MAX:g}")
     return transformed(declared, values)
 
 
 def transformed(declared: Numeric, values: Floats) -> Floats:
-    """Values of a column as they are scaled."""
+    """Apply the column's transform."""
     return np.sign(values) * np.log1p(np.abs(values)) if declared.transform == "signed_log" else values
 
 
-def _floats(column: _Column, gaps: Sequence[str], advice: str) -> Floats:
-    """Numbers with NaN for gaps; `advice` on what is none."""
+def _floats(column: _Column, markers: Sequence[str], hint: str) -> Floats:
+    """Parse cells as floats, with NaN for missing values. `hint` is added to the error for a non-numeric cell."""
     cells = column.cells
-    if _is_text(cells) and gaps:
-        cells = pc.if_else(pc.is_in(cells, pa.array(gaps)), pa.scalar(None, pa.string()), cells)
+    if _is_text(cells) and markers:
+        cells = pc.if_else(pc.is_in(cells, pa.array(markers)), pa.scalar(None, pa.string()), cells)
     elif pa.types.is_boolean(cells.type):
         cells = cells.cast(pa.uint8())
-    values, wrong = typed("number", cells)
-    first = pc.index(wrong, True).as_py()
+    values, invalid = typed("number", cells)
+    first = pc.index(invalid, True).as_py()
     cause = cause_of(cells[first].as_py()) if first >= 0 and _is_text(cells) else None
-    column.refuse_where(wrong, f"not a finite number, but numbers are declared; {cause or advice}")
+    column.reject_where(invalid, f"not a finite number; {cause or hint}")
     return _to_numpy(values, np.nan)
 
 
-def as_written(declared: Numeric, values: Floats) -> Floats:
-    """The inverse of `transformed`: values as the column has them."""
+def untransformed(declared: Numeric, values: Floats) -> Floats:
+    """Undo the column's transform."""
     return np.sign(values) * np.expm1(np.abs(values)) if declared.transform == "signed_log" else values
 
 
 def _categories(declared: Categorical, column: _Column) -> Codes:
     cells = column.cells
     if pa.types.is_floating(cells.type):
-        whole = pc.and_(pc.equal(cells, pc.floor(cells)), pc.less_equal(pc.abs(cells), _WHOLE_MAX))
-        column.refuse_where(pc.invert(whole).fill_null(False), "a fraction, or too large a number, for a category")
+        whole = pc.and_(pc.equal(cells, pc.floor(cells)), pc.less_equal(pc.abs(cells), _EXACT_INTEGER_MAX))
+        column.reject_where(pc.invert(whole).fill_null(False), "a numeric category must be an integer of at most 2^53")
         cells = cells.cast(pa.int64())
     if not _is_text(cells):
         if not (pa.types.is_integer(cells.type) or pa.types.is_decimal(cells.type) or pa.types.is_boolean(cells.type)):
-            raise LearnerError(f"Column {column.name} is of the type {cells.type} where categories are declared.")
+            raise LearnerError(
+                f"Column {column.name} has type {cells.type}, but the recipe declares it as categorical."
+            )
         cells = cells.cast(pa.string())
-    # Beside gaps pandas writes the category 12 as 12.0, which may be a category's own name as well.
+    # pandas writes 12 as 12.0 in columns with NaN. Strip the ".0" unless "12.0" is itself declared.
     known = [*declared.categories, *declared.missing]
     cells = with_categories(cells, known)
     whole = pc.replace_substring_regex(cells, r"^(-?[0-9]+)\.0+$", r"\1")
@@ -215,59 +218,59 @@ def _categories(declared: Categorical, column: _Column) -> Codes:
     codes = _to_numpy(pc.index_in(cells, pa.array(declared.categories)).cast(pa.float64()), UNKNOWN)
     codes[cells.is_null().to_numpy(zero_copy_only=False)] = MISSING
     if declared.unknown == "refuse":
-        column.refuse_where(codes == UNKNOWN, "a category that the recipe does not name")
+        column.reject_where(codes == UNKNOWN, "the category is not in the recipe")
     _require_known(declared, cells, codes)
     return codes.astype(np.int32)
 
 
 def _require_known(declared: Categorical, cells: pa.Array, codes: Floats) -> None:
-    """A column of which most is unknown is spelled in another way, and a model would learn nothing from it."""
+    """Reject a column of mostly unknown categories, which usually means that they are spelled differently."""
     unknown = codes == UNKNOWN
     if unknown.sum() < SHOWN_ROWS_MIN or 2 * unknown.sum() <= (codes != MISSING).sum():
         return
     counts = Counter(cells.filter(pa.array(unknown)).to_pylist())
     common = [repr(text) for text, rows in counts.most_common(3) if rows >= SHOWN_ROWS_MIN]
     raise LearnerError(
-        f"Column {declared.name}: most rows are of categories that the recipe does not name"
-        + (f", as {', '.join(common)}" if common else "")
-        + f". It names {', '.join(map(repr, declared.categories[:3]))}"
+        f"Column {declared.name}: most rows have categories that are not in the recipe"
+        + (f", such as {', '.join(common)}" if common else "")
+        + f". Expected {', '.join(map(repr, declared.categories[:3]))}"
         + (f" and {len(declared.categories) - 3} more" if len(declared.categories) > 3 else "")
-        + ": map them with lepton data convert."
+        + ". Map them with lepton data convert."
     )
 
 
-def _truths(column: _Column) -> Codes:
-    values, wrong = typed("boolean", column.cells)
-    column.refuse_where(wrong, "neither true nor false")
+def _booleans(column: _Column) -> Codes:
+    values, invalid = typed("boolean", column.cells)
+    column.reject_where(invalid, "expected true or false")
     true, false = (BOOLEAN_CATEGORIES.index(name) for name in ("true", "false"))
     return _to_numpy(pc.if_else(values, true, false).cast(pa.float64()), MISSING).astype(np.int32)
 
 
 def _labels(recipe: Recipe, column: _Column) -> Floats:
-    """Every row needs one: what is learnt from it is nothing else."""
+    """Parse the label column. Every row must have a valid label."""
     match recipe.label:
         case Numeric():
             values = _numbers(recipe.label, column)
-            column.refuse_where(np.isnan(values), "the label is missing: leave such rows out")
+            column.reject_where(np.isnan(values), "the label is missing; remove unlabelled rows")
         case Categorical():
             values = _categories(recipe.label, column).astype(np.float64)
-            column.refuse_where(values == MISSING, "the label is missing: leave such rows out")
-            column.refuse_where(values == UNKNOWN, f"the label is none of {_listed(recipe.classes)}")
+            column.reject_where(values == MISSING, "the label is missing; remove unlabelled rows")
+            column.reject_where(values == UNKNOWN, f"the label must be one of {_format_names(recipe.classes)}")
         case str():
-            values = _floats(column, [], "the label must be 0 or 1, or the recipe must name its classes")
-            column.refuse_where((values != 0) & (values != 1), "the label must be 0 or 1")
+            values = _floats(column, [], "the label must be 0 or 1, or the recipe must list its classes")
+            column.reject_where((values != 0) & (values != 1), "the label must be 0 or 1")
         case other:
             assert_never(other)
     return values
 
 
-def _to_numpy(cells: pa.Array, gap: float) -> Floats:
-    return np.array(cells.fill_null(gap).to_numpy(zero_copy_only=False), np.float64)
+def _to_numpy(cells: pa.Array, fill: float) -> Floats:
+    return np.array(cells.fill_null(fill).to_numpy(zero_copy_only=False), np.float64)
 
 
 def _is_text(cells: pa.Array) -> bool:
     return bool(pa.types.is_string(cells.type))
 
 
-def _listed(names: Sequence[str]) -> str:
+def _format_names(names: Sequence[str]) -> str:
     return ", ".join(names[:5]) + (f" and {len(names) - 5} more" if len(names) > 5 else "")

@@ -1,4 +1,4 @@
-"""Training on rows of one owner, or on rows put together: what a network's model is compared with."""
+"""Local-only and centralized baselines, for comparison with a federated model."""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -14,31 +14,36 @@ from node.learning.spec.preprocessing import Preprocessing, write_preprocessing
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import train
-from node.learning.training.start_model import begun, prepare_from
+from node.learning.training.start_model import prepare_from, with_start_file
 
 
-def train_alone(recipe: bytes, data: Sequence[Path], rounds: int) -> bytes:
-    """The model file of one model trained on all rows of `data`: as long and as carefully as the shared one.
+def train_alone(recipe_json: bytes, data: Sequence[Path], rounds: int) -> bytes:
+    """Train one model on all files in `data`, and return the model file. Raises `LearnerError`.
 
-    The same recipe, `rounds` training rounds of its local epochs, and these rows' own scaling. Nothing is withheld,
-    as nothing leaves; a column without values is left without effect. Raises `LearnerError`.
+    Uses the same recipe and number of rounds as the federated job, with scaling computed from these rows. Small groups
+    are not suppressed, because nothing is shared. Empty columns are ignored.
     """
-    declared, start = begun(parse_recipe(recipe))
-    rows = _put_together([read_rows(declared, path, labelled=True) for path in data])
-    blobs = {OrgId("alone"): statistics_of(declared, rows, withhold=False)}
-    plan, parameters = prepare_from(declared, combine(declared, blobs, withheld=False), start)
-    features, labels = features_of(plan, rows), labels_of(plan, rows)
-    *_, parameters = train_rounds(plan, parameters, features, labels, rounds, weights_of(declared, rows))
-    return write_model(write_preprocessing(plan), parameters)
+    recipe, start = with_start_file(parse_recipe(recipe_json))
+    rows = _concatenate([read_rows(recipe, path, labelled=True) for path in data])
+    blobs = {OrgId("alone"): statistics_of(recipe, rows, withhold=False)}
+    preprocessing, parameters = prepare_from(recipe, combine(recipe, blobs, withheld=False), start)
+    features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)
+    *_, parameters = train_rounds(preprocessing, parameters, features, labels, rounds, weights_of(recipe, rows))
+    return write_model(write_preprocessing(preprocessing), parameters)
 
 
 def train_rounds(
-    plan: Preprocessing, parameters: bytes, features: Matrix, labels: Floats, rounds: int, weights: Floats | None = None
+    preprocessing: Preprocessing,
+    parameters: bytes,
+    features: Matrix,
+    labels: Floats,
+    rounds: int,
+    weights: Floats | None = None,
 ) -> Iterator[bytes]:
-    """The parameters after each training round of one member that nobody else trains with. Raises `LearnerError`."""
+    """Train without aggregation, and yield the parameters after each round. Raises `LearnerError`."""
     for training_round in range(1, rounds + 1):
         parameters, _ = train(
-            plan,
+            preprocessing,
             parameters,
             features,
             labels,
@@ -50,14 +55,14 @@ def train_rounds(
         yield parameters
 
 
-def _put_together(read: Sequence[Rows]) -> Rows:
-    """All rows as one table's, in their order."""
+def _concatenate(tables: Sequence[Rows]) -> Rows:
+    """Concatenate tables in order."""
     return Rows(
-        sum(rows.count for rows in read),
-        {name: np.concatenate([rows.numeric[name] for rows in read]) for name in read[0].numeric},
-        {name: np.concatenate([rows.codes[name] for rows in read]) for name in read[0].codes},
-        np.concatenate([rows.labels for rows in read if rows.labels is not None]),
+        sum(rows.count for rows in tables),
+        {name: np.concatenate([rows.numeric[name] for rows in tables]) for name in tables[0].numeric},
+        {name: np.concatenate([rows.codes[name] for rows in tables]) for name in tables[0].codes},
+        np.concatenate([rows.labels for rows in tables if rows.labels is not None]),
         (),
-        weights=None if read[0].weights is None else np.concatenate([np.asarray(rows.weights) for rows in read]),
-        examples=None if read[0].examples is None else np.concatenate([np.asarray(rows.examples) for rows in read]),
+        weights=None if tables[0].weights is None else np.concatenate([np.asarray(rows.weights) for rows in tables]),
+        examples=None if tables[0].examples is None else np.concatenate([np.asarray(rows.examples) for rows in tables]),
     )

@@ -1,4 +1,4 @@
-"""Trains a job on some folds of one owner's rows, and judges the model on the fold that is left out."""
+"""K-fold cross-validation of a job on one member's data."""
 
 from pathlib import Path
 from typing import Any
@@ -15,30 +15,30 @@ from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.predict import evaluate_rows
 from node.learning.spec.recipe import Numeric, parse_recipe
 from node.learning.spec.statistics import combine
-from node.learning.training.start_model import begun, prepare_from
+from node.learning.training.start_model import prepare_from, with_start_file
 
 
-def evaluate_fold(recipe: bytes, data: Path, rounds: int, fold: int, folds: int) -> Evaluation:
-    """How good a model of `rounds` training rounds is on this fold, counted from 0. Raises `LearnerError`."""
-    declared, start = begun(parse_recipe(recipe))
-    rows = read_rows(declared, data, labelled=True)
+def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds: int) -> Evaluation:
+    """Train on all folds except `fold` (zero-based), and evaluate on that one. Raises `LearnerError`."""
+    recipe, start = with_start_file(parse_recipe(recipe_json))
+    rows = read_rows(recipe, data, labelled=True)
     assert rows.labels is not None, "labelled rows have labels"
-    of_row = _folds(rows.labels, folds, is_number=isinstance(declared.label, Numeric))
-    kept, held = (rows.part(np.flatnonzero(chosen).tolist()) for chosen in (of_row != fold, of_row == fold))
+    row_folds = _folds(rows.labels, folds, is_number=isinstance(recipe.label, Numeric))
+    kept, held = (rows.part(np.flatnonzero(mask).tolist()) for mask in (row_folds != fold, row_folds == fold))
     if not kept.count or not held.count:
-        raise LearnerError(f"{rows.count} rows are too few for {folds} folds.")
-    scaling = combine(declared, {OrgId("alone"): statistics_of(declared, kept)}, withheld=False)
-    plan, parameters = prepare_from(declared, scaling, start)
-    features, labels, weights = to_train_on(plan, kept)
-    *_, parameters = train_rounds(plan, parameters, features, labels, rounds, weights)
-    return evaluate_rows(plan, parameters, [held])
+        raise LearnerError(f"Too few rows ({rows.count}) for {folds} folds. Use fewer folds.")
+    scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, kept)}, withheld=False)
+    preprocessing, parameters = prepare_from(recipe, scaling, start)
+    features, labels, weights = to_train_on(preprocessing, kept)
+    *_, parameters = train_rounds(preprocessing, parameters, features, labels, rounds, weights)
+    return evaluate_rows(preprocessing, parameters, [held])
 
 
 def _folds(labels: Floats, folds: int, *, is_number: bool) -> np.ndarray[Any, np.dtype[np.int64]]:
-    """Each row's fold: by chance, but always the same; of classes, each fold gets an equal share of each."""
+    """Assign each row to a fold, using a fixed shuffle. Folds are stratified unless the label is numeric."""
     order = np.random.default_rng(0).permutation(len(labels))
     if not is_number:
         order = order[np.argsort(labels[order], kind="stable")]
-    found = np.empty(len(labels), np.int64)
-    found[order] = np.arange(len(labels)) % folds
-    return found
+    assignment = np.empty(len(labels), np.int64)
+    assignment[order] = np.arange(len(labels)) % folds
+    return assignment

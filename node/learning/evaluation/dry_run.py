@@ -1,6 +1,6 @@
-"""Tries a job on the rows of one member before anybody sees it: what it reaches there, and what would leave.
+"""Dry-runs a job on one member's data, to preview its metrics and what it would share.
 
-Reads, withholds and trains as the job itself does; the other members' part alone is missing.
+Loading, small-group suppression and training are the same as in a real job, but there is no aggregation.
 """
 
 import time
@@ -17,62 +17,65 @@ from node.base.types import OrgId
 from node.learning.data.examples import read_rows
 from node.learning.data.features import statistics_of, to_train_on
 from node.learning.data.split import split_rows
-from node.learning.data.summary import summarise
+from node.learning.data.summary import summarize
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import evaluate_rows
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.recipe import Numeric, Recipe, parse_recipe
 from node.learning.spec.statistics import Blob, Scaling, categories_of, combine, read_blob
-from node.learning.training.start_model import begun, prepare_from
+from node.learning.training.start_model import prepare_from, with_start_file
 
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """What a job came to on one member's rows."""
+    """The result of a dry run."""
 
     rows: int
-    """All of them, as the ledger would count them."""
+    """The row count that the ledger would record."""
     trained_on: int
     held_out: Evaluation
-    """On the rows that the trial did not train on."""
+    """Metrics on the rows that the dry run held out."""
     round_s: float
-    """How long a training round took, on average."""
+    """Mean duration of a round."""
     told: Blob
-    """The statistics that the participants would get, of all rows."""
+    """The statistics that the other participants would receive."""
     update_values: int
-    """How many an update has if every category has a feature."""
+    """Number of values in an update if every category gets a feature."""
     update_norm: float
-    """The greatest Euclidean norm of an update."""
+    """The largest L2 norm of any round's update."""
     notes: tuple[str, ...]
-    """What an approval would say of the rows."""
+    """The notes that approving the job would print."""
     outside: Mapping[str, str]
-    """Columns for which an approval would be refused, and why."""
+    """Out-of-range columns that would block approval, with the reasons."""
 
 
 TRIAL: Final = TypeAdapter(Trial)
-"""A trial of a program comes from another process, as JSON."""
+"""JSON codec for dry runs of programs, which run in a subprocess."""
 
 
-def try_job(recipe: bytes, data: Path, rounds: int, progress: Callable[[int], None] = lambda _round: None) -> Trial:
-    """Train on three quarters of the rows, and score the rest. `progress` hears of each training round that is done.
+def try_job(
+    recipe_json: bytes, data: Path, rounds: int, progress: Callable[[int], None] = lambda _round: None
+) -> Trial:
+    """Train on three quarters of the rows and evaluate on the rest.
 
-    Raises `LearnerError` where the job cannot be trained on these rows.
+    `progress` is called with the number of each completed round. Raises `LearnerError` if the job cannot train on this
+    data.
     """
-    # As in the learning process, so that the time is that of a job.
+    # Match the worker's thread count, so that the timing is representative.
     torch.set_num_threads(1)
-    declared, start = begun(parse_recipe(recipe))
-    summary, (blob,) = summarise(recipe, data)
-    rows = read_rows(declared, data, labelled=True)
+    recipe, start = with_start_file(parse_recipe(recipe_json))
+    summary, (blob,) = summarize(recipe_json, data)
+    rows = read_rows(recipe, data, labelled=True)
     assert rows.labels is not None, "labelled rows have labels"
-    # Of classes, a share of each is held out; numbers may all differ.
-    strata = [0] * rows.count if isinstance(declared.label, Numeric) else rows.labels.tolist()
-    kept, held = (rows.part(numbers) for numbers in split_rows(strata))
-    scaling = combine(declared, {OrgId("alone"): statistics_of(declared, kept)}, withheld=False)
-    plan, parameters = prepare_from(declared, scaling, start)
-    features, labels, weights = to_train_on(plan, kept)
+    # Stratify by class. Regression labels form a single stratum.
+    strata = [0] * rows.count if isinstance(recipe.label, Numeric) else rows.labels.tolist()
+    kept, held = (rows.part(indices) for indices in split_rows(strata))
+    scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, kept)}, withheld=False)
+    preprocessing, parameters = prepare_from(recipe, scaling, start)
+    features, labels, weights = to_train_on(preprocessing, kept)
     norm, started_s = 0.0, time.monotonic()
-    for number, trained in enumerate(train_rounds(plan, parameters, features, labels, rounds, weights), 1):
+    for number, trained in enumerate(train_rounds(preprocessing, parameters, features, labels, rounds, weights), 1):
         update = np.frombuffer(trained, "<f4") - np.frombuffer(parameters, "<f4")
         norm, parameters = max(norm, float(np.linalg.norm(update))), trained
         progress(number)
@@ -80,17 +83,17 @@ def try_job(recipe: bytes, data: Path, rounds: int, progress: Callable[[int], No
     return Trial(
         rows=summary["rows"],
         trained_on=len(labels),
-        held_out=evaluate_rows(plan, parameters, [held]),
+        held_out=evaluate_rows(preprocessing, parameters, [held]),
         round_s=round_s,
-        told=read_blob(declared, blob),
-        update_values=plan.length if declared.start else _values_at_most(declared, scaling),
+        told=read_blob(recipe, blob),
+        update_values=preprocessing.length if recipe.start else _max_parameter_count(recipe, scaling),
         update_norm=norm,
         notes=(*summary["reading"], *summary["notes"]),
         outside=summary["outside"],
     )
 
 
-def _values_at_most(declared: Recipe, scaling: Scaling) -> int:
-    """Others may have the categories that are too rare here."""
-    categories = {column.name: categories_of(column) for column in declared.columns if column.kind != "numeric"}
-    return prepare(declared, Scaling(scaling.numeric, categories)).length
+def _max_parameter_count(recipe: Recipe, scaling: Scaling) -> int:
+    """Count the parameters with all declared categories, since other members may have those that are rare here."""
+    categories = {column.name: categories_of(column) for column in recipe.columns if column.kind != "numeric"}
+    return prepare(recipe, Scaling(scaling.numeric, categories)).length

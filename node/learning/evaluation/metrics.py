@@ -1,4 +1,4 @@
-"""How good a model's answers are: area under the ROC curve and accuracy, or errors of numbers."""
+"""Classification and regression metrics."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -11,63 +11,66 @@ from node.base.ports import LearnerError
 __all__ = ["Evaluation", "evaluate", "evaluate_classes", "evaluate_numbers"]
 
 Floats = np.ndarray[Any, np.dtype[np.float64]]
-Truths = np.ndarray[Any, np.dtype[np.bool_]]
+Mask = np.ndarray[Any, np.dtype[np.bool_]]
 
 BINS = 10
-"""Of probability, for the calibration."""
+"""Number of probability bins for the calibration error."""
 PROBABILITY_MIN = 1e-7
-"""A model that is wrong and sure of it would else have an infinite loss."""
+"""Probabilities are clipped to this minimum to keep the log loss finite."""
 
 
 def evaluate(labels: Sequence[int] | Floats, probabilities: Sequence[float] | Floats) -> Evaluation:
-    """The figures for labels of 0 and 1 and as many finite probabilities. Raises `LearnerError` for anything else.
+    """Compute binary classification metrics. Raises `LearnerError` for invalid labels or probabilities.
 
-    The area by ranks, ties sharing their mean rank: (R - p(p + 1)/2) / (p n), R the sum of the positives' ranks
-    (Mann and Whitney 1947; Hanley and McNeil 1982).
+    ROC AUC uses the rank-sum formula (R - p(p + 1)/2) / (p n), where R is the sum of the positives' ranks and ties get
+    their mean rank (Mann and Whitney 1947; Hanley and McNeil 1982).
     """
-    truth = np.asarray(labels, np.float64)
+    targets = np.asarray(labels, np.float64)
     scores = np.asarray(probabilities, np.float64)
-    if truth.shape != scores.shape or truth.ndim != 1:
-        raise LearnerError(f"There are {truth.size} labels for {scores.size} probabilities.")
-    if not np.isin(truth, (0.0, 1.0)).all() or not np.isfinite(scores).all():
-        raise LearnerError("Labels must be 0 or 1 and probabilities finite.")
-    positives = int(truth.sum())
-    negatives = truth.size - positives
-    accuracy = float(np.mean((scores >= 0.5) == (truth == 1))) if truth.size else None
+    if targets.shape != scores.shape or targets.ndim != 1:
+        raise LearnerError(f"Expected one probability per label, got shapes {scores.shape} and {targets.shape}.")
+    if not np.isin(targets, (0.0, 1.0)).all() or not np.isfinite(scores).all():
+        raise LearnerError("Labels must be 0 or 1, and probabilities must be finite.")
+    positives = int(targets.sum())
+    negatives = targets.size - positives
+    accuracy = float(np.mean((scores >= 0.5) == (targets == 1))) if targets.size else None
     auc = None
     if positives and negatives:
-        _, places, counts = np.unique(scores, return_inverse=True, return_counts=True)
-        ranks = (np.cumsum(counts) - (counts - 1) / 2)[places]
-        rank_sum = float(ranks[truth == 1].sum())
+        _, inverse, counts = np.unique(scores, return_inverse=True, return_counts=True)
+        ranks = (np.cumsum(counts) - (counts - 1) / 2)[inverse]
+        rank_sum = float(ranks[targets == 1].sum())
         auc = (rank_sum - positives * (positives + 1) / 2) / (positives * negatives)
-    if not truth.size:
+    if not targets.size:
         return Evaluation(auc, accuracy, positives, negatives)
-    found = scores >= 0.5
+    predicted = scores >= 0.5
     return Evaluation(
         auc,
         accuracy,
         positives,
         negatives,
-        f1=_f1(truth == 1, found),
-        log_loss=_log_loss(np.where(truth == 1, scores, 1 - scores)),
-        calibration_error=_calibration_error(truth == 1, scores),
+        f1=_f1(targets == 1, predicted),
+        log_loss=_log_loss(np.where(targets == 1, scores, 1 - scores)),
+        calibration_error=_calibration_error(targets == 1, scores),
         fewest=min(count for count in (positives, negatives) if count),
     )
 
 
 def evaluate_classes(labels: Floats, probabilities: Floats) -> Evaluation:
-    """The figures for indexes of classes, and a row of probabilities for each, one for each class."""
-    areas = [
-        evaluate((labels == place).astype(np.float64), probabilities[:, place]).auc
-        for place in range(probabilities.shape[1])
+    """Compute multiclass metrics from class indices and probabilities of shape (rows, classes).
+
+    AUC (one-vs-rest) and F1 are macro averages.
+    """
+    class_aucs = [
+        evaluate((labels == index).astype(np.float64), probabilities[:, index]).auc
+        for index in range(probabilities.shape[1])
     ]
-    known = [area for area in areas if area is not None]
+    known = [auc for auc in class_aucs if auc is not None]
     if not len(labels):
         return Evaluation(None, None, 0, None)
-    likeliest = probabilities.argmax(1)
-    is_right = likeliest == labels
+    predicted = probabilities.argmax(1)
+    is_right = predicted == labels
     classes, counts = np.unique(labels, return_counts=True)
-    scores = [_f1(labels == place, likeliest == place) for place in classes]
+    scores = [_f1(labels == index, predicted == index) for index in classes]
     return Evaluation(
         float(np.mean(known)) if known else None,
         float(np.mean(is_right)),
@@ -80,27 +83,27 @@ def evaluate_classes(labels: Floats, probabilities: Floats) -> Evaluation:
     )
 
 
-def evaluate_numbers(labels: Floats, answers: Floats) -> Evaluation:
-    """The figures for numbers and what the model gave for them."""
+def evaluate_numbers(labels: Floats, predictions: Floats) -> Evaluation:
+    """Compute regression metrics: R² and mean absolute error."""
     if not len(labels):
         return Evaluation(None, None, 0, None)
-    spread = float(np.square(labels - labels.mean()).sum())
-    explained = 1 - float(np.square(labels - answers).sum()) / spread if spread else None
-    return Evaluation(None, None, len(labels), None, explained, float(np.abs(labels - answers).mean()))
+    total_squares = float(np.square(labels - labels.mean()).sum())
+    r_squared = 1 - float(np.square(labels - predictions).sum()) / total_squares if total_squares else None
+    return Evaluation(None, None, len(labels), None, r_squared, float(np.abs(labels - predictions).mean()))
 
 
-def _f1(truth: Truths, found: Truths) -> float | None:
-    """Undefined where nothing is true and nothing was found."""
-    both = int(truth.sum()) + int(found.sum())
-    return 2 * int((truth & found).sum()) / both if both else None
+def _f1(targets: Mask, predicted: Mask) -> float | None:
+    """Return the F1 score, or None if there are no actual or predicted positives."""
+    total = int(targets.sum()) + int(predicted.sum())
+    return 2 * int((targets & predicted).sum()) / total if total else None
 
 
-def _log_loss(of_the_truth: Floats) -> float:
-    return float(-np.log(np.clip(of_the_truth, PROBABILITY_MIN, 1)).mean())
+def _log_loss(true_class_probabilities: Floats) -> float:
+    return float(-np.log(np.clip(true_class_probabilities, PROBABILITY_MIN, 1)).mean())
 
 
-def _calibration_error(came_true: Truths, probabilities: Floats) -> float:
-    """Expected calibration error (Guo and others 2017, equation 3): |share - mean probability|, weighted by rows."""
+def _calibration_error(outcomes: Mask, probabilities: Floats) -> float:
+    """Expected calibration error (Guo et al. 2017, equation 3)."""
     bins = np.clip((probabilities * BINS).astype(np.int64), 0, BINS - 1)
-    gaps = np.bincount(bins, came_true - probabilities, BINS)
-    return float(np.abs(gaps).sum() / len(probabilities))
+    residuals = np.bincount(bins, outcomes - probabilities, BINS)
+    return float(np.abs(residuals).sum() / len(probabilities))

@@ -1,4 +1,4 @@
-"""What a model file answers for raw rows, and how good that is, anywhere the file and the rows are."""
+"""Applies a model file to raw rows, for prediction and evaluation."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from node.learning.data.examples import read_rows
 from node.learning.data.features import features_of
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
-from node.learning.data.table import Floats, Rows, as_written
+from node.learning.data.table import Floats, Rows, untransformed
 from node.learning.evaluation.metrics import Evaluation, evaluate, evaluate_classes, evaluate_numbers
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
@@ -21,9 +21,9 @@ from node.learning.spec.recipe import Numeric, Program
 from node.learning.training.model import Predictions, predictions
 from node.tables import TableError, file_source, open_rows, open_writer, parse_read_as, with_output_types
 
-PIECE_ROWS_MAX = 65_536
-PIECE_VALUES_MAX = 1 << 26
-"""float32 values of one layer, for the rows that are scored at a time: 256 MiB."""
+CHUNK_ROWS_MAX = 65_536
+CHUNK_VALUES_MAX = 1 << 26
+"""Limit on one layer's float32 activations for a chunk of rows (256 MiB)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +31,7 @@ class _OutputColumn:
     name: str
     meaning: str
     value: Callable[[Any], Any]
-    """Computes the cell from one answer of `predict`."""
+    """Computes the cell from one row's result of `predict`."""
 
 
 def _ignore(note: str) -> None:
@@ -46,38 +46,47 @@ def predict(
     accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
 ) -> list[Any]:
-    """One answer per row of `data`, in its order; the label column may be absent.
+    """Predict each row of a data file.
 
-    It is the probability of label 1; of a label of classes each one's probability, by name; else the number.
-    `note` hears how the file was read, of unknown categories and empty columns. Raises `LearnerError`, also for a
-    column that is far from what the model knows, unless it is `accepted`.
+    Args:
+        file: The contents of a model file.
+        data: The data file. It needs no label column.
+        note: Called with each note about parsing, unknown categories or empty columns.
+        accepted: Columns to use even if they are far from the training distribution.
+        read_as: Parsing options, as given to `--read-as`.
+
+    Returns:
+        For each row in order: the probability of label 1, a dict of probabilities by class, or a regression value.
+
+    Raises:
+        LearnerError: The model or the data is invalid, or a column that is not in `accepted` is out of range.
     """
-    plan, parameters = _open(file)
-    rows = read_rows(plan.recipe, data, labelled=False, read_as=read_as)
+    preprocessing, parameters = _open(file)
+    rows = read_rows(preprocessing.recipe, data, labelled=False, read_as=read_as)
     for line in (*rows.reading, *rows.notes):
         note(line)
-    require_ranges(outside_model(plan, rows), accepted)
-    found: list[Any] = _predictions(plan, parameters, rows).tolist()
-    classes = plan.recipe.classes
-    return [dict(zip(classes, answer, strict=True)) for answer in found] if classes else found
+    require_ranges(outside_model(preprocessing, rows), accepted)
+    outputs: list[Any] = _predictions(preprocessing, parameters, rows).tolist()
+    classes = preprocessing.recipe.classes
+    return [dict(zip(classes, output, strict=True)) for output in outputs] if classes else outputs
 
 
-def columns_of(found: Sequence[Any], file: bytes) -> dict[str, list[Any]]:
-    """What `predict` found as columns to stand beside the rows. `meanings_of` explains them."""
-    return {column.name: list(map(column.value, found)) for column in _output_columns(file)}
+def columns_of(outputs: Sequence[Any], file: bytes) -> dict[str, list[Any]]:
+    """Convert the result of `predict` to output columns, which `meanings_of` describes."""
+    return {column.name: list(map(column.value, outputs)) for column in _output_columns(file)}
 
 
 def meanings_of(file: bytes) -> dict[str, str]:
-    """What each column of `columns_of` means, by its name."""
+    """Return a description of each output column, by name."""
     return {column.name: column.meaning for column in _output_columns(file)}
 
 
 def write_beside(
     columns: Mapping[str, Sequence[Any]], data: Path, out: Path, read_as: Sequence[str]
 ) -> tuple[str, ...]:
-    """Write the rows of `data` to a new file with further columns, and return notes for the user.
+    """Write the rows of `data` to `out` with `columns` appended, and return notes for the user.
 
-    Raises `TableError`, `OSError`.
+    Raises `TableError` or `OSError`.
     """
     source = file_source(data)
     rows = open_rows(source, read_as=parse_read_as(read_as))
@@ -87,7 +96,7 @@ def write_beside(
         table = with_output_types(table, rows.types, out)
     for name, cells in columns.items():
         if name in rows.names:
-            raise TableError(f"{data} has a column {name} already, which the new one would hide: rename it")
+            raise TableError(f"{data} already has a column {name}, which conflicts with a prediction column: rename it")
         table = table.append_column(name, pyarrow.array(cells))
     with open_writer(out) as writer:
         for batch in table.to_batches():
@@ -96,30 +105,38 @@ def write_beside(
 
 
 def score(file: bytes, data: Path) -> tuple[list[int], list[float]]:
-    """(labels, probabilities) of a label of 0 and 1 for the rows in order. Raises `LearnerError`."""
-    plan, parameters = _open(file)
-    truth, found = _labelled(plan, parameters, read_rows(plan.recipe, data, labelled=True))
-    return [int(label) for label in truth], found.tolist()
+    """Return (labels, probabilities) in row order, for a model with a 0/1 label. Raises `LearnerError`."""
+    preprocessing, parameters = _open(file)
+    targets, outputs = _targets_and_predictions(
+        preprocessing, parameters, read_rows(preprocessing.recipe, data, labelled=True)
+    )
+    return [int(label) for label in targets], outputs.tolist()
 
 
 def judge(file: bytes, data: Sequence[Path]) -> Evaluation:
-    """How good the model's answers are for all labelled rows of these files. Raises `LearnerError`."""
-    plan, parameters = _open(file)
-    return evaluate_rows(plan, parameters, [read_rows(plan.recipe, path, labelled=True) for path in data])
+    """Evaluate a model file on the rows of these files. Raises `LearnerError`."""
+    preprocessing, parameters = _open(file)
+    return evaluate_rows(
+        preprocessing, parameters, [read_rows(preprocessing.recipe, path, labelled=True) for path in data]
+    )
 
 
-def evaluate_rows(plan: Preprocessing, parameters: bytes, tables: Sequence[Rows]) -> Evaluation:
-    """How good the answers are for all these labelled rows."""
-    parts = [_labelled(plan, parameters, rows) for rows in tables]
-    truth, found = (np.concatenate(every) for every in zip(*parts, strict=True))
-    if plan.recipe.classes:
-        return evaluate_classes(truth, found)
-    return evaluate_numbers(truth, found) if isinstance(plan.recipe.label, Numeric) else evaluate(truth, found)
+def evaluate_rows(preprocessing: Preprocessing, parameters: bytes, tables: Sequence[Rows]) -> Evaluation:
+    """Evaluate parameters on labelled rows, with the metrics that suit the label type."""
+    parts = [_targets_and_predictions(preprocessing, parameters, rows) for rows in tables]
+    targets, outputs = (np.concatenate(arrays) for arrays in zip(*parts, strict=True))
+    if preprocessing.recipe.classes:
+        return evaluate_classes(targets, outputs)
+    return (
+        evaluate_numbers(targets, outputs)
+        if isinstance(preprocessing.recipe.label, Numeric)
+        else evaluate(targets, outputs)
+    )
 
 
 def _open(file: bytes) -> tuple[Preprocessing, bytes]:
-    preparation, parameters = open_model(file)
-    return read_preprocessing(preparation), parameters
+    preprocessing_json, parameters = open_model(file)
+    return read_preprocessing(preprocessing_json), parameters
 
 
 def _output_columns(file: bytes) -> list[_OutputColumn]:
@@ -134,36 +151,36 @@ def _output_columns(file: bytes) -> list[_OutputColumn]:
     if not recipe.classes:
         return [
             _OutputColumn(f"{label}_probability", f"the probability that {label} is 1", float),
-            of_class("0", lambda answer: 1 - answer),
+            of_class("0", lambda output: 1 - output),
             of_class("1", float),
         ]
     return [
-        _OutputColumn(f"{label}_predicted", "the most likely class", lambda answer: max(answer, key=answer.get)),
+        _OutputColumn(f"{label}_predicted", "the most likely class", lambda output: max(output, key=output.get)),
         _OutputColumn(
             f"{label}_probability",
-            "the probability of the predicted class, whichever that is; to rank rows, use the column of one class",
-            lambda answer: max(answer.values()),
+            "the probability of the predicted class; to rank rows, use the column of a specific class",
+            lambda output: max(output.values()),
         ),
         *(of_class(name, itemgetter(name)) for name in recipe.classes),
     ]
 
 
-def _labelled(plan: Preprocessing, parameters: bytes, rows: Rows) -> tuple[Floats, Predictions]:
+def _targets_and_predictions(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> tuple[Floats, Predictions]:
     assert rows.labels is not None, "labelled rows have labels"
-    label = plan.recipe.label
-    truth = as_written(label, rows.labels) if isinstance(label, Numeric) else rows.labels
-    return truth, _predictions(plan, parameters, rows)
+    label = preprocessing.recipe.label
+    targets = untransformed(label, rows.labels) if isinstance(label, Numeric) else rows.labels
+    return targets, _predictions(preprocessing, parameters, rows)
 
 
-def _predictions(plan: Preprocessing, parameters: bytes, rows: Rows) -> Predictions:
-    """In pieces: a model file of some hundred kilobytes may ask for thousands of values for each row."""
-    widest = max(side for tensor in plan.layout for side in tensor.shape)
-    step = min(PIECE_ROWS_MAX, max(1, PIECE_VALUES_MAX // widest))
-    if isinstance(plan.recipe.model, Program):
-        # What lies between its layers is not known; a batch of the training fits into memory.
-        step = min(step, plan.recipe.training.batch_rows or step)
-    found = []
+def _predictions(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> Predictions:
+    """Predict in chunks to bound memory: even a small model can have thousands of activations per row."""
+    widest = max(size for tensor in preprocessing.layout for size in tensor.shape)
+    step = min(CHUNK_ROWS_MAX, max(1, CHUNK_VALUES_MAX // widest))
+    if isinstance(preprocessing.recipe.model, Program):
+        # A program's activation sizes are unknown, but a training batch is known to fit in memory.
+        step = min(step, preprocessing.recipe.training.batch_rows or step)
+    outputs = []
     for start in range(0, rows.count, step):
-        some = rows.part(slice(start, start + step))
-        found.append(predictions(plan, parameters, features_of(plan, some)))
-    return np.concatenate(found)
+        chunk = rows.part(slice(start, start + step))
+        outputs.append(predictions(preprocessing, parameters, features_of(preprocessing, chunk)))
+    return np.concatenate(outputs)

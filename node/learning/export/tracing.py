@@ -1,4 +1,4 @@
-"""Turns a program's model into ONNX by running it on an example. This runs a stranger's code: see `program`."""
+"""Exports a program's model to ONNX by tracing it. This executes untrusted code, so it needs the sandbox."""
 
 import warnings
 from pathlib import Path
@@ -17,7 +17,7 @@ REASON_CHARACTERS_MAX = 300
 
 
 class _Scores(nn.Module):
-    """A program's model, with answers of the shape (rows, answers)."""
+    """Wraps a program's model so that its output has shape (rows, outputs)."""
 
     def __init__(self, network: nn.Module, recipe: Recipe) -> None:
         super().__init__()
@@ -28,29 +28,33 @@ class _Scores(nn.Module):
         return scores_of(self.network, inputs, self._recipe).reshape(inputs.shape[0], -1)
 
 
-def trace(plan: Preprocessing, parameters: bytes, data: Path | None, opset: int) -> Any:
-    """The ONNX model of the program's layers, for any number of rows. Raises `LearnerError`."""
-    example = _example(plan, data)
-    scores = _Scores(load(plan, parameters), plan.recipe).cpu().eval()
+def trace(preprocessing: Preprocessing, parameters: bytes, data: Path | None, opset: int) -> Any:
+    """Return the program's network as an ONNX model with a dynamic batch size. Raises `LearnerError`."""
+    example = _example(preprocessing, data)
+    scores = _Scores(load(preprocessing, parameters), preprocessing.recipe).cpu().eval()
     try:
-        # The exporter warns of changes inside PyTorch, which nobody here can act on.
+        # The exporter warns about PyTorch internals, which users cannot act on.
         with warnings.catch_warnings(action="ignore"):
-            found = torch.onnx.export(
+            exported = torch.onnx.export(
                 scores, (example,), dynamic_shapes=({0: "rows"},), opset_version=opset, verbose=False
             )
     except torch.onnx.OnnxExporterError as error:
-        why = str(error.__cause__ or error).strip().partition("\n")[0][:REASON_CHARACTERS_MAX]
-        raise LearnerError(f"PyTorch cannot write this model as ONNX; lepton model predict works. {why}") from error
-    assert found is not None, "without a file name it returns the model"
-    return found.model_proto
+        reason = str(error.__cause__ or error).strip().partition("\n")[0][:REASON_CHARACTERS_MAX]
+        raise LearnerError(
+            f"PyTorch cannot export this model to ONNX. Use lepton model predict instead. Cause: {reason}"
+        ) from error
+    assert exported is not None, "without a file name it returns the model"
+    return exported.model_proto
 
 
-def _example(plan: Preprocessing, data: Path | None) -> torch.Tensor:
-    """Two rows, because the exporter takes a size of one for fixed. Zeros, so that no real row gets into the file."""
-    if not plan.recipe.reads_itself:
-        return torch.zeros(2, plan.width)
+def _example(preprocessing: Preprocessing, data: Path | None) -> torch.Tensor:
+    """Return a tracing input: two rows, since a size of 1 is treated as static, and zeros, so that no data leaks."""
+    if not preprocessing.recipe.uses_load_data:
+        return torch.zeros(2, preprocessing.width)
     if data is None:
-        raise LearnerError("This program reads its data itself. To show what its inputs look like, add --data FILE.")
-    examples = read_rows(plan.recipe, data, labelled=False).examples
+        raise LearnerError(
+            "This program uses load_data, so its input shape depends on the data. To export it, add --data FILE."
+        )
+    examples = read_rows(preprocessing.recipe, data, labelled=False).examples
     assert examples is not None, "the program read them"
     return torch.zeros_like(torch.from_numpy(examples[[0, 0]]))

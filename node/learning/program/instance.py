@@ -1,8 +1,8 @@
-"""Keeps a program's module between training rounds, and keeps it equal to what its model file gives.
+"""Caches a program's module between rounds, and keeps it consistent with the model file.
 
-A model file stands for a fresh `build_model` plus the averaged tensors. Building may load gigabytes, so one module
-serves all rounds. Whatever else training changes is set aside afterwards, so that metrics never depend on it, and is
-given back for the next round of training. If it matters to the predictions, the program is rejected.
+A model file represents a fresh `build_model` plus the averaged tensors. Building may load gigabytes, so all rounds
+reuse one module. Any other state that training changes is stashed after each round, so that metrics never depend on it,
+and restored for the next. A program whose predictions depend on such state is rejected.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -11,8 +11,8 @@ from contextlib import ExitStack, contextmanager, suppress
 import torch
 from torch import nn
 
-from node.learning.program.devices import prepare_for
-from node.learning.program.loader import ProgramError, build, listed, require_layout, unload_program, variables_of
+from node.learning.program.devices import select_device
+from node.learning.program.loader import ProgramError, build, format_names, require_layout, unload_program, variables_of
 from node.learning.program.snapshot import Snapshot, constants
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
@@ -21,13 +21,13 @@ from node.learning.spec.recipe import Recipe
 class Instance:
     """A program's module. Outside of training, its unsaved state is as `build_model` left it."""
 
-    def __init__(self, preparation: Preprocessing) -> None:
+    def __init__(self, preprocessing: Preprocessing) -> None:
         """Raises `ProgramError`."""
-        recipe = preparation.recipe
-        self.preparation = preparation
+        recipe = preprocessing.recipe
+        self.preprocessing = preprocessing
         self.module = build(recipe)
-        require_layout(preparation, self.module)
-        self.module.to(prepare_for(preparation.length))
+        require_layout(preprocessing, self.module)
+        self.module.to(select_device(preprocessing.length))
         self._is_strict = recipe.start is not None and recipe.start.version > 1
         self._variables = variables_of(recipe)
         self._built = Snapshot(self.module, self._variables)
@@ -36,7 +36,7 @@ class Instance:
 
     @contextmanager
     def training(self) -> Iterator[None]:
-        """Give the program back what its last training left, such as an optimizer. An error discards the module."""
+        """Restore the state stashed after the last round, such as an optimizer. An exception discards the module."""
         self.reset()
         if self._trained is not None:
             self._trained.restore()
@@ -50,15 +50,15 @@ class Instance:
         """Restore the unsaved state that `build_model` left."""
         self._built.restore()
 
-    def set_aside_unsaved(self, probe: Callable[[], torch.Tensor]) -> None:
-        """Set aside what training changed outside the saved tensors. Raises `ProgramError` if the model needs it.
+    def stash_unsaved(self, probe: Callable[[], torch.Tensor]) -> None:
+        """Stash what training changed outside the saved tensors. Raises `ProgramError` if predictions depend on it.
 
         `probe` loads the trained parameters and predicts a few rows.
         """
         if overwritten := _differing(self._digests, self._built.digests()):
             if self._is_strict:
-                raise _unsaved(overwritten)
-            # A job under the earlier rules goes on, from a module that is built again.
+                raise _unsaved_state_error(overwritten)
+            # Version 1 jobs tolerate this, and continue with a rebuilt module.
             release_instance()
             return
         changed = [name for name in self._built.changed() if not name.endswith("num_batches_tracked")]
@@ -67,27 +67,27 @@ class Instance:
         self.reset()
         if expected is not None:
             if not self._reproduces(probe, expected):
-                raise _unsaved(changed)
+                raise _unsaved_state_error(changed)
             self.reset()
 
     def _reproduces(self, probe: Callable[[], torch.Tensor], expected: torch.Tensor) -> bool:
         with suppress(ProgramError):
             scores = probe()
             self.reset()
-            # A model that predicts at random differs from itself, too.
+            # Accept a nondeterministic model, whose outputs differ between calls anyway.
             return _is_close(scores, expected) or not _is_close(scores, probe())
         return False
 
 
 _current: list[Instance] = []
-"""At most one: a process serves one job."""
+"""Holds at most one instance, because a process serves one job."""
 
 
-def instance_of(preparation: Preprocessing) -> Instance:
-    """The module of the preparation's program, built at the first call. Raises `ProgramError`."""
-    if not _current or _current[0].preparation != preparation:
+def instance_of(preprocessing: Preprocessing) -> Instance:
+    """Return the cached instance for this preprocessing, building it if needed. Raises `ProgramError`."""
+    if not _current or _current[0].preprocessing != preprocessing:
         release_instance()
-        _current.append(Instance(preparation))
+        _current.append(Instance(preprocessing))
     return _current[0]
 
 
@@ -98,14 +98,14 @@ def release_instance() -> None:
 
 
 def restart_program() -> None:
-    """If a module was built, continue as a new process would: run the source and build again at the next use."""
+    """If a module was built, discard it and unload the program, as if the process had restarted."""
     if _current:
         release_instance()
         unload_program()
 
 
 def build_reproducibly(recipe: Recipe) -> nn.Module:
-    """The module from a fresh run of the program. Raises `ProgramError` if another run gives other unsaved tensors."""
+    """Build the module from a fresh run of the program. Raises `ProgramError` if unsaved tensors vary between runs."""
     release_instance()
     unload_program()
     module = build(recipe)
@@ -116,9 +116,9 @@ def build_reproducibly(recipe: Recipe) -> nn.Module:
         module = build(recipe)
         if names := _differing(first, constants(module, variables_of(recipe))):
             raise ProgramError(
-                f"Each run of the program gives other values for {listed(names)}, which the model file does not "
-                "hold. In build_model, use torch's random generator or seed yours with config['seed']; or read the "
-                "values from a file that the job names."
+                f"The program produces different values for {format_names(names)} on each run, and the model file "
+                "does not store them. In build_model, use torch's random generator, seed yours with config['seed'], "
+                "or load the values from one of the job's files."
             )
     unload_program()
     return module
@@ -128,15 +128,15 @@ def _differing(before: dict[str, bytes], after: dict[str, bytes]) -> list[str]:
     return [name for name, digest in before.items() if after.get(name) != digest]
 
 
-def _is_close(one: torch.Tensor, other: torch.Tensor) -> bool:
-    """GPU kernels may sum in another order each time."""
-    return torch.allclose(one.double(), other.double(), rtol=1e-5, atol=1e-6, equal_nan=True)
+def _is_close(actual: torch.Tensor, expected: torch.Tensor) -> bool:
+    """Compare with a tolerance, because GPU kernels may sum in a different order on each call."""
+    return torch.allclose(actual.double(), expected.double(), rtol=1e-5, atol=1e-6, equal_nan=True)
 
 
-def _unsaved(names: Sequence[str]) -> ProgramError:
+def _unsaved_state_error(names: Sequence[str]) -> ProgramError:
     return ProgramError(
-        f"Training changed {listed(names)}, which the model file does not hold. It holds the parameters that are "
-        "trainable when build_model returns, and persistent floating-point buffers outside frozen layers. To unfreeze "
-        "a layer later, leave it trainable in build_model and freeze it in train. Keep EMA weights and counters in "
-        "floating-point buffers (register_buffer)."
+        f"Training changed {format_names(names)}, which the model file does not store. It stores only parameters "
+        "that are trainable when build_model returns, and persistent floating-point buffers outside frozen layers. "
+        "To unfreeze a layer later, leave it trainable in build_model and freeze it in train. Keep EMA weights and "
+        "counters in floating-point buffers (register_buffer)."
     )

@@ -1,7 +1,6 @@
-"""Runs the functions of a program: a PyTorch model that a member of the network wrote, as a job carries it.
+"""Loads a program, calls its functions and validates their results.
 
-Responsible for calling them and for checking what they give back. This module runs a stranger's code: the process that
-imports it for a program must be confined (see `programs/sandbox`).
+This executes untrusted code. A process that runs another member's program must be sandboxed by `node.programs.sandbox`.
 """
 
 import hashlib
@@ -25,35 +24,35 @@ from node.learning.spec.recipe import FILES_VARIABLE, Program, Recipe
 from node.programs.source import run_source, why_it_failed
 
 _VARIANCE: Final = "running_var"
-_LEAST: Final = 1e-30
+_VARIANCE_MIN: Final = 1e-30
 _NAMES_SHOWN_MAX: Final = 3
 
 
 class ProgramError(LearnerError):
-    """A program's function is missing, raised an error or gave something that cannot be used."""
+    """A program lacks a required function, raised an exception or returned an invalid value."""
 
 
 def variables_of(recipe: Recipe) -> dict[str, Any]:
-    """The global variables of the recipe's program. Raises `ProgramError`."""
+    """Return the program's global variables. Raises `ProgramError`."""
     assert isinstance(recipe.model, Program)
     return _run(source_to_run(recipe.model))
 
 
-def own_function(recipe: Recipe, name: str) -> Callable[..., Any] | None:
-    """The function of this name in the recipe's program; None if there is none. Raises `ProgramError`."""
+def program_function(recipe: Recipe, name: str) -> Callable[..., Any] | None:
+    """Return the program's function with this name, or None. Raises `ProgramError`."""
     function = variables_of(recipe).get(name) if isinstance(recipe.model, Program) else None
     return function if callable(function) else None
 
 
 @lru_cache(maxsize=1)
 def _run(source: str) -> dict[str, Any]:
-    """Runs the source, once: a second run would make other classes than those that the model has."""
+    """Execute the source. Cached, because a second run would redefine the classes that the model uses."""
     if FILES_VARIABLE not in os.environ:
-        raise ProgramError("This process was not made for other people's programs, and runs none.")
-    with explained("the file"):
+        raise ProgramError(f"Programs are disabled in this process: {FILES_VARIABLE} is not set.")
+    with wrap_program_errors("the file"):
         variables = vars(run_source(source))
     if not callable(variables.get("build_model")):
-        raise ProgramError("The program has no function build_model(config): it must return a torch.nn.Module.")
+        raise ProgramError("The program must define build_model(config), which returns a torch.nn.Module.")
     return variables
 
 
@@ -63,31 +62,31 @@ def unload_program() -> None:
 
 
 @contextmanager
-def explained(function: str) -> Iterator[None]:
-    """Turns whatever a program's function raises into a `ProgramError` that names the function, the line and why."""
+def wrap_program_errors(function: str) -> Iterator[None]:
+    """Convert exceptions from a program's function to a `ProgramError` with the function, line and cause."""
     try:
         yield
     except LearnerError:
         raise
     except Exception as error:
-        # A stranger's code may raise anything, and its author needs to hear what and where.
+        # User code can raise anything.
         raise ProgramError(why_it_failed(function, error)) from error
 
 
-def listed(names: Sequence[str]) -> str:
-    """The first few of these tensors' names, for an error message."""
+def format_names(names: Sequence[str]) -> str:
+    """Format the first few tensor names for an error message."""
     shown = ", ".join(f"`{name}`" for name in names[:_NAMES_SHOWN_MAX]) or "none"
     return shown + (f" and {len(names) - _NAMES_SHOWN_MAX} more" if len(names) > _NAMES_SHOWN_MAX else "")
 
 
 def config_of(recipe: Recipe) -> dict[str, Any]:
-    """What the functions are told: the job's own `config`, and what Lepton knows."""
+    """Return the `config` argument of the program's functions: the job's settings plus those that Lepton adds."""
     assert isinstance(recipe.model, Program)
     files = {name: Path(os.environ[FILES_VARIABLE], name) for name in recipe.model.files}
     return {
         **recipe.model.config,
         # Features per row.
-        "inputs": None if recipe.reads_itself else width_of(recipe),
+        "inputs": None if recipe.uses_load_data else width_of(recipe),
         "outputs": max(1, len(recipe.classes)),
         "classes": list(recipe.classes),
         "seed": recipe.seed,
@@ -96,78 +95,78 @@ def config_of(recipe: Recipe) -> dict[str, Any]:
 
 
 def build(recipe: Recipe) -> nn.Module:
-    """The module that `build_model` gives, with the first parameters that the seed leads to here."""
+    """Seed torch with the recipe's seed and call `build_model`. Raises `ProgramError`."""
     function, config = variables_of(recipe)["build_model"], config_of(recipe)
     torch.manual_seed(config["seed"])
-    with explained("build_model"):
+    with wrap_program_errors("build_model"):
         module = function(config)
     if not isinstance(module, nn.Module):
-        raise ProgramError(f"build_model returned {type(module).__name__}, where a torch.nn.Module is needed.")
+        raise ProgramError(f"build_model must return a torch.nn.Module, got {type(module).__name__}.")
     if not any(value.requires_grad for value in module.parameters()):
-        raise ProgramError("The model has no parameter that is trained: set requires_grad for some.")
+        raise ProgramError("The model has no trainable parameters. Set requires_grad=True on at least one.")
     return module
 
 
 def averaged_tensors(module: nn.Module) -> Iterator[tuple[str, torch.Tensor]]:
-    """What the members average, by name: trainable parameters, tied ones once; then floating-point buffers."""
+    """Yield the tensors that are averaged: trainable parameters (tied ones once), then floating-point buffers."""
     yield from ((name, value) for name, value in module.named_parameters() if value.requires_grad)
     yield from _buffers(module, frozen=False)
 
 
 def shared_tensors(module: nn.Module) -> Mapping[str, torch.Tensor]:
-    """The averaged tensors as a model file has them; see `base/normalization`."""
-    found = {}
+    """Return the averaged tensors as stored in a model file, with buffers encoded per `node.base.normalization`."""
+    tensors = {}
     for name, value in averaged_tensors(module):
         if isinstance(value, nn.Parameter):
-            found[name] = value.detach().float()
+            tensors[name] = value.detach().float()
         elif name.endswith(_VARIANCE):
-            found[name + VARIANCE_SUFFIX] = value.detach().float().clamp_min(_LEAST).log() / STATISTICS_SCALE
+            tensors[name + VARIANCE_SUFFIX] = value.detach().float().clamp_min(_VARIANCE_MIN).log() / STATISTICS_SCALE
         else:
-            found[name + BUFFER_SUFFIX] = value.detach().float() / STATISTICS_SCALE
-    return found
+            tensors[name + BUFFER_SUFFIX] = value.detach().float() / STATISTICS_SCALE
+    return tensors
 
 
 def _buffers(module: nn.Module, *, frozen: bool) -> Iterator[tuple[str, torch.Tensor]]:
-    """The averages of normalisation, by name: those of parts that are trained, or of `frozen` ones."""
-    lasting = module.state_dict().keys()
-    for prefix, part in module.named_modules():
-        if _is_frozen(part) == frozen:
-            for name, value in part.named_buffers(prefix, recurse=False):
-                if value.is_floating_point() and name in lasting:
+    """Yield the persistent floating-point buffers of either the frozen layers or all the others."""
+    persistent = module.state_dict().keys()
+    for prefix, layer in module.named_modules():
+        if _is_frozen(layer) == frozen:
+            for name, value in layer.named_buffers(prefix, recurse=False):
+                if value.is_floating_point() and name in persistent:
                     yield name, value
 
 
-def _is_frozen(part: nn.Module) -> bool:
-    own = list(part.parameters(recurse=False))
-    return bool(own) and not any(value.requires_grad for value in own)
+def _is_frozen(layer: nn.Module) -> bool:
+    parameters = list(layer.parameters(recurse=False))
+    return bool(parameters) and not any(value.requires_grad for value in parameters)
 
 
 @contextmanager
 def training_mode(module: nn.Module) -> Iterator[None]:
-    """Let the module train. Frozen layers keep their running statistics, even if a program calls `model.train()`.
+    """Put the module in training mode. Frozen layers keep their running statistics, even after `model.train()`.
 
-    Freezing and unfreezing are undone afterwards: `build_model` decides which parameters are saved.
+    `requires_grad` flags are restored on exit, because `build_model` determines which parameters are saved.
     """
     module.train()
     trainable = [(value, value.requires_grad) for value in module.parameters()]
-    frozen = [part for part in module.modules() if _is_frozen(part)]
-    for part in frozen:
-        part.eval()
+    frozen = [layer for layer in module.modules() if _is_frozen(layer)]
+    for layer in frozen:
+        layer.eval()
     with ExitStack() as hooks:
-        for part in frozen:
-            if getattr(part, "track_running_stats", False) and not isinstance(part, torch.jit.ScriptModule):
-                hooks.enter_context(part.register_forward_pre_hook(_keep_statistics))
+        for layer in frozen:
+            if getattr(layer, "track_running_stats", False) and not isinstance(layer, torch.jit.ScriptModule):
+                hooks.enter_context(layer.register_forward_pre_hook(_keep_statistics))
         yield
     for value, flag in trainable:
         value.requires_grad_(flag)
 
 
-def _keep_statistics(part: nn.Module, _inputs: Any) -> None:
-    part.training = False
+def _keep_statistics(layer: nn.Module, _inputs: Any) -> None:
+    layer.training = False
 
 
-def put_tensors(module: nn.Module, tensors: Mapping[str, torch.Tensor]) -> None:
-    """Give the module the values that `shared_tensors` would give of it."""
+def load_tensors(module: nn.Module, tensors: Mapping[str, torch.Tensor]) -> None:
+    """Load tensors into the module. This is the inverse of `shared_tensors`."""
     parameters, buffers = dict(module.named_parameters()), dict(module.named_buffers(remove_duplicate=False))
     with torch.no_grad():
         for name, value in tensors.items():
@@ -180,27 +179,27 @@ def put_tensors(module: nn.Module, tensors: Mapping[str, torch.Tensor]) -> None:
 
 
 def read_examples(recipe: Recipe, data: Path) -> tuple[np.ndarray[Any, Any], Any]:
-    """(inputs, targets) as `load_data` gives them: two arrays with an entry for each example."""
-    function = own_function(recipe, "load_data")
+    """Call `load_data` and return (inputs, targets) as arrays of equal length. Raises `ProgramError`."""
+    function = program_function(recipe, "load_data")
     if function is None:
-        raise ProgramError("The recipe has no columns, and the program no function load_data(path, config).")
-    with explained("load_data"):
-        found = function(str(data), config_of(recipe))
-        inputs, targets = _stacked(found) if isinstance(found, Dataset) else (_to_array(part) for part in found)
+        raise ProgramError("The recipe has no columns, so the program must define load_data(path, config).")
+    with wrap_program_errors("load_data"):
+        loaded = function(str(data), config_of(recipe))
+        inputs, targets = _stacked(loaded) if isinstance(loaded, Dataset) else (_to_array(part) for part in loaded)
     if len(inputs) != len(targets):
         raise ProgramError(f"load_data returned {len(inputs)} inputs and {len(targets)} targets.")
     if not len(inputs):
-        raise ProgramError("load_data found no examples in the data.")
+        raise ProgramError("load_data returned no examples.")
     if targets.ndim != 1 or not np.isfinite(targets.astype(np.float64)).all():
-        raise ProgramError("load_data must return one finite number for each target: a class's place, or a value.")
+        raise ProgramError("load_data must return one finite number per target: a class index or a regression value.")
     return inputs, targets.astype(np.float64)
 
 
 def _stacked(dataset: Any) -> tuple[np.ndarray[Any, Any], np.ndarray[Any, Any]]:
-    """The inputs and targets of a `Dataset` of such pairs."""
-    examples = dataset if isinstance(dataset, IterableDataset) else (dataset[at] for at in range(len(dataset)))
-    pairs = [(_to_array(one), float(target)) for one, target in examples]
-    return np.array([one for one, _ in pairs]), np.array([target for _, target in pairs])
+    """Stack a `Dataset` of (input, target) pairs into two arrays."""
+    examples = dataset if isinstance(dataset, IterableDataset) else (dataset[index] for index in range(len(dataset)))
+    pairs = [(_to_array(example), float(target)) for example, target in examples]
+    return np.array([example for example, _ in pairs]), np.array([target for _, target in pairs])
 
 
 def _to_array(part: Any) -> np.ndarray[Any, Any]:
@@ -214,25 +213,25 @@ def bytes_of(value: torch.Tensor) -> memoryview:
 
 
 def frozen_digests(module: nn.Module) -> tuple[str | None, str | None]:
-    """SHA-256 digests of the frozen layers, and of those together with the integer buffers; None of nothing.
+    """Return SHA-256 digests of (the frozen layers, the frozen layers and integer buffers), each None if empty.
 
-    A new job names the second. One that began with version 1 of `Start` names the first, also when it is continued.
+    New jobs record the second. Jobs that began with `Start` version 1 record the first, even when continued.
     """
     digest = hashlib.sha256()
     frozen = [(name, value) for name, value in module.named_parameters() if not value.requires_grad]
     for name, value in (*frozen, *_buffers(module, frozen=True)):
         digest.update(name.encode())
         digest.update(bytes_of(value))
-    of_layers = digest.hexdigest() if frozen else None
+    layers_digest = digest.hexdigest() if frozen else None
     integers = _integer_buffers(module)
     for name, value in integers:
         digest.update(name.encode())
         digest.update(bytes_of(value))
-    return of_layers, digest.hexdigest() if integers else of_layers
+    return layers_digest, digest.hexdigest() if integers else layers_digest
 
 
 def _integer_buffers(module: nn.Module) -> list[tuple[str, torch.Tensor]]:
-    """Computed floating-point constants are left out, because their last bits differ between machines."""
+    """Return the integer buffers. Floating-point constants are excluded because they round differently by machine."""
     return [
         (name, value)
         for name, value in module.named_buffers()
@@ -241,19 +240,19 @@ def _integer_buffers(module: nn.Module) -> list[tuple[str, torch.Tensor]]:
     ]
 
 
-def require_layout(preparation: Preprocessing, module: nn.Module) -> None:
-    """Raises `ProgramError` where the program builds another model here than the proposer's did."""
-    start = preparation.recipe.start
+def require_layout(preprocessing: Preprocessing, module: nn.Module) -> None:
+    """Raise `ProgramError` if the module's frozen tensors or layout differ from the proposer's."""
+    start = preprocessing.recipe.start
     if start is not None and start.frozen not in frozen_digests(module):
         frozen = [name for name, value in module.named_parameters() if not value.requires_grad]
         names = [*(name for name, _ in _integer_buffers(module)), *frozen]
         raise ProgramError(
-            f"The tensors that are not trained differ from the proposer's (among {listed(names)}): take them from a "
-            "file that the job names. A library's random numbers change between versions."
+            f"The frozen tensors differ from the proposer's (check {format_names(names)}). Load them from one of the "
+            "job's files, because random generators change between library versions."
         )
-    here = sorted((name, tuple(value.shape)) for name, value in shared_tensors(module).items())
-    if here != [(tensor.name, tensor.shape) for tensor in preparation.layout]:
+    layout = sorted((name, tuple(value.shape)) for name, value in shared_tensors(module).items())
+    if layout != [(tensor.name, tensor.shape) for tensor in preprocessing.layout]:
         raise ProgramError(
-            "The program builds a model with other parameters here than at the proposer: compare the versions of torch "
-            "and of what the program imports."
+            "The program builds a model with different parameter names or shapes than at the proposer. Compare your "
+            "versions of torch and of the packages that the program imports."
         )

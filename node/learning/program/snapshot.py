@@ -1,7 +1,7 @@
-"""Records and restores the state of a program that its model file does not hold.
+"""Captures and restores the program state that a model file does not store.
 
-That is everything reachable from the model and the program's global variables through modules, plain containers and
-instances of the program's own classes: attributes, frozen parameters, and buffers that are not averaged.
+This covers attributes, frozen parameters and non-averaged buffers that are reachable from the model or the program's
+globals through modules, built-in containers and instances of the program's own classes.
 """
 
 from collections import Counter, OrderedDict, defaultdict, deque
@@ -19,7 +19,7 @@ from node.learning.program.loader import averaged_tensors, bytes_of
 COPIED_BYTES_MAX: Final = 16 << 20
 """Tensors are copied up to this total. The others, and all parameters, are only hashed."""
 ENTRIES_MAX: Final = 10_000
-"""A larger container holds data rather than state, and its entries are not searched."""
+"""Larger containers are assumed to hold data rather than state, and are not traversed."""
 _CONTAINERS: Final = (dict, OrderedDict, defaultdict, Counter, list, set, deque)
 _REGISTRIES: Final = ("_parameters", "_buffers", "_modules")
 _ABSENT: Final = object()
@@ -32,14 +32,14 @@ class Snapshot:
         self._containers: list[tuple[str, Any, Any]] = []
         self._copied: list[tuple[str, torch.Tensor, torch.Tensor]] = []
         self._uncopied: list[tuple[str, torch.Tensor]] = []
-        room = COPIED_BYTES_MAX
+        budget = COPIED_BYTES_MAX
         for name, value in _reachable(module, variables):
             if not isinstance(value, torch.Tensor):
                 self._containers.append((name, value, value.copy()))
-            elif isinstance(value, nn.Parameter) or value.nbytes > room:
+            elif isinstance(value, nn.Parameter) or value.nbytes > budget:
                 self._uncopied.append((name, value))
             else:
-                room -= value.nbytes
+                budget -= value.nbytes
                 self._copied.append((name, value, value.detach().clone()))
 
     def digests(self) -> dict[str, bytes]:
@@ -47,7 +47,7 @@ class Snapshot:
         return {name: _digest(value) for name, value in self._uncopied}
 
     def changed(self) -> list[str]:
-        """The names of what `restore` would restore."""
+        """Return the names of the restorable values that changed since the snapshot."""
         names = [name for name, value, copy in self._copied if not _is_equal(value, copy)]
         for name, container, copy in self._containers:
             if isinstance(container, dict):
@@ -82,7 +82,7 @@ def constants(module: nn.Module, variables: dict[str, Any]) -> dict[str, bytes]:
 
 def _reachable(module: nn.Module, variables: dict[str, Any]) -> Iterator[tuple[str, Any]]:
     """Every mutable container and unsaved tensor, once, with its name. Arrays appear as tensors over their memory."""
-    # By storage, since a view of a saved tensor follows it.
+    # Compare by storage, so that views of saved tensors count as saved.
     saved = {value.untyped_storage().data_ptr() for _, value in averaged_tensors(module) if _is_dense(value)}
     pending: deque[tuple[str, Any]] = deque([*module.named_parameters(), *module.named_buffers()])
     pending += [("", module), ("", variables)]
@@ -114,12 +114,12 @@ def _entries(name: str, container: Any) -> list[tuple[str, Any]]:
 
 
 def _child(name: str, key: Any) -> str:
-    """The name of an entry, as `state_dict` would have it."""
+    """Return an entry's dotted name, in the style of `state_dict`."""
     return name if isinstance(key, str) and key in _REGISTRIES else f"{name}.{key}".removeprefix(".")
 
 
 def _is_special(key: Any) -> bool:
-    """Whether it is one of Python's own names, such as `__builtins__`."""
+    """Whether the key is a dunder name, such as `__builtins__`."""
     return isinstance(key, str) and key.startswith("__") and key.endswith("__")
 
 
@@ -141,7 +141,7 @@ def _changed_keys(now: dict[Any, Any], before: dict[Any, Any]) -> list[Any]:
 def _is_same(now: Any, before: Any) -> bool:
     if isinstance(now, set):
         return bool(now == before)
-    return len(now) == len(before) and all(one is other for one, other in zip(now, before, strict=True))
+    return len(now) == len(before) and all(item is previous for item, previous in zip(now, before, strict=True))
 
 
 def _is_equal(value: torch.Tensor, copy: torch.Tensor) -> bool:
@@ -149,5 +149,5 @@ def _is_equal(value: torch.Tensor, copy: torch.Tensor) -> bool:
 
 
 def _digest(value: torch.Tensor) -> bytes:
-    # Of the content: a tensor's version counter misses writes through `.data`.
+    # Hash the content, because a tensor's version counter misses writes through `.data`.
     return blake3(bytes_of(value)).digest()

@@ -1,7 +1,7 @@
-"""The preparation that all members share: recipe, scaling, and the layout of features and tensors.
+"""The preprocessing that a job's participants share: the recipe, feature scaling and tensor layout.
 
-Responsible for the preparation's canonical JSON, which every member derives byte for byte alike and which the model
-file carries. Computing features from rows is left to `features`, first parameters to `initial`.
+Every participant derives the same canonical JSON, byte for byte, and the model file stores it. `data.features` applies
+it to rows.
 """
 
 import itertools
@@ -30,64 +30,64 @@ from node.learning.spec.statistics import Scaling, categories_of
 
 PREPROCESSING_BYTES_MAX: Final = 4 * 1024 * 1024
 POOLED_CHANNELS_MAX: Final = 2**20
-"""Of all BatchNorm layers together; ResNet-50 has 26,560."""
+"""Limit across all BatchNorm layers. ResNet-50 has 26,560 channels."""
 
 
 Shapes = tuple[tuple[str, tuple[int, ...]], ...]
-"""Tensors by name, in ascending order."""
+"""(name, shape) pairs, sorted by name."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tensor:
-    """One tensor of the model; the flat vector holds the tensors in the order of their names, each row by row."""
+    """A tensor's name and shape. The flat parameter vector holds tensors sorted by name, each in row-major order."""
 
     name: str
     shape: tuple[int, ...]
 
     @property
     def length(self) -> int:
-        """Values in it."""
+        """Number of elements."""
         return math.prod(self.shape)
 
 
-class Standard(StrictModel):
-    """How a numeric column is standardised: (x - mean) / scale."""
+class Standardization(StrictModel):
+    """Standardization of a numeric column: (x - mean) / scale."""
 
     mean: Annotated[float, Field(ge=-2 * VALUE_MAX, le=2 * VALUE_MAX)]
     scale: Annotated[float, Field(gt=0, le=4 * VALUE_MAX)]
 
 
 class Preprocessing(StrictModel):
-    """What turns raw rows into the model's inputs, and flat parameters into its tensors."""
+    """Maps raw rows to model inputs, and the flat parameter vector to tensors."""
 
     version: Literal[1]
     recipe: Recipe
-    numeric: dict[str, Standard]
+    numeric: dict[str, Standardization]
     categories: dict[str, tuple[str, ...]]
-    """Per categorical or boolean column the categories that have a feature, in the recipe's order."""
+    """For each categorical or boolean column, the categories that get a feature, in recipe order."""
     tensors: Shapes
 
     @model_validator(mode="after")
     def _check(self) -> Self:
         if set(self.numeric) != {column.name for column in self.recipe.numeric}:
-            raise ValueError("numeric: must hold the recipe's numeric columns")
-        others = all_categories(self.recipe)
-        if set(self.categories) != set(others):
-            raise ValueError("categories: must hold the recipe's categorical and boolean columns")
+            raise ValueError("numeric: must match the recipe's numeric columns")
+        declared = all_categories(self.recipe)
+        if set(self.categories) != set(declared):
+            raise ValueError("categories: must match the recipe's categorical and boolean columns")
         for name, kept in self.categories.items():
-            if kept != tuple(category for category in others[name] if category in kept):
-                raise ValueError(f"categories.{name}: must be categories of the recipe in its order")
+            if kept != tuple(category for category in declared[name] if category in kept):
+                raise ValueError(f"categories.{name}: must be a subset of the recipe's categories, in the same order")
         if isinstance(self.recipe.model, Program):
             _check_tensors(self.recipe, self.tensors)
             return self
-        layout = lay_out(self.recipe, self.width)
+        layout = layout_of(self.recipe, self.width)
         if self.tensors != tuple((tensor.name, tensor.shape) for tensor in layout):
-            raise ValueError("tensors: must be the layout of the recipe's model")
+            raise ValueError("tensors: must match the layout of the recipe's model")
         return self
 
     @property
     def width(self) -> int:
-        """Features per row."""
+        """Number of features per row."""
         width = 0
         for column in self.recipe.columns:
             width += len(self.categories[column.name]) if isinstance(column, Categorical) else 1
@@ -101,24 +101,24 @@ class Preprocessing(StrictModel):
 
     @property
     def length(self) -> int:
-        """float32 values in the flat vector."""
+        """Number of float32 values in the flat vector."""
         return sum(tensor.length for tensor in self.layout)
 
 
 def _check_tensors(recipe: Recipe, tensors: Shapes) -> None:
-    """Whether a program's tensors are in order. Raises `ValueError`."""
+    """Validate a program's tensor list. Raises `ValueError`."""
     names = [name for name, _ in tensors]
     if not names or names != sorted(set(names)):
-        raise ValueError("tensors: a program's are listed once each, by name")
-    if any(side < 1 for _, shape in tensors for side in shape):
-        raise ValueError("tensors: a side has one value at least")
+        raise ValueError("tensors: must be non-empty, unique and sorted by name")
+    if any(size < 1 for _, shape in tensors for size in shape):
+        raise ValueError("tensors: every dimension must be at least 1")
     if recipe.start is None or recipe.start.values != sum(math.prod(shape) for _, shape in tensors):
-        raise ValueError("tensors: a program's have as many values as the recipe's `start` says")
+        raise ValueError("tensors: the total size must equal `start.values` in the recipe")
 
 
-def lay_out(recipe: Recipe, width: int) -> tuple[Tensor, ...]:
-    """The tensors of the recipe's model over `width` features, by name. Raises `ValueError` for a model too large."""
-    assert not isinstance(recipe.model, Program), "a program lays out its own"
+def layout_of(recipe: Recipe, width: int) -> tuple[Tensor, ...]:
+    """Return a logistic or MLP model's tensors, sorted by name. Raises `ValueError` if the model is too large."""
+    assert not isinstance(recipe.model, Program), "a program defines its own layout"
     hidden = () if isinstance(recipe.model, Logistic) else recipe.model.hidden
     widths = (width, *hidden, max(1, len(recipe.classes)))
     tensors = []
@@ -132,45 +132,46 @@ def lay_out(recipe: Recipe, width: int) -> tuple[Tensor, ...]:
 
 
 def prepare(recipe: Recipe, scaling: Scaling, tensors: Shapes | None = None) -> Preprocessing:
-    """The preparation for a recipe under the members' common scaling. Raises `LearnerError` for a model too large.
+    """Build the preprocessing from a recipe and the shared scaling.
 
-    `tensors` are a program's: those in the file of its first parameters.
+    For a program, pass the `tensors` of its start file. Raises `LearnerError` if they don't match the recipe, or if the
+    model is too large.
     """
-    # The width is known before the tensors are; a form without checks answers it.
-    numeric = {name: Standard(mean=mean, scale=scale) for name, (mean, scale) in scaling.numeric.items()}
+    numeric = {name: Standardization(mean=mean, scale=scale) for name, (mean, scale) in scaling.numeric.items()}
     categories = dict(scaling.categories)
     if tensors is not None:
-        # The proposer built the model before anybody counted: every declared category has a feature.
+        # The proposer built the model before any statistics existed, so every declared category has a feature.
         categories = all_categories(recipe)
     else:
+        # The layout depends on the width, so compute that from an unvalidated instance.
         draft = Preprocessing.model_construct(recipe=recipe, numeric=numeric, categories=categories)
         try:
-            tensors = tuple((tensor.name, tensor.shape) for tensor in lay_out(recipe, draft.width))
+            tensors = tuple((tensor.name, tensor.shape) for tensor in layout_of(recipe, draft.width))
         except ValueError as error:
-            raise LearnerError(f"The recipe cannot be used: {error}.") from error
+            raise LearnerError(f"Invalid recipe: {error}.") from error
     try:
         return Preprocessing(version=1, recipe=recipe, numeric=numeric, categories=categories, tensors=tensors)
     except ValidationError as error:
-        raise LearnerError(f"The first parameters do not fit the recipe: {describe_errors(error)}.") from error
+        raise LearnerError(f"The initial parameters do not match the recipe: {describe_errors(error)}.") from error
 
 
 def all_categories(recipe: Recipe) -> dict[str, tuple[str, ...]]:
-    """What every column that is not of numbers may have."""
+    """Return the declared categories of each categorical and boolean column."""
     return {column.name: categories_of(column) for column in recipe.columns if not isinstance(column, Numeric)}
 
 
 def width_of(recipe: Recipe) -> int:
-    """Features per row where every declared category has one."""
+    """Return the number of features per row if every declared category gets one."""
     return Preprocessing.model_construct(recipe=recipe, categories=all_categories(recipe)).width
 
 
 @lru_cache(maxsize=4)
-def pooled_layers(preparation: bytes) -> tuple[NormLayer, ...]:
-    """The layers whose running statistics the job pools. Raises `LearnerError`."""
-    plan = read_preprocessing(preparation)
-    if not plan.recipe.pools_statistics:
+def pooled_layers(preprocessing_json: bytes) -> tuple[NormLayer, ...]:
+    """Return the BatchNorm layers whose running statistics are pooled. Raises `LearnerError`."""
+    preprocessing = read_preprocessing(preprocessing_json)
+    if not preprocessing.recipe.pools_statistics:
         return ()
-    lengths = {tensor.name: tensor.length for tensor in plan.layout}
+    lengths = {tensor.name: tensor.length for tensor in preprocessing.layout}
     offsets = dict(zip(lengths, itertools.accumulate(lengths.values(), initial=0), strict=False))
     layers = []
     for name, channels in lengths.items():
@@ -183,19 +184,19 @@ def pooled_layers(preparation: bytes) -> tuple[NormLayer, ...]:
     return tuple(layers)
 
 
-def write_preprocessing(preparation: Preprocessing) -> bytes:
-    """Its canonical JSON."""
-    return canonical_json(preparation.model_dump())
+def write_preprocessing(preprocessing: Preprocessing) -> bytes:
+    """Encode the preprocessing as canonical JSON."""
+    return canonical_json(preprocessing.model_dump())
 
 
 def read_preprocessing(data: bytes) -> Preprocessing:
-    """The preparation in `data`. Raises `LearnerError` for anything but its canonical form."""
+    """Decode the preprocessing. Raises `LearnerError` if it is invalid or not canonical."""
     if len(data) > PREPROCESSING_BYTES_MAX:
-        raise LearnerError(f"The preparation has {len(data)} bytes; at most {PREPROCESSING_BYTES_MAX} are allowed.")
+        raise LearnerError(f"The preprocessing has {len(data)} bytes; at most {PREPROCESSING_BYTES_MAX} are allowed.")
     try:
-        preparation = Preprocessing.model_validate_json(data)
+        preprocessing = Preprocessing.model_validate_json(data)
     except ValidationError as error:
-        raise LearnerError(f"The preparation cannot be used: {describe_errors(error)}.") from error
-    if write_preprocessing(preparation) != data:
-        raise LearnerError("The preparation is not in canonical form.")
-    return preparation
+        raise LearnerError(f"Invalid preprocessing: {describe_errors(error)}.") from error
+    if write_preprocessing(preprocessing) != data:
+        raise LearnerError("The preprocessing is not canonical JSON.")
+    return preprocessing

@@ -1,13 +1,10 @@
-"""What a member tells the others about its rows, and how the members' words become one scaling.
+"""Column statistics that participants exchange, and their aggregation into one shared scaling.
 
-Responsible for the blob of statistics (its form, what it withholds, its checks) and for combining blobs exactly.
-Which values are in a column is `table`'s business; what is done with mean and scale is `features`'.
+Each participant sends its statistics as a blob directly to its peers, never through the ledger. Blobs are untrusted:
+`read_blob` validates them, and `combine` skips invalid ones and reports their senders.
 
-A blob travels point to point and never as a transaction. It is hostile until checked: `read_blob` bounds it, and
-`combine` goes on without a blob that does not hold together, and names its member.
-
-It is as coarse as a common scaling bears. Exact sums of two jobs, between which a member got one row more, or whose
-recipes name other values for gaps, would give that row away by their difference.
+The statistics are deliberately coarse. Exact sums would allow a differencing attack: comparing two jobs that differ by
+one row, or in their missing-value markers, would reveal that row.
 """
 
 import math
@@ -25,56 +22,59 @@ from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, 
 
 BLOB_BYTES_MAX: Final = 1024 * 1024
 VALUES_MIN: Final = 10
-"""Present values that a numeric column needs to be told."""
+"""A numeric column is reported only if it has this many non-missing values."""
 CATEGORY_ROWS_MIN: Final = 5
-"""Rows that a category needs to be told; and how many values of a numeric column must not be its most common one,
-before it is told where they lie."""
+"""Smallest group of rows that may be revealed.
+
+A category is reported only if it has this many rows, and a numeric column's moments only if this many values differ
+from the most common one.
+"""
 MEAN_STEPS: Final = 4
-"""The mean is told in quarters of the spread."""
+"""The mean is rounded to a multiple of spread / MEAN_STEPS."""
 ROUNDING: Final = 1e-12
-"""A standard deviation below this share of the mean is float64's rounding, not variation."""
+"""A standard deviation below this fraction of the mean is treated as float64 rounding error."""
 SPREAD_MIN: Final = 1 / VALUE_MAX
-WITHOUT_EFFECT: Final = 0.0, 4 * VALUE_MAX
-"""Mean and scale that make nothing of any value."""
+NEUTRAL_SCALING: Final = 0.0, 4 * VALUE_MAX
+"""A mean and scale that map every value to approximately zero."""
 BOOLEAN_CATEGORIES: Final = ("false", "true")
 
 
 class Moments(StrictModel):
-    """Where a numeric column's present values lie, roughly."""
+    """Coarse mean and standard deviation of a numeric column's non-missing values."""
 
     mean: Annotated[float, Field(ge=-2 * VALUE_MAX, le=2 * VALUE_MAX)]
     spread: Annotated[float, Field(ge=0, le=2 * VALUE_MAX)]
-    """The standard deviation; 0, as the mean, where too little varies to be told."""
+    """The standard deviation. Both fields are 0 if too few values vary to report them."""
 
 
 class Blob(StrictModel):
-    """One member's statistics; a column or category that it withholds or lacks is absent."""
+    """One member's statistics. Columns and categories that it lacks or withholds are omitted."""
 
     version: Literal[2]
     numeric: dict[str, Moments]
     categories: dict[str, tuple[str, ...]]
-    """Those that have enough rows, in the recipe's order."""
+    """The categories that have enough rows, in recipe order."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scaling:
-    """What all members share: (mean, scale) per numeric column, and the categories that have a feature."""
+    """The shared scaling: (mean, scale) for each numeric column, and the categories that get a feature."""
 
     numeric: Mapping[str, tuple[float, float]]
     categories: Mapping[str, tuple[str, ...]]
     notes: tuple[str, ...] = ()
-    """Whose statistics cannot be used, and why."""
+    """Warnings about members whose statistics were invalid."""
 
 
-_ALIKE: Final = Moments(mean=0.0, spread=0.0)
+_CONSTANT: Final = Moments(mean=0.0, spread=0.0)
 
 
 def moments(values: Sequence[float]) -> Moments:
-    """The spread as a power of two, the mean in steps of a quarter of it; zeros where nothing varies."""
+    """Round the spread to a power of two and the mean to a quarter of the spread. Constant values give zeros."""
     mean = math.fsum(values) / len(values)
     spread = math.sqrt(math.fsum((value - mean) ** 2 for value in values) / len(values))
     if spread <= max(ROUNDING * abs(mean), SPREAD_MIN):
-        return _ALIKE
+        return _CONSTANT
     spread = 2.0 ** round(math.log2(spread))
     step = spread / MEAN_STEPS
     return Moments(mean=step * round(mean / step), spread=spread)
@@ -83,16 +83,16 @@ def moments(values: Sequence[float]) -> Moments:
 def write_blob(
     numeric: Mapping[str, Sequence[float]], categories: Mapping[str, Mapping[str, int]], *, withhold: bool = True
 ) -> bytes:
-    """The blob about each numeric column's present values, and each category's count of rows.
+    """Encode statistics from each numeric column's non-missing values and each category's row count.
 
-    Small groups are left out unless it stays at home: columns of few values, categories of few rows, and how the values
-    vary where hardly one differs from the others.
+    With `withhold`, small groups are suppressed: columns with few values, rare categories, and the moments of nearly
+    constant columns. Disable it only if the blob stays on this machine.
     """
     values_min, rows_min, differing_min = (VALUES_MIN, CATEGORY_ROWS_MIN, CATEGORY_ROWS_MIN) if withhold else (1, 1, 0)
     blob = Blob(
         version=2,
         numeric={
-            name: moments(values) if _differing(values) >= differing_min else _ALIKE
+            name: moments(values) if _differing(values) >= differing_min else _CONSTANT
             for name, values in numeric.items()
             if len(values) >= values_min
         },
@@ -105,79 +105,80 @@ def write_blob(
 
 
 def _differing(values: Sequence[float]) -> int:
-    """How many are not the middle one, which is the most common one where few differ."""
+    """Count the values that differ from the median, which is also the mode if few differ."""
     middle = median_high(values)
     return sum(value != middle for value in values)
 
 
 def read_blob(recipe: Recipe, data: bytes) -> Blob:
-    """A member's statistics, checked against the recipe. Raises `ValueError` with the reason in words."""
+    """Decode a member's statistics and validate them against the recipe. Raises `ValueError`."""
     if len(data) > BLOB_BYTES_MAX:
         raise ValueError(f"has {len(data)} bytes, at most {BLOB_BYTES_MAX} are allowed")
     try:
         blob = Blob.model_validate_json(data)
     except ValidationError as error:
-        raise ValueError(f"is not in the form of statistics: {describe_errors(error)}") from error
+        raise ValueError(f"is malformed: {describe_errors(error)}") from error
     if canonical_json(blob.model_dump()) != data:
         raise ValueError("is not in canonical form")
     if not set(blob.numeric) <= {column.name for column in recipe.numeric}:
         raise ValueError("names a numeric column that the recipe does not declare")
     declared = {column.name: categories_of(column) for column in recipe.columns if not isinstance(column, Numeric)}
-    for name, told in blob.categories.items():
-        if name not in declared or not set(told) <= set(declared[name]):
+    for name, reported in blob.categories.items():
+        if name not in declared or not set(reported) <= set(declared[name]):
             raise ValueError("names a category that the recipe does not declare")
     return blob
 
 
 def categories_of(column: Categorical | Boolean) -> tuple[str, ...]:
-    """The categories that a column's counts may name."""
+    """Return the categories that a column can have."""
     return column.categories if isinstance(column, Categorical) else BOOLEAN_CATEGORIES
 
 
 def combine(recipe: Recipe, blobs: Mapping[OrgId, bytes], *, withheld: bool = True) -> Scaling:
-    """One scaling from all members' blobs: byte for byte the same wherever it is computed, in any order of members.
+    """Aggregate the members' statistics. The result is identical on every machine and for any order of `blobs`.
 
-    A member whose blob is false has no say: it would else end the job for all. Raises `LearnerError` naming the column
-    that nobody has. Without `withheld` (one owner's rows that are not shared) it is left without effect instead.
+    Invalid blobs are skipped, so that one member cannot fail the job for everyone. Raises `LearnerError` if no blob is
+    valid, or if no member reports some column. With `withheld=False`, for local-only training, such a column is ignored
+    instead.
     """
-    read, notes = [], []
+    valid, notes = [], []
     for org in sorted(blobs):
         try:
-            read.append(read_blob(recipe, blobs[org]))
+            valid.append(read_blob(recipe, blobs[org]))
         except ValueError as error:
-            notes.append(f"The statistics of member {org} cannot be used: the blob {error}.")
-    if not read:
-        raise LearnerError("There are no statistics to prepare the training from.")
+            notes.append(f"Ignored the statistics of member {org}: the message {error}.")
+    if not valid:
+        raise LearnerError("Cannot compute the feature scaling: no member sent valid statistics.")
     numeric: dict[str, tuple[float, float]] = {}
     categories: dict[str, tuple[str, ...]] = {}
     for column in dict.fromkeys((*recipe.columns, *recipe.numeric)):
         if isinstance(column, Numeric):
-            parts = [blob.numeric[column.name] for blob in read if column.name in blob.numeric]
-            known = bool(parts)
-            numeric[column.name] = mean_and_scale(parts)
+            member_moments = [blob.numeric[column.name] for blob in valid if column.name in blob.numeric]
+            is_reported = bool(member_moments)
+            numeric[column.name] = mean_and_scale(member_moments)
         else:
-            told = {category for blob in read for category in blob.categories.get(column.name, ())}
-            known = bool(told)
-            categories[column.name] = tuple(name for name in categories_of(column) if name in told)
-        if withheld and not known:
+            reported = {category for blob in valid for category in blob.categories.get(column.name, ())}
+            is_reported = bool(reported)
+            categories[column.name] = tuple(name for name in categories_of(column) if name in reported)
+        if withheld and not is_reported:
             raise LearnerError(
-                f"No member has enough values in column {column.name}: leave it out of the recipe "
-                f"(a numeric column needs {VALUES_MIN} values at one member, a category {CATEGORY_ROWS_MIN} rows)."
+                f"No member has enough values in column {column.name}. Remove it from the recipe: at least one member "
+                f"needs {VALUES_MIN} values in a numeric column, or {CATEGORY_ROWS_MIN} rows of one category."
             )
     return Scaling(numeric, categories, tuple(notes))
 
 
 def mean_and_scale(parts: Sequence[Moments]) -> tuple[float, float]:
-    """Where the members' values lie, and how far from there.
+    """Return a robust mean and scale for one column.
 
-    Medians over the members, one voice each: sums would let a single one move mean and scale wherever it likes, until
-    all others' values are the same to the model. Members whose values do not vary have no say.
+    Both are unweighted medians across members. With sums, one malicious member could shift them until everyone else's
+    values became indistinguishable. Members that report no spread are ignored.
     """
     parts = [part for part in parts if part.spread]
     if not parts:
-        return WITHOUT_EFFECT
+        return NEUTRAL_SCALING
     means = sorted(part.mean for part in parts)
     mean = (means[(len(means) - 1) // 2] + means[len(means) // 2]) / 2
-    # Multiplied, not raised to a power: that is the C library's, which rounds otherwise on another processor.
+    # Multiply instead of using `**`: the C library's pow() rounds differently across CPUs.
     squares = sorted(part.spread * part.spread + (part.mean - mean) * (part.mean - mean) for part in parts)
     return mean, max(math.sqrt(squares[len(squares) // 2]), SPREAD_MIN)

@@ -1,8 +1,9 @@
-"""Adjusts a member's running means, so that pooling finds the whole variance between members.
+"""Corrects BatchNorm running means so that pooling recovers the full between-member variance.
 
-In one round, a running mean moves only a fraction p = 1 - (1 - momentum)^steps of the way to the member's own mean. The
-variance between the members' running means is then p^2 of the true one, while the pooled variance, a moving average
-with the same p, needs p of it. So each move is divided by sqrt(p). It still ends short of the member's own mean.
+In one round, a running mean moves only a fraction p = 1 - (1 - momentum)^steps of the way to the member's true mean.
+The variance between the members' running means is then p^2 times the true variance. The pooled variance is a moving
+average with the same p and needs p times it, so each move is divided by sqrt(p). The corrected mean never overshoots
+the member's true mean.
 """
 
 import math
@@ -17,19 +18,23 @@ from torch.nn.modules.batchnorm import _BatchNorm
 
 @contextmanager
 def adjusted_for_pooling(module: nn.Module) -> Iterator[None]:
-    """Follow the module's BatchNorm layers while it trains, and adjust their running means at the end."""
-    moves = {part: _Move() for part in module.modules() if isinstance(part, _BatchNorm) and part.track_running_stats}
+    """Track the module's BatchNorm layers during training, and correct their running means on exit."""
+    trackers = {
+        layer: _MeanTracker()
+        for layer in module.modules()
+        if isinstance(layer, _BatchNorm) and layer.track_running_stats
+    }
     with ExitStack() as hooks:
-        for layer, move in moves.items():
-            hooks.enter_context(layer.register_forward_pre_hook(move.before_step))
-            hooks.enter_context(layer.register_forward_hook(move.after_step))
+        for layer, tracker in trackers.items():
+            hooks.enter_context(layer.register_forward_pre_hook(tracker.before_step))
+            hooks.enter_context(layer.register_forward_hook(tracker.after_step))
         yield
-    for layer, move in moves.items():
-        move.adjust(layer)
+    for layer, tracker in trackers.items():
+        tracker.adjust(layer)
 
 
-class _Move:
-    """How far one layer's running mean has moved in this round."""
+class _MeanTracker:
+    """Tracks how far one layer's running mean moves in a round."""
 
     def __init__(self) -> None:
         self._first: torch.Tensor | None = None
@@ -48,7 +53,7 @@ class _Move:
     def adjust(self, layer: Any) -> None:
         if self._first is None or self._last is None or self._remaining >= 1:
             return
-        # A mean that the program set itself stays as it is.
+        # Leave the mean alone if the program overwrote it.
         if torch.equal(layer.running_mean, self._last):
             layer.running_mean.copy_(self._first + (self._last - self._first) / math.sqrt(1 - self._remaining))
 

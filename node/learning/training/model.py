@@ -1,7 +1,6 @@
-"""The models in PyTorch, and their training: kept small enough to read in one sitting.
+"""Local training and inference in PyTorch.
 
-Responsible for the forward pass, the loss and the optimiser. Rows, features and files are left to others; parameters
-come and go as the flat little-endian float32 vector that the preparation lays out.
+Parameters are passed as a flat little-endian float32 vector in the preprocessing's layout.
 """
 
 import hashlib
@@ -18,80 +17,82 @@ from torch import nn
 from node.base.ports import LearnerError
 from node.learning.data.batches import Batches
 from node.learning.data.features import Matrix
-from node.learning.data.table import Floats, as_written
-from node.learning.program.devices import prepare_for
+from node.learning.data.table import Floats, untransformed
+from node.learning.program.devices import select_device
 from node.learning.program.instance import instance_of
 from node.learning.program.loader import (
     ProgramError,
     config_of,
-    explained,
-    own_function,
-    put_tensors,
+    load_tensors,
+    program_function,
     shared_tensors,
     training_mode,
+    wrap_program_errors,
 )
 from node.learning.spec.modelfile import finite_parameters
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Numeric, Program, Recipe
 from node.learning.training.batchnorm import adjusted_for_pooling
-from node.learning.training.optimizers import Adam, Optimiser, Sgd
+from node.learning.training.optimizers import Adam, Optimizer, Sgd
 
 PROBE_ROWS_MAX: Final = 32
-"""Rows that show whether a program's predictions depend on unsaved state."""
+"""Number of rows used to test whether a program's predictions depend on unsaved state."""
 
 Predictions = np.ndarray[Any, np.dtype[np.float64]]
 
 
 class Network(nn.Module):
-    """Linear layers with rectifiers between them; with one layer it is a linear model. Answers logits, or a number."""
+    """An MLP with ReLU activations, or a linear model if it has one layer. Outputs logits or a regression value."""
 
-    def __init__(self, preparation: Preprocessing) -> None:
+    def __init__(self, preprocessing: Preprocessing) -> None:
         super().__init__()
-        shapes = [tensor.shape for tensor in preparation.layout if len(tensor.shape) == 2]
-        # skip_init: the parameters come from the flat vector, never from torch's own chance.
+        shapes = [tensor.shape for tensor in preprocessing.layout if len(tensor.shape) == 2]
+        # The parameters come from the flat vector, so skip torch's random initialization.
         self.layers = nn.ModuleList(
             nn.utils.skip_init(nn.Linear, inputs, outputs)  # type: ignore[no-untyped-call]
             for outputs, inputs in shapes
         )
 
     def forward(self, inputs: torch.Tensor) -> torch.Tensor:
-        """(rows, width) to (rows,), or to (rows, classes)."""
+        """Map inputs of shape (rows, width) to (rows,) or (rows, classes)."""
         for layer in self.layers[:-1]:
             inputs = torch.relu(layer(inputs))
-        answers: torch.Tensor = self.layers[-1](inputs)
-        return answers if answers.shape[1] > 1 else answers.squeeze(1)
+        outputs: torch.Tensor = self.layers[-1](inputs)
+        return outputs if outputs.shape[1] > 1 else outputs.squeeze(1)
 
 
-def load(preparation: Preprocessing, parameters: bytes) -> nn.Module:
-    """The network with these parameters. Raises `LearnerError` if they are not finite or not as many as needed."""
-    flat = torch.from_numpy(finite_parameters(preparation, parameters, "The base model").copy())
+def load(preprocessing: Preprocessing, parameters: bytes) -> nn.Module:
+    """Return the network with these parameters loaded. Raises `LearnerError` if they are invalid."""
+    flat = torch.from_numpy(finite_parameters(preprocessing, parameters, "The base model").copy())
     network: nn.Module
-    if isinstance(preparation.recipe.model, Program):
-        network = instance_of(preparation).module
+    if isinstance(preprocessing.recipe.model, Program):
+        network = instance_of(preprocessing).module
     else:
-        network = Network(preparation)
+        network = Network(preprocessing)
     tensors = {}
     start = 0
-    for tensor in preparation.layout:
+    for tensor in preprocessing.layout:
         tensors[tensor.name] = flat[start : start + tensor.length].view(tensor.shape)
         start += tensor.length
-    network.to(prepare_for(preparation.length))
-    put_tensors(network, tensors)
+    network.to(select_device(preprocessing.length))
+    load_tensors(network, tensors)
     return network
 
 
-def dump(preparation: Preprocessing, network: nn.Module) -> bytes:
-    """The network's parameters as the flat vector."""
+def dump(preprocessing: Preprocessing, network: nn.Module) -> bytes:
+    """Return the network's parameters as a flat vector."""
     tensors = shared_tensors(network)
-    for tensor in preparation.layout:
+    for tensor in preprocessing.layout:
         if tensor.name not in tensors or tensors[tensor.name].shape != tensor.shape:
-            raise ProgramError(f"Training removed or reshaped `{tensor.name}`: keep the tensors of build_model.")
-    flat = torch.cat([tensors[tensor.name].reshape(-1) for tensor in preparation.layout])
+            raise ProgramError(
+                f"Training removed or reshaped `{tensor.name}`. Keep the tensors that build_model creates."
+            )
+    flat = torch.cat([tensors[tensor.name].reshape(-1) for tensor in preprocessing.layout])
     return flat.cpu().numpy().astype("<f4", copy=False).tobytes()
 
 
 def train(
-    preparation: Preprocessing,
+    preprocessing: Preprocessing,
     base: bytes,
     features: Matrix,
     labels: Floats,
@@ -101,166 +102,184 @@ def train(
     stream: str,
     progress: Callable[[str], None],
 ) -> tuple[bytes, float]:
-    """Train for one training round's epochs; returns parameters and the mean loss of the last epoch.
+    """Run one round of local training.
 
-    `weights` say how much each row counts. `stream` names who trains: the order of rows follows from it, the rows, the
-    recipe's seed and the training round.
-    Raises `LearnerError` when the loss or a parameter stops being a number.
+    Args:
+        preprocessing: The job's recipe and tensor layout.
+        base: The parameters to start from.
+        features: Model inputs, one per row.
+        labels: Training targets, one per row.
+        weights: Sample weights, or None for uniform weights.
+        training_round: The round number, starting at 1.
+        stream: The member's name. It seeds the shuffle, along with the data, the recipe's seed and the round.
+        progress: Called with a progress line at least once per epoch.
+
+    Returns:
+        The new parameters and the mean loss of the last epoch.
+
+    Raises:
+        LearnerError: The loss or a parameter is not finite, or the program failed.
     """
-    recipe = preparation.recipe
+    recipe = preprocessing.recipe
     seed = f"{recipe.seed} {stream} {training_round} {_digest(features, labels)}"
-    instance = instance_of(preparation) if isinstance(recipe.model, Program) else None
+    instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
     with nullcontext() if instance is None else instance.training():
-        network = load(preparation, base)
-        # For what a program draws itself, as dropout does.
+        network = load(preprocessing, base)
+        # Seed dropout and any other randomness in the program.
         torch.manual_seed(int.from_bytes(hashlib.sha256(seed.encode()).digest()[:8], "big", signed=True))
         batches = Batches(recipe, features, labels, weights, seed, next(network.parameters()).device, progress)
         with training_mode(network), adjusted_for_pooling(network) if recipe.pools_statistics else nullcontext():
-            if (own := own_function(recipe, "train")) is not None:
-                loss = _own_loop(own, recipe, network, batches, training_round)
+            if (custom := program_function(recipe, "train")) is not None:
+                loss = _custom_loop(custom, recipe, network, batches, training_round)
             else:
-                loss = _loop(recipe, network, batches, training_round)
-        parameters = dump(preparation, network)
-        finite_parameters(preparation, parameters, f"After training round {training_round} the model")
+                loss = _default_loop(recipe, network, batches, training_round)
+        parameters = dump(preprocessing, network)
+        finite_parameters(preprocessing, parameters, f"After round {training_round}, the model")
         if instance is not None:
-            instance.set_aside_unsaved(lambda: _probe(preparation, parameters, features))
+            instance.stash_unsaved(lambda: _probe(preprocessing, parameters, features))
     return parameters, loss
 
 
-def _probe(preparation: Preprocessing, parameters: bytes, features: Matrix) -> torch.Tensor:
-    """The scores of a few rows; the same each time, even if the model draws from torch's generator."""
-    network = load(preparation, parameters).eval()
-    rows = features[: min(PROBE_ROWS_MAX, preparation.recipe.training.batch_rows or PROBE_ROWS_MAX)]
+def _probe(preprocessing: Preprocessing, parameters: bytes, features: Matrix) -> torch.Tensor:
+    """Score a few rows, with torch's generator seeded so that the result is repeatable."""
+    network = load(preprocessing, parameters).eval()
+    rows = features[: min(PROBE_ROWS_MAX, preprocessing.recipe.training.batch_rows or PROBE_ROWS_MAX)]
     inputs = torch.tensor(rows, device=next(network.parameters()).device)
     torch.manual_seed(0)
     with torch.no_grad():
-        return scores_of(network, inputs, preparation.recipe).clone()
+        return scores_of(network, inputs, preprocessing.recipe).clone()
 
 
-def _loop(recipe: Recipe, network: nn.Module, batches: Batches, training_round: int) -> float:
-    """Train as the recipe says. Returns the mean loss of the last epoch."""
-    optimiser, loss_of = _optimiser(recipe, network, training_round), _loss(recipe)
+def _default_loop(recipe: Recipe, network: nn.Module, batches: Batches, training_round: int) -> float:
+    """Run the default training loop, and return the mean loss of the last epoch."""
+    optimizer, loss_of = _optimizer(recipe, network, training_round), _loss(recipe)
     total = math.nan
     for epoch in range(1, recipe.training.epochs + 1):
         total = 0.0
-        for inputs, truth, counts in batches.epoch(epoch):
-            loss = loss_of(network, inputs, truth, counts)
+        for inputs, targets, weights in batches.epoch(epoch):
+            loss = loss_of(network, inputs, targets, weights)
             loss.backward()  # type: ignore[no-untyped-call]
-            optimiser.step()
-            total += loss.item() * len(truth)
-        _require_finite(total, f"epoch {epoch} of training round {training_round}")
+            optimizer.step()
+            total += loss.item() * len(targets)
+        _require_finite(total, f"epoch {epoch} of round {training_round}")
     return total / batches.rows
 
 
-def _own_loop(
-    own: Callable[..., Any], recipe: Recipe, network: nn.Module, batches: Batches, training_round: int
+def _custom_loop(
+    custom: Callable[..., Any], recipe: Recipe, network: nn.Module, batches: Batches, training_round: int
 ) -> float:
-    """Let the program's `train` do the training round. Returns the loss that it tells, else that of one batch."""
+    """Run the program's `train`. Return the loss that it reports, or the loss on one batch if it returns None."""
     config = config_of(recipe) | {
         "round": _scheduled_round(recipe, training_round),
         "device": str(next(network.parameters()).device),
         "learning_rate": _rate(recipe, training_round),
     }
-    with explained("train"):
-        told = own(network, batches, config)
+    with wrap_program_errors("train"):
+        loss = custom(network, batches, config)
     network.zero_grad()
-    if told is None:
-        told = _loss(recipe)(network.eval(), *next(batches.epoch(recipe.training.epochs)))
-    if isinstance(told, torch.Tensor) and told.numel() == 1:
-        told = told.item()
-    if not isinstance(told, Real):
-        raise ProgramError(f"train returned {type(told).__name__}: it must return the loss as one number, or nothing.")
-    _require_finite(float(told), f"training round {training_round}")
-    return float(told)
+    if loss is None:
+        loss = _loss(recipe)(network.eval(), *next(batches.epoch(recipe.training.epochs)))
+    if isinstance(loss, torch.Tensor) and loss.numel() == 1:
+        loss = loss.item()
+    if not isinstance(loss, Real):
+        raise ProgramError(f"train must return a scalar loss or None, got {type(loss).__name__}.")
+    _require_finite(float(loss), f"round {training_round}")
+    return float(loss)
 
 
 def _require_finite(loss: float, where: str) -> None:
     if not math.isfinite(loss):
-        raise LearnerError(f"The loss is not a number in {where}: a lower learning rate is needed.")
+        raise LearnerError(f"The loss became NaN or infinite in {where}. Lower the learning rate.")
 
 
-def predictions(preparation: Preprocessing, parameters: bytes, features: Matrix) -> Predictions:
-    """Per row, in order: the probability of label 1; or of each class; or the number as the label's column has it."""
-    network = load(preparation, parameters).eval()
-    recipe = preparation.recipe
+def predictions(preprocessing: Preprocessing, parameters: bytes, features: Matrix) -> Predictions:
+    """Return each row's probability of label 1, its class probabilities, or its value in the label's units."""
+    network = load(preprocessing, parameters).eval()
+    recipe = preprocessing.recipe
     with torch.inference_mode():
         inputs = torch.from_numpy(features).to(next(network.parameters()).device)
-        answers = scores_of(network, inputs, recipe).cpu().double()
+        outputs = scores_of(network, inputs, recipe).cpu().double()
         if isinstance(recipe.label, Numeric):
-            standard = preparation.numeric[recipe.label.name]
-            return as_written(recipe.label, answers.numpy() * standard.scale + standard.mean)
-        found: Predictions = (torch.softmax(answers, 1) if recipe.classes else torch.sigmoid(answers)).numpy()
-    return found
+            scaling = preprocessing.numeric[recipe.label.name]
+            return untransformed(recipe.label, outputs.numpy() * scaling.scale + scaling.mean)
+        probabilities: Predictions = (torch.softmax(outputs, 1) if recipe.classes else torch.sigmoid(outputs)).numpy()
+    return probabilities
 
 
 def scores_of(network: nn.Module, inputs: torch.Tensor, recipe: Recipe) -> torch.Tensor:
-    """Like `answers_of`, for rows that are judged or predicted: a program's `predict` may compute them."""
-    if (own := own_function(recipe, "predict")) is None:
-        return answers_of(network, inputs, recipe)
-    with explained("predict"):
-        # Without the targets, so that figures hold for rows that have none.
-        found = own(network, (inputs, None))
-        scores = found[0] if isinstance(found, tuple) else found
-    return _shaped("predict", scores, inputs.shape[0], recipe)
+    """Compute outputs for evaluation or prediction, using the program's `predict` if it has one."""
+    if (custom := program_function(recipe, "predict")) is None:
+        return outputs_of(network, inputs, recipe)
+    with wrap_program_errors("predict"):
+        # Withhold the targets, so that metrics reflect performance on unlabelled rows.
+        outputs = custom(network, (inputs, None))
+        scores = outputs[0] if isinstance(outputs, tuple) else outputs
+    return _check_shape("predict", scores, inputs.shape[0], recipe)
 
 
-def answers_of(network: nn.Module, inputs: torch.Tensor, recipe: Recipe) -> torch.Tensor:
-    """What the network gives for these rows: one logit or number each, or one logit for each class."""
+def outputs_of(network: nn.Module, inputs: torch.Tensor, recipe: Recipe) -> torch.Tensor:
+    """Run the forward pass. Returns one logit per class, or one logit or value per row."""
     if not isinstance(recipe.model, Program):
-        found: torch.Tensor = network(inputs)
-        return found
-    with explained("the model"):
-        found = network(inputs)
-    # Models of Hugging Face answer with an object that has the logits.
-    return _shaped("The model", getattr(found, "logits", found), inputs.shape[0], recipe)
+        outputs: torch.Tensor = network(inputs)
+        return outputs
+    with wrap_program_errors("the model"):
+        outputs = network(inputs)
+    # Hugging Face models return an object with a `logits` attribute.
+    return _check_shape("The model", getattr(outputs, "logits", outputs), inputs.shape[0], recipe)
 
 
-def _shaped(who: str, found: Any, rows: int, recipe: Recipe) -> torch.Tensor:
+def _check_shape(source: str, outputs: Any, rows: int, recipe: Recipe) -> torch.Tensor:
     shape = (rows, len(recipe.classes)) if recipe.classes else (rows,)
-    if not isinstance(found, torch.Tensor) or found.numel() != math.prod(shape) or found.shape[:1] not in ((rows,), ()):
-        given = tuple(found.shape) if isinstance(found, torch.Tensor) else type(found).__name__
-        raise ProgramError(f"{who} gives {given} for {rows} rows, where a tensor of {shape} is needed.")
-    return found.reshape(shape)
+    if (
+        not isinstance(outputs, torch.Tensor)
+        or outputs.numel() != math.prod(shape)
+        or outputs.shape[:1] not in ((rows,), ())
+    ):
+        actual = tuple(outputs.shape) if isinstance(outputs, torch.Tensor) else type(outputs).__name__
+        raise ProgramError(f"{source} must return a tensor of shape {shape} for a batch of {rows}, got {actual}.")
+    return outputs.reshape(shape)
 
 
 Loss = Callable[[nn.Module, torch.Tensor, torch.Tensor, torch.Tensor | None], torch.Tensor]
 
 
 def _loss(recipe: Recipe) -> Loss:
-    """The mean loss of a batch, from the network, its inputs, the labels, and how much each row counts."""
-    if (own := own_function(recipe, "loss")) is not None:
-        return lambda network, inputs, truth, _counts: _own_loss(own, network, inputs, truth)
+    """Return a function that computes a batch's mean loss from (network, inputs, targets, weights)."""
+    if (custom := program_function(recipe, "loss")) is not None:
+        return lambda network, inputs, targets, _weights: _custom_loss(custom, network, inputs, targets)
 
     def mean(
-        network: nn.Module, inputs: torch.Tensor, truth: torch.Tensor, counts: torch.Tensor | None
+        network: nn.Module, inputs: torch.Tensor, targets: torch.Tensor, weights: torch.Tensor | None
     ) -> torch.Tensor:
-        answers = answers_of(network, inputs, recipe)
-        if counts is None:
-            return _compared(recipe, answers, truth, "mean")
-        return (_compared(recipe, answers, truth, "none") * counts).mean()
+        outputs = outputs_of(network, inputs, recipe)
+        if weights is None:
+            return _default_loss(recipe, outputs, targets, "mean")
+        return (_default_loss(recipe, outputs, targets, "none") * weights).mean()
 
     return mean
 
 
-def _own_loss(own: Callable[..., Any], network: nn.Module, inputs: torch.Tensor, truth: torch.Tensor) -> torch.Tensor:
-    with explained("loss"):
-        found = own(network, (inputs, truth))
-    if not isinstance(found, torch.Tensor) or found.numel() != 1 or not found.requires_grad:
-        raise ProgramError("loss(model, batch) must return one number that follows from the model's parameters.")
-    return found.reshape(())
+def _custom_loss(
+    custom: Callable[..., Any], network: nn.Module, inputs: torch.Tensor, targets: torch.Tensor
+) -> torch.Tensor:
+    with wrap_program_errors("loss"):
+        loss = custom(network, (inputs, targets))
+    if not isinstance(loss, torch.Tensor) or loss.numel() != 1 or not loss.requires_grad:
+        raise ProgramError("loss(model, batch) must return a scalar tensor that depends on the model's parameters.")
+    return loss.reshape(())
 
 
-def _compared(recipe: Recipe, answers: torch.Tensor, truth: torch.Tensor, reduction: str) -> torch.Tensor:
+def _default_loss(recipe: Recipe, outputs: torch.Tensor, targets: torch.Tensor, reduction: str) -> torch.Tensor:
     if isinstance(recipe.label, Numeric):
-        return nn.functional.mse_loss(answers, truth, reduction=reduction)
+        return nn.functional.mse_loss(outputs, targets, reduction=reduction)
     if recipe.classes:
-        return nn.functional.cross_entropy(answers, truth, reduction=reduction)
-    positive = torch.tensor(recipe.training.positive_weight, device=answers.device)
-    return nn.functional.binary_cross_entropy_with_logits(answers, truth, pos_weight=positive, reduction=reduction)
+        return nn.functional.cross_entropy(outputs, targets, reduction=reduction)
+    positive = torch.tensor(recipe.training.positive_weight, device=outputs.device)
+    return nn.functional.binary_cross_entropy_with_logits(outputs, targets, pos_weight=positive, reduction=reduction)
 
 
 def _scheduled_round(recipe: Recipe, training_round: int) -> int:
-    """The round's number, counted on from the jobs that this one continues."""
+    """Return the round number, including the rounds of the jobs that this one continues."""
     return training_round + (0 if recipe.start is None else recipe.start.rounds)
 
 
@@ -269,7 +288,7 @@ def _rate(recipe: Recipe, training_round: int) -> float:
     return training.learning_rate * training.learning_rate_decay ** _scheduled_round(recipe, training_round)
 
 
-def _optimiser(recipe: Recipe, network: nn.Module, training_round: int) -> Optimiser:
+def _optimizer(recipe: Recipe, network: nn.Module, training_round: int) -> Optimizer:
     training, rate = recipe.training, _rate(recipe, training_round)
     parameters: list[tuple[torch.Tensor, float]] = [
         (value, training.weight_decay if name.endswith("weight") else 0.0)
@@ -286,8 +305,8 @@ def _optimiser(recipe: Recipe, network: nn.Module, training_round: int) -> Optim
 
 
 def _digest(features: Matrix, labels: Floats) -> str:
-    """Of the rows: it keeps from the others which of them a step is of, whose sums would else give each row away."""
-    # Read in place: the rows may take up much of the process's memory.
-    found = hashlib.sha256(features.reshape(-1).data)
-    found.update(labels.data)
-    return found.hexdigest()
+    """Hash the data for the shuffle seed. Members that could predict the batches could solve for individual rows."""
+    # Hash without copying, because the data may fill most of the available memory.
+    digest = hashlib.sha256(features.reshape(-1).data)
+    digest.update(labels.data)
+    return digest.hexdigest()

@@ -1,7 +1,7 @@
-"""The two optimisers that a recipe may name, written out.
+"""Minimal SGD and AdamW implementations.
 
-`torch.optim` imports torch's compiler at its first step: two seconds and 70 MB in every job's process, for nothing
-that is used here. A test holds these to what `torch.optim.SGD` and `torch.optim.AdamW` compute.
+`torch.optim` imports torch's compiler on its first step, which costs two seconds and 70 MB in every worker. A test
+checks these classes against `torch.optim.SGD` and `torch.optim.AdamW`.
 """
 
 import math
@@ -15,16 +15,16 @@ _BETA_2: Final = 0.999
 _EPSILON: Final = 1e-8
 
 
-class Optimiser(Protocol):
-    """Moves parameters along their gradients."""
+class Optimizer(Protocol):
+    """Updates parameters from their gradients."""
 
     def step(self) -> None:
-        """One step with the gradients that stand in the parameters; then they are cleared."""
+        """Apply one update and clear the gradients."""
         ...
 
 
 class Sgd:
-    """Stochastic gradient descent with momentum; weight decay is an L2 penalty, in the gradient."""
+    """Stochastic gradient descent with momentum and L2 weight decay."""
 
     def __init__(self, parameters: Sequence[tuple[torch.Tensor, float]], rate: float, momentum: float) -> None:
         """`parameters` are pairs of tensor and weight decay."""
@@ -35,10 +35,9 @@ class Sgd:
 
     @torch.no_grad()
     def step(self) -> None:
-        """See `Optimiser`."""
         for index, (value, decay) in enumerate(self._parameters):
             if value.grad is None:
-                # A program's model need not use all of its parameters for each batch.
+                # The parameter was not used in this batch.
                 continue
             gradient = value.grad.add_(value, alpha=decay) if decay else value.grad
             if self._momentum:
@@ -48,7 +47,7 @@ class Sgd:
 
 
 class Adam:
-    """Adam with decoupled weight decay (Loshchilov and Hutter 2019, algorithm 2), in torch's scaling of the decay."""
+    """AdamW (Loshchilov and Hutter 2019, algorithm 2). As in torch, the decay is scaled by the learning rate."""
 
     def __init__(self, parameters: Sequence[tuple[torch.Tensor, float]], rate: float) -> None:
         """`parameters` are pairs of tensor and weight decay."""
@@ -60,13 +59,12 @@ class Adam:
 
     @torch.no_grad()
     def step(self) -> None:
-        """See `Optimiser`."""
         self._steps += 1
         size = self._rate / (1 - _BETA_1**self._steps)
         correction = math.sqrt(1 - _BETA_2**self._steps)
         for (value, decay), mean, square in zip(self._parameters, self._means, self._squares, strict=True):
             if value.grad is None:
-                # A program's model need not use all of its parameters for each batch.
+                # The parameter was not used in this batch.
                 continue
             value.mul_(1 - self._rate * decay)
             mean.lerp_(value.grad, 1 - _BETA_1)

@@ -1,7 +1,7 @@
-"""Where training begins: with parameters from the seed, or with those in a file that the proposer gives to all.
+"""Determines a job's initial parameters: from the seed, a start file or an earlier model.
 
-A program's first parameters come from a library's random generator, which promises nothing between versions. So only
-the proposer draws them.
+A program initializes its parameters with library random generators, which are not stable across versions. Only the
+proposer runs that initialization, and it distributes the result as a start file.
 """
 
 import numpy as np
@@ -19,17 +19,17 @@ from node.learning.training.initialization import initial_parameters
 
 
 def first_parameters(recipe: Recipe) -> bytes:
-    """The file with what the recipe's program begins with here. Raises `LearnerError`."""
+    """Build the program's model and return its start file. Raises `LearnerError`."""
     module = build_reproducibly(recipe)
     tensors = {name: value.cpu().numpy().astype("<f4") for name, value in shared_tensors(module).items()}
     if not all(np.isfinite(value).all() for value in tensors.values()):
-        raise LearnerError("The program's model begins with parameters that are not finite numbers.")
+        raise LearnerError("build_model returned a model with NaN or infinite parameters.")
     _, frozen = frozen_digests(module)
     return write_start(tensors, frozen)
 
 
-def begun(recipe: Recipe) -> tuple[Recipe, bytes]:
-    """The recipe with its program's first parameters, drawn here, and the file of them; else as it is."""
+def with_start_file(recipe: Recipe) -> tuple[Recipe, bytes]:
+    """Return the recipe and a new start file if its program needs one, otherwise the unchanged recipe and b""."""
     if not isinstance(recipe.model, Program) or recipe.start is not None:
         return recipe, b""
     file = first_parameters(recipe)
@@ -37,27 +37,27 @@ def begun(recipe: Recipe) -> tuple[Recipe, bytes]:
 
 
 def prepare_from(recipe: Recipe, scaling: Scaling, start: bytes) -> tuple[Preprocessing, bytes]:
-    """The preparation and the first parameters; `start` is the file of them, empty where the recipe names none.
+    """Return the preprocessing and the initial parameters. Raises `LearnerError`.
 
-    Raises `LearnerError`.
+    `start` is the start file or model file that the recipe refers to, or empty if there is none.
     """
     if recipe.start is None:
         if isinstance(recipe.model, Program):
-            raise LearnerError("The recipe has a program and no `start`: propose it with lepton job propose.")
-        preparation = prepare(recipe, scaling)
-        return preparation, initial_parameters(preparation)
+            raise LearnerError("The recipe has a program but no `start`. Use lepton job propose, which adds it.")
+        preprocessing = prepare(recipe, scaling)
+        return preprocessing, initial_parameters(preprocessing)
     require_start(start, recipe.start)
     if is_model(start):
-        return _go_on_from(recipe, start)
+        return _continue_from(recipe, start)
     tensors, parameters = open_start(start, recipe.start)
     return prepare(recipe, scaling, tensors), parameters
 
 
-def _go_on_from(recipe: Recipe, model: bytes) -> tuple[Preprocessing, bytes]:
-    """An earlier model's preparation for this recipe: its parameters belong to the way in which it scaled rows."""
-    before, parameters = open_model(model)
-    known = read_preprocessing(before)
+def _continue_from(recipe: Recipe, model: bytes) -> tuple[Preprocessing, bytes]:
+    """Continue from an earlier model. Its scaling is reused, because the parameters were trained for it."""
+    preprocessing_json, parameters = open_model(model)
+    previous = read_preprocessing(preprocessing_json)
     try:
-        return known.model_validate({**dict(known), "recipe": recipe}), parameters
+        return previous.model_validate({**dict(previous), "recipe": recipe}), parameters
     except ValidationError as error:
-        raise LearnerError(f"The job cannot go on from that model: {describe_errors(error)}.") from error
+        raise LearnerError(f"Cannot continue from this model: {describe_errors(error)}.") from error

@@ -1,7 +1,6 @@
-"""What the learning process may answer: the fields of each answer, and how many bytes may follow.
+"""Schemas and size limits for the worker's replies.
 
-The process may run other people's programs, so its answers are checked as a peer's messages are: what does not have
-this form is refused before its body is read.
+The worker may run untrusted programs, so each reply header is validated before its body is read.
 """
 
 from collections.abc import Sequence
@@ -19,12 +18,12 @@ from node.programs.framing import BODY_BYTES_MAX, FrameError
 
 ROWS_MAX: Final = 2**53
 JSON_BYTES_MAX: Final = 1 << 28
-FAULT_CHARACTERS_MAX: Final = 300
-"""The faults name fields, and an unknown field has any name that the process likes."""
+ERROR_CHARACTERS_MAX: Final = 300
+"""Validation errors quote field names, which an untrusted worker can make arbitrarily long."""
 
 
 class ProgressAnswer(StrictModel):
-    """A step is done; any number of these come before the last answer."""
+    """A progress report. Any number of these may precede the final reply."""
 
     kind: Literal["progress"]
     parts: tuple[()]
@@ -32,7 +31,7 @@ class ProgressAnswer(StrictModel):
 
 
 class FailedAnswer(StrictModel):
-    """The request cannot be carried out."""
+    """The request failed."""
 
     kind: Literal["error"]
     parts: tuple[()]
@@ -40,7 +39,7 @@ class FailedAnswer(StrictModel):
 
 
 class StatisticsAnswer(StrictModel):
-    """The answer to `statistics`. Its part: the blob of statistics."""
+    """Reply to `statistics`. The body is the encoded statistics."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=BLOB_BYTES_MAX)]]
@@ -51,14 +50,14 @@ class StatisticsAnswer(StrictModel):
 
 
 class StartAnswer(StrictModel):
-    """The answer to `start`. Its part: the file of a program's first parameters."""
+    """Reply to `start`. The body is the start file."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX + PREPROCESSING_BYTES_MAX)]]
 
 
 class PrepareAnswer(StrictModel):
-    """The answer to `prepare`. Its parts: the preparation and the first parameters."""
+    """Reply to `prepare`. The body is the preprocessing, followed by the initial parameters."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=PREPROCESSING_BYTES_MAX)], int]
@@ -68,60 +67,60 @@ class PrepareAnswer(StrictModel):
     @model_validator(mode="after")
     def _check(self) -> Self:
         if self.parts[1] != 4 * self.length:
-            raise ValueError(f"{self.length} parameters do not have {self.parts[1]} bytes")
+            raise ValueError(f"expected {4 * self.length} bytes of parameters, got {self.parts[1]}")
         return self
 
 
-Share = Annotated[float, Field(ge=0, le=1)]
+Proportion = Annotated[float, Field(ge=0, le=1)]
 Count = Annotated[int, Field(ge=0, le=ROWS_MAX)]
 
 
 class EvaluationMessage(StrictModel):
     """The fields of an `Evaluation`."""
 
-    auc: Share | None
-    accuracy: Share | None
+    auc: Proportion | None
+    accuracy: Proportion | None
     positives: Count
     negatives: Count | None
     r_squared: Annotated[float, Field(le=1)] | None
     mean_error: Annotated[float, Field(ge=0)] | None
-    f1: Share | None
+    f1: Proportion | None
     log_loss: Annotated[float, Field(ge=0)] | None
-    calibration_error: Share | None
+    calibration_error: Proportion | None
     fewest: Count | None
 
     @property
     def evaluation(self) -> Evaluation:
-        """The same for the daemon."""
+        """The message as an `Evaluation`."""
         return Evaluation(**self.model_dump())
 
 
 class TrainAnswer(StrictModel):
-    """The answer to `train`. Its part: the new parameters."""
+    """Reply to `train`. The body is the new parameters, and `metrics` describes the base model."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX)]]
     loss: float
-    judged: EvaluationMessage | None = None
+    metrics: EvaluationMessage | None = None
 
 
 class LoadAnswer(StrictModel):
-    """The answer to `load`."""
+    """Reply to `load`."""
 
     kind: Literal["done"]
     parts: tuple[()]
 
 
-class JudgeAnswer(StrictModel):
-    """The answer to `judge`."""
+class EvaluateAnswer(StrictModel):
+    """Reply to `evaluate`."""
 
     kind: Literal["done"]
     parts: tuple[()]
-    judged: EvaluationMessage | None
+    metrics: EvaluationMessage | None
 
 
 class JsonAnswer(StrictModel):
-    """The answer to a request of a command. Its part: JSON."""
+    """Reply to `try` or `predict`. The body is JSON."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=JSON_BYTES_MAX)]]
@@ -129,26 +128,34 @@ class JsonAnswer(StrictModel):
 
 
 class ExportAnswer(StrictModel):
-    """The answer to `export`. Its part: an ONNX file."""
+    """Reply to `export`. The body is an ONNX file."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=BODY_BYTES_MAX)]]
 
 
 Done = TypeVar(
-    "Done", ExportAnswer, StatisticsAnswer, StartAnswer, PrepareAnswer, LoadAnswer, TrainAnswer, JudgeAnswer, JsonAnswer
+    "Done",
+    ExportAnswer,
+    StatisticsAnswer,
+    StartAnswer,
+    PrepareAnswer,
+    LoadAnswer,
+    TrainAnswer,
+    EvaluateAnswer,
+    JsonAnswer,
 )
 
 
 def read_answer(header: bytes, body_length: int, done: type[Done]) -> ProgressAnswer | FailedAnswer | Done:
-    """The answer in a frame's header, where `done` would be the last one. Raises `FrameError`."""
+    """Parse a reply header as progress, an error or the final reply type `done`. Raises `FrameError`."""
     try:
         answer: ProgressAnswer | FailedAnswer | Done = _reader(done).validate_json(header)
     except ValidationError as error:
-        raise FrameError(describe_errors(error)[:FAULT_CHARACTERS_MAX]) from error
+        raise FrameError(describe_errors(error)[:ERROR_CHARACTERS_MAX]) from error
     parts: Sequence[int] = answer.parts
     if sum(parts) != body_length:
-        raise FrameError("the parts do not fill the body")
+        raise FrameError("the part sizes do not add up to the body length")
     return answer
 
 

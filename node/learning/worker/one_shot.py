@@ -1,4 +1,4 @@
-"""Does for commands what runs a program, in a process of its own that is confined: trying a job, using a model."""
+"""Runs a single operation on a program in a temporary, sandboxed worker. Used by commands."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
@@ -17,24 +17,24 @@ from node.learning.worker.messages import ExportAnswer, JsonAnswer
 
 _PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(list[float] | list[dict[str, float]])
 _JOB: Final = Digest(bytes(32))
-"""Each call has a process of its own, so any name will do."""
+"""A placeholder job id. Each call has its own worker."""
 
 T = TypeVar("T")
 
 
 def first_parameters(learner: ProcessLearner, recipe: bytes) -> bytes:
-    """The file of the first parameters that a recipe's program leads to here. Raises `LearnerError`."""
+    """Build the recipe's program and return its start file. Raises `LearnerError`."""
     return _run(learner, learner.start(_JOB, recipe))
 
 
 def try_program(
     learner: ProcessLearner, recipe: bytes, data: Path, rounds: int, progress: Callable[[int], None]
 ) -> Trial:
-    """See `trial.try_job`."""
+    """Run `dry_run.try_job` in a worker."""
     request = {"do": "try", "rounds": rounds}
-    asked = learner.ask(_JOB, request, [recipe], JsonAnswer, lambda line: progress(int(line)), data)
-    _, (found,) = _run(learner, asked)
-    return _checked(TRIAL, found)
+    reply = learner.ask(_JOB, request, [recipe], JsonAnswer, lambda line: progress(int(line)), data)
+    _, (body,) = _run(learner, reply)
+    return _checked(TRIAL, body)
 
 
 def predict(
@@ -46,37 +46,35 @@ def predict(
     accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
 ) -> list[Any]:
-    """See `predict.predict`."""
-    preparation, _ = open_model(file)
+    """Run `predict.predict` in a worker."""
+    preprocessing, _ = open_model(file)
     request = {"do": "predict", "accepted": list(accepted), "read_as": list(read_as)}
-    done, (found,) = _run(learner, learner.ask(_JOB, request, [preparation, file], JsonAnswer, data=data))
+    done, (body,) = _run(learner, learner.ask(_JOB, request, [preprocessing, file], JsonAnswer, data=data))
     for line in done.notes:
         note(line)
-    return _checked(_PREDICTIONS, found)
+    return _checked(_PREDICTIONS, body)
 
 
 def export(learner: ProcessLearner, file: bytes, data: Path | None) -> bytes:
-    """See `onnxfile.write_onnx`."""
-    preparation, _ = open_model(file)
-    _, (found,) = _run(learner, learner.ask(_JOB, {"do": "export"}, [preparation, file], ExportAnswer, data=data))
-    return found
+    """Run `onnxfile.write_onnx` in a worker."""
+    preprocessing, _ = open_model(file)
+    _, (body,) = _run(learner, learner.ask(_JOB, {"do": "export"}, [preprocessing, file], ExportAnswer, data=data))
+    return body
 
 
-def _run(learner: ProcessLearner, asked: Awaitable[T]) -> T:
+def _run(learner: ProcessLearner, reply: Awaitable[T]) -> T:
     async def until_done() -> T:
         try:
-            return await asked
+            return await reply
         finally:
             await learner.close_all()
 
     return asyncio.run(until_done())
 
 
-def _checked(form: TypeAdapter[T], found: bytes) -> T:
-    """A program may have taken the process over: what it says is read as a stranger's word."""
+def _checked(adapter: TypeAdapter[T], body: bytes) -> T:
+    """Validate a reply body, which is untrusted because the program controls the worker."""
     try:
-        return form.validate_json(found)
+        return adapter.validate_json(body)
     except ValidationError as error:
-        raise LearnerError(
-            f"The process that ran the program gave no usable answer: {describe_errors(error)}."
-        ) from error
+        raise LearnerError(f"The program's process sent an invalid reply: {describe_errors(error)}.") from error

@@ -1,7 +1,7 @@
-"""The learning process of one job: reads requests from stdin, answers on stdout, and stays warm in between.
+"""The worker process for one job. It reads requests from stdin, replies on stdout and caches the data.
 
-A `LearnerError` is answered in words; anything else ends the process with a traceback on stderr, which the daemon's
-side puts into words and replaces by a new process at the next request.
+A `LearnerError` becomes an error reply. Any other exception ends the process with a traceback on stderr; the daemon
+reports it and starts a new worker on the next request.
 """
 
 import sys
@@ -14,9 +14,9 @@ import torch
 from node.base.ports import LearnerError
 from node.learning.data.examples import read_rows
 from node.learning.data.features import Matrix, to_train_on
-from node.learning.data.holdout import set_apart
+from node.learning.data.holdout import split_holdout
 from node.learning.data.ranges import unlike_others
-from node.learning.data.summary import summarise
+from node.learning.data.summary import summarize
 from node.learning.data.table import Floats, Rows
 from node.learning.evaluation.dry_run import TRIAL, try_job
 from node.learning.evaluation.predict import evaluate_rows, predict
@@ -35,35 +35,35 @@ _FileVersion = tuple[str, int, int]
 
 
 @dataclass(frozen=True, slots=True)
-class _Warm:
-    """The last training rows in numbers, and what they were made from."""
+class _Dataset:
+    """Preprocessed training data, with the cache key that it was built for."""
 
-    made_from: tuple[bytes, _FileVersion]
-    preparation: Preprocessing
+    key: tuple[bytes, _FileVersion]
+    preprocessing: Preprocessing
     features: Matrix
     labels: Floats
     weights: Floats | None
     held_out: Rows | None
-    """Those that the model is judged by; None if the recipe holds out none."""
+    """The evaluation rows, or None if the recipe holds out none."""
 
 
-class Child:
-    """Answers requests; keeps the rows of the last training warm."""
+class Worker:
+    """Handles requests, and caches the training data between rounds."""
 
     def __init__(self, answer: Answer) -> None:
         self._answer = answer
-        self._warm: _Warm | None = None
+        self._dataset: _Dataset | None = None
         self._loaded: tuple[tuple[Recipe, _FileVersion], Rows] | None = None
-        """The rows as they were read, from the job's approval until its first training round."""
+        """The raw rows, cached from the job's approval until its first round."""
 
     def serve(self, header: dict[str, Any], parts: list[bytes]) -> None:
-        """Answer one request."""
+        """Handle one request."""
         try:
             match header["do"]:
                 case "statistics":
                     data = Path(header["data"])
                     loaded = self._load(parse_recipe(parts[0]), data)
-                    self._answer(*summarise(parts[0], data, _split_key(header), loaded))
+                    self._answer(*summarize(parts[0], data, _split_key(header), loaded))
                 case "start":
                     self._answer({"kind": "done"}, [first_parameters(parse_recipe(parts[0]))])
                 case "prepare":
@@ -73,9 +73,9 @@ class Child:
                     self._answer({"kind": "done"}, [])
                 case "train":
                     self._train(header, parts[0], parts[1])
-                case "judge":
-                    warm = self._rows(parts[0], Path(header["data"]), _split_key(header))
-                    self._answer({"kind": "done", "judged": _judged(warm, parts[1])}, [])
+                case "evaluate":
+                    dataset = self._rows(parts[0], Path(header["data"]), _split_key(header))
+                    self._answer({"kind": "done", "metrics": _evaluate(dataset, parts[1])}, [])
                 case "try":
                     self._try(header, parts[0])
                 case "predict":
@@ -83,34 +83,34 @@ class Child:
                 case "export":
                     self._export(header, parts[1])
                 case other:
-                    raise FrameError(f"there is no request {other}")
+                    raise FrameError(f"unknown request {other}")
         except LearnerError as error:
             self._answer({"kind": "error", "reason": str(error)}, [])
 
-    def _prepare(self, recipe: bytes, start: bytes, blobs: dict[Any, bytes]) -> None:
-        declared = parse_recipe(recipe)
-        scaling = combine(declared, blobs)
-        preparation, initial = prepare_from(declared, scaling, start)
-        parts = [write_preprocessing(preparation), initial]
+    def _prepare(self, recipe_json: bytes, start: bytes, blobs: dict[Any, bytes]) -> None:
+        recipe = parse_recipe(recipe_json)
+        scaling = combine(recipe, blobs)
+        preprocessing, initial = prepare_from(recipe, scaling, start)
+        parts = [write_preprocessing(preprocessing), initial]
         self._answer(
-            {"kind": "done", "length": preparation.length, "notes": [*scaling.notes, *unlike_others(declared, blobs)]},
+            {"kind": "done", "length": preprocessing.length, "notes": [*scaling.notes, *unlike_others(recipe, blobs)]},
             parts,
         )
 
-    def _train(self, header: dict[str, Any], preparation: bytes, base: bytes) -> None:
-        warm = self._rows(preparation, Path(header["data"]), _split_key(header))
-        judged = _judged(warm, base)
+    def _train(self, header: dict[str, Any], preprocessing_json: bytes, base: bytes) -> None:
+        dataset = self._rows(preprocessing_json, Path(header["data"]), _split_key(header))
+        metrics = _evaluate(dataset, base)
         parameters, loss = train(
-            warm.preparation,
+            dataset.preprocessing,
             base,
-            warm.features,
-            warm.labels,
-            warm.weights,
+            dataset.features,
+            dataset.labels,
+            dataset.weights,
             training_round=header["training_round"],
             stream=header["org"],
             progress=lambda line: self._answer({"kind": "progress", "line": line}, []),
         )
-        self._answer({"kind": "done", "loss": loss, "judged": judged}, [parameters])
+        self._answer({"kind": "done", "loss": loss, "metrics": metrics}, [parameters])
 
     def _try(self, header: dict[str, Any], recipe: bytes) -> None:
         def progress(training_round: int) -> None:
@@ -121,10 +121,10 @@ class Child:
 
     def _predict(self, header: dict[str, Any], model: bytes) -> None:
         notes: list[str] = []
-        found = predict(
+        predictions = predict(
             model, Path(header["data"]), notes.append, accepted=header["accepted"], read_as=header["read_as"]
         )
-        self._answer({"kind": "done", "notes": notes}, [canonical_json(found)])
+        self._answer({"kind": "done", "notes": notes}, [canonical_json(predictions)])
 
     def _export(self, header: dict[str, Any], model: bytes) -> None:
         # Imported here, because onnx is an optional dependency.
@@ -132,15 +132,17 @@ class Child:
 
         self._answer({"kind": "done"}, [write_onnx(model, Path(header["data"]) if "data" in header else None)])
 
-    def _rows(self, preparation: bytes, data: Path, split_key: bytes) -> _Warm:
-        """The rows as features; read again only if the file or the preparation is another."""
-        made_from = (preparation, _version_of(data))
-        if self._warm is None or self._warm.made_from != made_from:
-            plan = read_preprocessing(preparation)
-            rows, held_out = set_apart(plan.recipe, self._load(plan.recipe, data), data, split_key)
+    def _rows(self, preprocessing_json: bytes, data: Path, split_key: bytes) -> _Dataset:
+        """Return the preprocessed data, reloading it only if the file or the preprocessing changed."""
+        key = (preprocessing_json, _version_of(data))
+        if self._dataset is None or self._dataset.key != key:
+            preprocessing = read_preprocessing(preprocessing_json)
+            rows, held_out = split_holdout(
+                preprocessing.recipe, self._load(preprocessing.recipe, data), data, split_key
+            )
             self._loaded = None
-            self._warm = _Warm(made_from, plan, *to_train_on(plan, rows), held_out)
-        return self._warm
+            self._dataset = _Dataset(key, preprocessing, *to_train_on(preprocessing, rows), held_out)
+        return self._dataset
 
     def _load(self, recipe: Recipe, data: Path) -> Rows:
         """Read the rows unless they are cached: a program's `load_data` may take minutes."""
@@ -153,21 +155,21 @@ class Child:
 
 def _version_of(data: Path) -> _FileVersion:
     try:
-        facts = data.stat()
+        stat = data.stat()
     except OSError as error:
-        raise LearnerError(f"{data} cannot be read: {error.strerror}.") from error
-    return str(data), facts.st_size, facts.st_mtime_ns
+        raise LearnerError(f"Cannot read {data}: {error.strerror}.") from error
+    return str(data), stat.st_size, stat.st_mtime_ns
 
 
 def _split_key(header: dict[str, Any]) -> bytes:
     return bytes.fromhex(header.get("split_key", ""))
 
 
-def _judged(warm: _Warm, parameters: bytes) -> dict[str, Any] | None:
-    """How good a model is on the held-out rows, as the answer has it."""
-    if warm.held_out is None or not warm.held_out.count:
+def _evaluate(dataset: _Dataset, parameters: bytes) -> dict[str, Any] | None:
+    """Return the metrics on the held-out rows as a dict, or None if there are no such rows."""
+    if dataset.held_out is None or not dataset.held_out.count:
         return None
-    return asdict(evaluate_rows(warm.preparation, parameters, [warm.held_out]))
+    return asdict(evaluate_rows(dataset.preprocessing, parameters, [dataset.held_out]))
 
 
 def main() -> None:
@@ -176,6 +178,6 @@ def main() -> None:
         limit_memory(int(sys.argv[1]) << 20)
     torch.set_num_threads(1)
     requests, answer = connect(REQUESTS_WAITING_MAX)
-    child = Child(answer)
+    worker = Worker(answer)
     for header, parts in requests:
-        child.serve(header, parts)
+        worker.serve(header, parts)

@@ -1,4 +1,7 @@
-"""A convolutional network that reads digits: 28 by 28 pixels, from a Parquet file with the columns pixels and digit."""
+"""A convolutional network that classifies 28x28 images of handwritten digits.
+
+Data: a Parquet file with the columns `pixels` and `digit`.
+"""
 
 from typing import Any
 
@@ -8,7 +11,7 @@ from torch import nn
 
 
 def build_model(config: dict[str, Any]) -> nn.Module:
-    """50,000 parameters."""
+    """Build a small CNN with about 50,000 parameters."""
     return nn.Sequential(
         nn.Conv2d(1, 16, 3, padding=1),
         nn.ReLU(),
@@ -24,8 +27,8 @@ def build_model(config: dict[str, Any]) -> nn.Module:
 
 
 def load_data(path: str, config: dict[str, Any]) -> tuple[Any, Any]:
-    """The images, from 0 for white to 1 for black, and the digits."""
+    """Return the images, scaled from 0 (white) to 1 (black), and their labels."""
     table = pyarrow.parquet.read_table(path, page_checksum_verification=True)
-    # A cell has an image's 784 bytes, row by row.
+    # Each cell holds one image as 784 bytes in row-major order.
     pixels = np.frombuffer(b"".join(table["pixels"].to_pylist()), np.uint8)
     return pixels.reshape(-1, 1, 28, 28).astype(np.float32) / 255, table["digit"].to_numpy()

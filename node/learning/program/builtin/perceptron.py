@@ -1,7 +1,12 @@
-"""A model for rows of a table. Lepton reads and scales the rows, trains, averages, and computes the figures.
+"""An MLP for tabular data. Lepton handles preprocessing, the training loop, aggregation and metrics.
 
-`config` has what the job file says under [recipe.model.config], and from Lepton: `inputs` (features per row), `outputs`
-(1, or the number of `classes`), `seed`, and `files` (the paths of further files that the job names).
+`config` contains the job file's [recipe.model.config] settings, plus:
+
+    inputs   number of features per row
+    outputs  number of classes, or 1 for a 0/1 or numeric label
+    classes  class names, in the order of the outputs
+    seed     the job's random seed
+    files    path of each extra file that the job lists, by name
 """
 
 from typing import Any
@@ -10,7 +15,7 @@ from torch import nn
 
 
 def build_model(config: dict[str, Any]) -> nn.Module:
-    """The only function that a program must have."""
+    """Build the model. This is the only required function."""
     width = config.get("width", 32)
     return nn.Sequential(
         nn.Linear(config["inputs"], width),
@@ -21,15 +26,15 @@ def build_model(config: dict[str, Any]) -> nn.Module:
     )
 
 
-# Optional. Without it: cross-entropy for classes, squared error for numbers.
+# Optional: a custom loss. The default is cross-entropy for classification and mean squared error for regression.
 #
 # def loss(model, batch):
 #     inputs, targets = batch
 #     return nn.functional.smooth_l1_loss(model(inputs).squeeze(1), targets)
 
-# Optional, for images, texts and time series: read the data file here, and return two arrays with an entry for each
-# example: the inputs, and the targets (a class's place from 0 on, or a number). The job then names no columns.
+# Optional: a custom data loader, for images, text or time series. Return two arrays of equal length: the inputs, and
+# the targets (class indices from 0, or regression values). The job must then declare no columns.
 #
 # def load_data(path, config):
-#     found = numpy.load(path)
-#     return found["images"], found["labels"]
+#     arrays = numpy.load(path)
+#     return arrays["images"], arrays["labels"]

@@ -1,12 +1,18 @@
-"""ResNet-50 with a new last layer, for images that lie in one folder for each class.
+"""Image classification by fine-tuning a pretrained ResNet-50.
 
-Needs the packages transformers and pillow, and of microsoft/resnet-50 on Hugging Face config.json and
-model.safetensors, as the files that the job names resnet-50.json and resnet-50.safetensors. What the pretrained layers
-know stays as it is: only the last layer is trained, and travels. With `config = { stages = 1 }` the last stage before
-it is trained too.
+By default the backbone is frozen, and only the classification head is trained and exchanged.
 
-Images of more than 8 bits are scaled without rounding, so that `white` becomes 255. It is 65535 for integers and 1 for
-floating-point images; for 12-bit scans, set `config = { white = 4095 }`.
+Requires the packages transformers and pillow. Download these files from microsoft/resnet-50 on Hugging Face, rename
+them, and list them under `files` in the job:
+
+    config.json        -> resnet-50.json
+    model.safetensors  -> resnet-50.safetensors
+
+Data: a folder of images with one subfolder per class.
+
+Config: `stages` is the number of final backbone stages to train as well (default 0). `white` is the pixel value that
+maps to 255, without rounding, in images of more than 8 bits. It defaults to 65535 for integer images and 1 for
+floating-point images. For 12-bit scans, set `config = { white = 4095 }`.
 """
 
 import io
@@ -20,13 +26,13 @@ from safetensors.torch import load_file
 from torch import nn
 from transformers import ResNetConfig, ResNetForImageClassification
 
-SIDE = 224
+IMAGE_SIZE = 224
 MEAN = torch.tensor([0.485, 0.456, 0.406]).view(3, 1, 1)
-SPREAD = torch.tensor([0.229, 0.224, 0.225]).view(3, 1, 1)
+STD = torch.tensor([0.229, 0.224, 0.225]).view(3, 1, 1)
 
 
 class Classifier(nn.Module):
-    """Takes images as they are, (rows, 3, 224, 224) from 0 to 255."""
+    """A ResNet backbone with a linear head."""
 
     def __init__(self, pretrained: ResNetForImageClassification, outputs: int, stages: int) -> None:
         super().__init__()
@@ -36,20 +42,20 @@ class Classifier(nn.Module):
         self.last = nn.Linear(2048, outputs)
 
     def forward(self, images: torch.Tensor) -> torch.Tensor:
-        """One logit for each class."""
-        logits: torch.Tensor = self.last(self.body((images / 255 - MEAN) / SPREAD).pooler_output.flatten(1))
+        """Map images of shape (batch, 3, 224, 224), with values from 0 to 255, to logits."""
+        logits: torch.Tensor = self.last(self.body((images / 255 - MEAN) / STD).pooler_output.flatten(1))
         return logits
 
 
 def build_model(config: dict[str, Any]) -> nn.Module:
-    """The pretrained layers from the job's files, and a last one with random weights."""
+    """Load the pretrained backbone and add a randomly initialized head."""
     pretrained = ResNetForImageClassification(ResNetConfig.from_json_file(config["files"]["resnet-50.json"]))
     pretrained.load_state_dict(load_file(config["files"]["resnet-50.safetensors"]))
     return Classifier(pretrained, config["outputs"], config.get("stages", 0))
 
 
 def load_data(path: str, config: dict[str, Any]) -> tuple[Any, Any]:
-    """The images, cut to squares, and the place of each one's class. A folder is approved as one .zip file."""
+    """Return the cropped images and their class indices. Lepton passes a data folder as one .zip file."""
     images, labels = [], []
     with zipfile.ZipFile(path) as archive:
         for name in sorted(archive.namelist()):
@@ -57,14 +63,14 @@ def load_data(path: str, config: dict[str, Any]) -> tuple[Any, Any]:
             if not file:
                 continue
             if folder not in config["classes"]:
-                raise ValueError(f"the folder {folder} is named as no class of the job")
+                raise ValueError(f"the folder {folder} does not match any of the job's classes")
             images.append(read_image(name, archive.read(name), config.get("white")))
             labels.append(config["classes"].index(folder))
     return np.stack(images), labels
 
 
 def read_image(name: str, content: bytes, white: float | None) -> Any:
-    """The upright image's central square, as (3, 224, 224) from 0 to 255."""
+    """Decode an image, apply its EXIF rotation and crop it. Returns shape (3, 224, 224) with values from 0 to 255."""
     image = ImageOps.exif_transpose(Image.open(io.BytesIO(content)))
     if not image.mode.startswith(("I", "F")):
         return np.asarray(central_square(image.convert("RGB"))).transpose(2, 0, 1)
@@ -78,7 +84,7 @@ def read_image(name: str, content: bytes, white: float | None) -> Any:
 
 
 def central_square(image: Image.Image) -> Image.Image:
-    """Cropped and resized to 224 by 224 pixels."""
+    """Crop to the central square and resize to 224x224."""
     side = min(image.size)
     left, top = (image.width - side) // 2, (image.height - side) // 2
-    return image.crop((left, top, left + side, top + side)).resize((SIDE, SIDE))
+    return image.crop((left, top, left + side, top + side)).resize((IMAGE_SIZE, IMAGE_SIZE))

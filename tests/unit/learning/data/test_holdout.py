@@ -82,7 +82,7 @@ def test_the_rows_of_one_patient_stay_together(tmp_path):
     assert max(map(len, sides.values())) == 1
     # Who has no number is nobody's second row.
     assert 0.1 < np.mean([held[at] for at, row in enumerate(rows) if row[2] == ""]) < 0.3
-    with pytest.raises(LearnerError, match="lacks the column person"):
+    with pytest.raises(LearnerError, match="has no column person"):
         held_out_rows(path, KEY, "person")
 
 
@@ -107,5 +107,5 @@ def test_rows_without_a_moment_are_trained_on(tmp_path):
 def test_a_column_without_order_is_refused(tmp_path):
     path = write(tmp_path / "rows.csv", [(number, 1, "xyz"[number % 3]) for number in range(10)])
 
-    with pytest.raises(LearnerError, match="column seen: its rows have no order"):
+    with pytest.raises(LearnerError, match="cannot order rows by column seen"):
         latest_rows(path, "seen")

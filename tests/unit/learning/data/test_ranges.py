@@ -17,7 +17,7 @@ from node.learning.evaluation.predict import predict
 from node.learning.spec.preprocessing import Preprocessing, prepare
 from node.learning.spec.recipe import Recipe, canonical_json, parse_recipe
 from node.learning.spec.statistics import Scaling, write_blob
-from node.learning.worker.process import Child
+from node.learning.worker.process import Worker
 
 A, B, C, D = (OrgId(name) for name in "abcd")
 INCOMES = [2000.0, 4000.0, 5000.0, 7000.0, 9000.0] * 4
@@ -61,7 +61,7 @@ def test_a_column_of_which_most_is_outside_the_jobs_range_is_named_with_both(tra
 
     assert outside_recipe(declared, rows(declared, INCOMES)) == {}
     assert outside_recipe(declared, rows(declared, THOUSANDS)) == {
-        "income": "most values are 2 to 9, and the job expects 1000 to 100000 EUR"
+        "income": "most values are 2 to 9, but the job expects 1000 to 100000 EUR"
     }
 
 
@@ -122,8 +122,8 @@ def test_the_models_range_is_said_in_the_files_own_numbers():
     words = [outside_model(plan, rows(plan.recipe, THOUSANDS))["income"] for plan in known]
 
     assert words == [
-        "most values are 2 to 9, and the model was trained on about 570 to 10000",
-        "most values are 2 to 9, and the model was trained on about 1800 to 14000",
+        "most values are 2 to 9, but the model was trained on about 570 to 10000",
+        "most values are 2 to 9, but the model was trained on about 1800 to 14000",
     ]
 
 
@@ -131,11 +131,11 @@ def test_the_models_range_is_said_in_the_files_own_numbers():
 def test_a_member_with_thousands_read_as_decimals_is_told_from_three_others(transform):
     (note,) = told(recipe(transform=transform), a=INCOMES, b=INCOMES, c=THOUSANDS, d=INCOMES)
 
-    assert note.startswith("column income: the values lie about ")
-    own, others = note.removeprefix("column income: the values lie about ").split(", about ")
+    assert note.startswith("column income: the mean is about ")
+    own, others = note.removeprefix("column income: the mean is about ").split(", about ")
     assert own.endswith(" at c")
     assert 4 < float(own.split()[0]) < 6
-    assert " at the others; is one of them in another unit?" in others
+    assert " at the others; check that all members use the same unit" in others
     assert 4000 < float(others.split()[0]) < 6000
 
 
@@ -173,12 +173,12 @@ def test_what_a_hostile_member_tells_neither_ends_the_job_nor_fills_the_screen()
     notes = unlike_others(parse_recipe(canonical_json(declared)), blobs)
 
     assert len(notes) == NOTES_MAX + 1
-    assert notes[-1] == "7 more columns lie as far apart"
+    assert notes[-1] == "other columns that differ between members: 7"
 
 
 def test_members_are_told_before_the_first_training_round(tmp_path: Path):
     answers: list[tuple[dict[str, Any], list[bytes]]] = []
-    child = Child(lambda header, parts: answers.append((header, parts)))
+    child = Worker(lambda header, parts: answers.append((header, parts)))
     declared = canonical_json(recipe(range=[1000, 100000]).model_dump())
     members = {A: INCOMES, B: INCOMES, C: THOUSANDS, D: INCOMES}
     for org, values in members.items():

@@ -62,5 +62,5 @@ def test_parquet_keeps_its_types(tmp_path):
 
 
 def test_without_the_label_there_is_no_split():
-    with pytest.raises(LearnerError, match="lack the label column well"):
+    with pytest.raises(LearnerError, match="has no label column well"):
         split(table(), "well")

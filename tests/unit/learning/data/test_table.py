@@ -53,7 +53,7 @@ def test_gaps_declared_and_empty_and_unknown_categories(tmp_path):
     assert rows.labels is not None
     assert rows.labels.tolist() == [1, 0, 0, 1]
     assert rows.reading == ("'?' in age is read as a missing value (first in row 3)",)
-    assert rows.notes == ("column sex: 1 rows of categories that the recipe does not name",)
+    assert rows.notes == ("column sex: 1 row has a category that is not in the recipe",)
 
 
 def test_a_gap_in_a_file_of_one_column_is_a_row(tmp_path):
@@ -142,23 +142,23 @@ def test_numbers_can_be_true_and_false(tmp_path, values):
 
 @pytest.mark.parametrize("line", ["1e308,f,1,1", "-1e31,f,1,1", "inf,f,1,1", "1e999,f,1,1"])
 def test_a_number_that_cannot_be_scaled_is_refused_by_column_and_row(tmp_path, line):
-    with pytest.raises(LearnerError, match=r"Column age, row 2: .*(beyond 1e\+30|not a finite number)"):
+    with pytest.raises(LearnerError, match=r"Column age, row 2: .*(exceeds 1e\+30|not a finite number)"):
         read_csv(tmp_path, f"age,sex,pain,ill\n5,f,1,1\n{line}\n")
 
 
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("age,sex,ill\n5,f,1\n", "rows.csv lacks the column pain"),
-        ("age,sex,pain\n5,f,1\n", "rows.csv lacks the column ill"),
-        ("sex\nf\n", "lacks the column age, pain, ill"),
-        ("age,sex,pain,ill\nunknown,f,1,1\n", "must name it in `missing`"),
+        ("age,sex,ill\n5,f,1\n", "rows.csv is missing the column pain"),
+        ("age,sex,pain\n5,f,1\n", "rows.csv is missing the column ill"),
+        ("sex\nf\n", "is missing the columns age, pain, ill"),
+        ("age,sex,pain,ill\nunknown,f,1,1\n", "add it to the column's `missing` list"),
         ("age,sex,pain,ill\n5,f,1,yes\n", "the label must be 0 or 1"),
         ("age,sex,pain,ill,age\n5,f,1,1,5\n", "more than one column 'age'"),
         ("age,sex,pain,ill\n", "has no rows"),
         ("", "has no header row"),
         ("age,sex,pain,ill\n5,f,1,1\nold,f,1,1\n", "Column age, row 2: not a finite number"),
-        ("age,sex,pain,ill\n5,f,1,1\n5,f,maybe,1\n", "Column pain, row 2: neither true nor false"),
+        ("age,sex,pain,ill\n5,f,1,1\n5,f,maybe,1\n", "Column pain, row 2: expected true or false"),
         ("age,sex,pain,ill\n5,f,1,1\n5,f,1,2\n", "Column ill, row 2: the label must be 0 or 1"),
         ("age,sex,pain,ill\n5,f,1,1\n5,f,1,\n", "Column ill, row 2: the label must be 0 or 1"),
         ("age,sex,pain,ill\n5,f,1,yes\n", "Column ill, row 1: not a finite number"),
@@ -184,12 +184,12 @@ def test_a_file_as_spreadsheets_save_it_in_europe_gives_the_same_rows(tmp_path):
 
 
 def test_categories_of_which_most_are_unknown_are_refused_with_both_spellings(tmp_path):
-    with pytest.raises(LearnerError, match=r"Column sex: most rows .* as 'man', 'woman'. It names 'f', 'm'"):
+    with pytest.raises(LearnerError, match=r"Column sex: most rows .* as 'man', 'woman'. Expected 'f', 'm'"):
         read_csv(tmp_path, "age,sex,pain,ill\n" + "5,man,1,1\n" * 6 + "5,woman,1,1\n" * 5)
 
 
 def test_rows_are_counted_as_in_the_file_also_where_some_are_empty(tmp_path):
-    with pytest.raises(LearnerError, match="Column pain, row 3: neither true nor false"):
+    with pytest.raises(LearnerError, match="Column pain, row 3: expected true or false"):
         read_csv(tmp_path, "age,sex,pain,ill\n5,f,1,1\n,,,\n5,f,maybe,1\n")
 
 
@@ -203,7 +203,7 @@ def test_a_refusal_never_repeats_a_value(tmp_path):
 def test_unknown_categories_are_refused_where_the_recipe_is_strict(tmp_path):
     columns = [{"kind": "categorical", "name": "sex", "categories": ["f"], "unknown": "refuse"}]
 
-    with pytest.raises(LearnerError, match="Column sex, row 2: a category that the recipe does not name"):
+    with pytest.raises(LearnerError, match="Column sex, row 2: the category is not in the recipe"):
         read_csv(tmp_path, "sex,ill\nf,1\nm,0\n", columns)
 
 

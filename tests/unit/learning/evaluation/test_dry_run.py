@@ -43,9 +43,9 @@ def test_what_an_approval_would_say_is_said_before(tmp_path):
 
     trial, _ = tried(tmp_path, rows, columns=columns)
 
-    assert "under 5 rows have the label 1" in " ".join(trial.notes)
+    assert "excluded label 1 from training; it has fewer than 5 rows" in " ".join(trial.notes)
     assert "the job expects 100 to 200" in trial.outside["age"]
-    with pytest.raises(LearnerError, match="training on so few"):
+    with pytest.raises(LearnerError, match="Too few rows to train on"):
         tried(tmp_path, rows[:4])
 
 

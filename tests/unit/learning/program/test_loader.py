@@ -9,18 +9,18 @@ import torch
 from node.base.normalization import NormLayer
 from node.base.ports import LearnerError
 from node.base.types import OrgId
-from node.learning.data.summary import summarise
+from node.learning.data.summary import summarize
 from node.learning.evaluation.baseline import train_alone
 from node.learning.evaluation.predict import judge
 from node.learning.program.catalog import shipped
-from node.learning.program.devices import SMALL_VALUES_MAX, prepare_for
-from node.learning.program.loader import ProgramError, build, put_tensors, shared_tensors
+from node.learning.program.devices import SMALL_VALUES_MAX, select_device
+from node.learning.program.loader import ProgramError, build, load_tensors, shared_tensors
 from node.learning.spec.modelfile import open_model, open_start, start_of
 from node.learning.spec.preprocessing import pooled_layers, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, RECIPE_BYTES_MAX, THREADS_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import load
-from node.learning.training.start_model import begun, first_parameters, prepare_from
+from node.learning.training.start_model import first_parameters, prepare_from, with_start_file
 
 ADAPTED = """
 from torch import nn
@@ -90,7 +90,7 @@ def test_the_averages_of_normalisation_arrive_as_they_left():
     module, other = build(declared), build(declared)
     module(torch.randn(64, 4, generator=torch.Generator().manual_seed(1)) * 1e-3)
 
-    put_tensors(other, shared_tensors(module))
+    load_tensors(other, shared_tensors(module))
 
     assert module.norm.running_var[0] != 1
     for name, value in module.state_dict().items():
@@ -99,16 +99,16 @@ def test_the_averages_of_normalisation_arrive_as_they_left():
 
 
 def test_all_participants_begin_with_the_proposers_parameters(data):
-    proposed, file = begun(parse_recipe(recipe(ADAPTED)))
-    _, (blob,) = summarise(recipe(ADAPTED), data)
+    proposed, file = with_start_file(parse_recipe(recipe(ADAPTED)))
+    _, (blob,) = summarize(recipe(ADAPTED), data)
     scaling = combine(proposed, {OrgId("a"): blob, OrgId("b"): blob})
 
     preparation, parameters = prepare_from(proposed, scaling, file)
 
     assert len(parameters) == 4 * preparation.length == 4 * proposed.start.values
-    with pytest.raises(LearnerError, match="not the one that the recipe names"):
+    with pytest.raises(LearnerError, match="start file does not match the recipe"):
         prepare_from(proposed, scaling, file[:-4] + bytes(4))
-    with pytest.raises(LearnerError, match="propose it with lepton job propose"):
+    with pytest.raises(LearnerError, match="Use lepton job propose"):
         prepare_from(parse_recipe(recipe(ADAPTED)), scaling, b"")
 
 
@@ -116,7 +116,7 @@ def test_a_file_of_first_parameters_that_lies_about_itself_is_refused():
     file = first_parameters(parse_recipe(recipe(ADAPTED)))
     other = file.replace(b'"first.bias"', b'"zirst.bias"')
 
-    with pytest.raises(LearnerError, match="in the order of names"):
+    with pytest.raises(LearnerError, match="sorted by name"):
         open_start(other, start_of(other))
 
 
@@ -130,17 +130,17 @@ def test_the_model_file_carries_the_program(data):
     ("source", "words"),
     [
         ("def build_model(config:\n", "failed in the file, line 1: SyntaxError"),
-        ("x = 1", "has no function build_model"),
-        ("def build_model(config):\n    return 3", "returned int, where a torch.nn.Module is needed"),
+        ("x = 1", "must define build_model"),
+        ("def build_model(config):\n    return 3", "must return a torch.nn.Module, got int"),
         ("def build_model(config):\n    config = {}\n    return config['width']", "build_model, line 3: KeyError"),
-        ("from torch import nn\ndef build_model(config):\n    return nn.ReLU()", "no parameter that is trained"),
+        ("from torch import nn\ndef build_model(config):\n    return nn.ReLU()", "no trainable parameters"),
         (
             "from torch import nn\ndef build_model(config):\n    return nn.Linear(7, 1)",
             "failed in the model: RuntimeError",
         ),
         (
             "from torch import nn\ndef build_model(config):\n    return nn.Linear(config['inputs'], 2)",
-            r"gives \(32, 2\) for 32 rows",
+            r"for a batch of 32, got \(32, 2\)",
         ),
     ],
 )
@@ -193,7 +193,7 @@ def loss(model, batch):
 def test_no_program_runs_in_a_process_that_was_not_made_for_one(data, monkeypatch):
     monkeypatch.delenv(FILES_VARIABLE)
 
-    with pytest.raises(ProgramError, match="not made for other people's programs"):
+    with pytest.raises(ProgramError, match="Programs are disabled in this process"):
         train_alone(recipe(ADAPTED), [data], 1)
 
 
@@ -204,20 +204,20 @@ def test_what_is_shipped_fits_into_a_recipe():
 
 
 def test_whoever_has_other_frozen_parameters_cannot_take_part(data):
-    proposed, file = begun(parse_recipe(recipe(ADAPTED)))
+    proposed, file = with_start_file(parse_recipe(recipe(ADAPTED)))
     other = proposed.model_copy(update={"start": proposed.start.model_copy(update={"frozen": "0" * 64})})
-    _, (blob,) = summarise(recipe(ADAPTED), data)
+    _, (blob,) = summarize(recipe(ADAPTED), data)
     preparation, parameters = prepare_from(other, combine(other, {OrgId("a"): blob}), file)
 
-    with pytest.raises(ProgramError, match="not trained differ"):
+    with pytest.raises(ProgramError, match="frozen tensors differ"):
         load(preparation, parameters)
 
 
 def test_large_models_are_trained_on_all_cores_and_small_ones_on_one(monkeypatch):
     monkeypatch.setenv(THREADS_VARIABLE, "3")
     try:
-        large, large_on = prepare_for(SMALL_VALUES_MAX + 1), torch.get_num_threads()
-        small, small_on = prepare_for(SMALL_VALUES_MAX), torch.get_num_threads()
+        large, large_on = select_device(SMALL_VALUES_MAX + 1), torch.get_num_threads()
+        small, small_on = select_device(SMALL_VALUES_MAX), torch.get_num_threads()
     finally:
         torch.set_num_threads(1)
 
@@ -273,10 +273,10 @@ def test_a_loop_that_does_nothing_leaves_the_model_as_it_was(data):
 @pytest.mark.parametrize(
     ("function", "words"),
     [
-        ("def train(model, batches, config): return model", "train returned Adapted"),
-        ("def train(model, batches, config): return float('nan')", "The loss is not a number in training round 1"),
+        ("def train(model, batches, config): return model", "train must return .* got Adapted"),
+        ("def train(model, batches, config): return float('nan')", "The loss became NaN or infinite in round 1"),
         ("def train(model, batches, config): 1 / 0", "failed in train, line 19: ZeroDivisionError"),
-        ("def predict(model, batch): return [1]", "predict gives list for 32 rows"),
+        ("def predict(model, batch): return [1]", "predict must return .* for a batch of 32, got list"),
     ],
 )
 def test_the_author_hears_what_is_wrong_with_an_own_loop_or_prediction(data, function, words):
@@ -323,7 +323,7 @@ def load_data(path, config):
     return images, np.arange(20) % 2
 """
 
-    summary, _ = summarise(recipe(source, columns=[]), data)
+    summary, _ = summarize(recipe(source, columns=[]), data)
 
     assert any("identical inputs" in note for note in summary["notes"]) == warns
 

@@ -19,7 +19,7 @@ from node.learning.spec.preprocessing import write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import load, predictions
-from node.learning.training.start_model import begun, prepare_from
+from node.learning.training.start_model import prepare_from, with_start_file
 
 TEMPLATE = """
 import copy, os, random
@@ -169,7 +169,7 @@ def recipe(parts):
 
 
 def prepared(parts, data, **start_fields):
-    declared, start = begun(parse_recipe(recipe(parts)))
+    declared, start = with_start_file(parse_recipe(recipe(parts)))
     declared = declared.model_copy(update={"start": declared.start.model_copy(update=start_fields)})
     rows = read_rows(declared, data, labelled=True)
     plan, parameters = prepare_from(declared, combine(declared, {OrgId("a"): statistics_of(declared, rows)}), start)
@@ -226,8 +226,8 @@ def test_a_buffer_too_large_to_copy_is_checked_by_its_digest(data, monkeypatch):
     ],
 )
 def test_a_constant_that_differs_between_runs_is_rejected_before_the_job_is_proposed(parts):
-    with pytest.raises(ProgramError, match="other values for `order`"):
-        begun(parse_recipe(recipe(parts)))
+    with pytest.raises(ProgramError, match="different values for `order`"):
+        with_start_file(parse_recipe(recipe(parts)))
 
 
 def test_a_member_with_other_integer_buffers_cannot_take_part(data, monkeypatch):
@@ -236,7 +236,7 @@ def test_a_member_with_other_integer_buffers_cannot_take_part(data, monkeypatch)
     plan, parameters, *_ = prepared(parts, data)
     monkeypatch.setenv("ORDER", "2")
 
-    with pytest.raises(ProgramError, match=r"not trained differ.*`order`"):
+    with pytest.raises(ProgramError, match=r"frozen tensors differ.*`order`"):
         load(plan, parameters)
 
 

@@ -44,15 +44,15 @@ def test_a_good_recipe_is_read_and_its_canonical_form_reads_the_same():
         ("surprise", 1, "surprise"),
         ("columns.0.surprise", 1, "surprise"),
         ("columns.0.kind", "picture", "kind"),
-        ("columns.1.categories", ["f", "f"], "named once"),
-        ("columns.1.missing", ["m"], "cannot stand for a gap"),
+        ("columns.1.categories", ["f", "f"], "must be unique"),
+        ("columns.1.missing", ["m"], "both a category and a missing-value marker"),
         ("columns.1.name", "age", "age declared more than once"),
-        ("columns.0.range", [9, 9], "least value comes first"),
+        ("columns.0.range", [9, 9], "minimum must come first"),
         ("columns.0.range", [1], "range"),
         ("columns.0.range", [0, 1e31], "range"),
         ("columns.1.range", [0, 9], "range"),
         ("columns.1.name", "a\nb", "control characters"),
-        ("label", "age", "cannot be an input"),
+        ("label", "age", "cannot also be an input"),
         ("model.kind", "forest", "model"),
         ("model.hidden", [], "hidden"),
         ("model.hidden", [10**6], "hidden"),
@@ -74,7 +74,7 @@ def test_what_is_wrong_is_refused_by_name(path, value, word):
 def test_momentum_belongs_to_sgd_only():
     training = GOOD["training"] | {"optimiser": "adam", "momentum": 0.5}
 
-    with pytest.raises(LearnerError, match="sgd only"):
+    with pytest.raises(LearnerError, match="requires optimiser = 'sgd'"):
         parse_recipe(changed("training", training))
 
 

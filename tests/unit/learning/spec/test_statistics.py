@@ -155,9 +155,9 @@ def test_a_category_that_nobody_tells_has_no_feature():
 @pytest.mark.parametrize(
     ("lie", "word"),
     [
-        (b"", "form"),
-        (b"{", "form"),
-        (b"[" * 100_000, "form"),
+        (b"", "is malformed"),
+        (b"{", "is malformed"),
+        (b"[" * 100_000, "is malformed"),
         (b" " * (BLOB_BYTES_MAX + 1), "bytes"),
         (b" " + blob([1.0, 2.0] * 5), "canonical"),
         (edited(surprise=1), "surprise"),
@@ -168,9 +168,9 @@ def test_a_category_that_nobody_tells_has_no_feature():
         (edited(numeric={"age": {"mean": 1e31, "spread": 1.0}}), "mean"),
         (edited(numeric={"age": {"mean": 0.0, "spread": 1e31}}), "spread"),
         (edited(numeric={"age": {"mean": "1", "spread": 1.0}}), "mean"),
-        (edited().replace(b'"mean":1.5', b'"mean":NaN'), "form"),
+        (edited().replace(b'"mean":1.5', b'"mean":NaN'), "is malformed"),
         (edited().replace(b'"mean":1.5', b'"mean":1e999'), "mean"),
-        (edited().replace(b'"mean":1.5', b'"mean":' + b"9" * 5000), "form"),
+        (edited().replace(b'"mean":1.5', b'"mean":' + b"9" * 5000), "is malformed"),
         (edited(categories={"sex": ["x"]}), "does not declare"),
         (edited(categories={"age": ["1"]}), "does not declare"),
     ],
@@ -181,7 +181,7 @@ def test_a_lying_member_is_named_and_ends_the_job_of_nobody(lie, word):
     found = combine(recipe(), {A: honest, B: lie})
 
     (note,) = found.notes
-    assert "member b cannot be used" in note
+    assert "Ignored the statistics of member b" in note
     assert word in note
     assert replace(found, notes=()) == combine(recipe(), {A: honest})
 
@@ -203,7 +203,7 @@ def test_the_smallest_spread_still_prepares():
 
 
 def test_no_statistics_at_all_and_a_model_too_large_are_refused():
-    with pytest.raises(LearnerError, match="no statistics"):
+    with pytest.raises(LearnerError, match="no member sent valid statistics"):
         combine(recipe(), {})
     large = recipe(kind="mlp", hidden=[16_384, 16_384])
     with pytest.raises(LearnerError, match=f"at most {PARAMETERS_MAX}"):

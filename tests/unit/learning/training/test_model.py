@@ -26,11 +26,11 @@ from node.learning.evaluation.predict import predict, score
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import parse_recipe
-from node.learning.spec.statistics import WITHOUT_EFFECT, Scaling, combine
+from node.learning.spec.statistics import NEUTRAL_SCALING, Scaling, combine
 from node.learning.training.initialization import initial_parameters
 from node.learning.training.model import predictions, train
 from node.learning.training.optimizers import Adam, Sgd
-from node.learning.worker.process import Child
+from node.learning.worker.process import Worker
 
 HIDDEN = {"kind": "mlp", "hidden": [5, 3]}
 ROWS = "".join(f"{20 + row},{'fm'[row % 2]},{int(row > 15)}\n" for row in range(30))
@@ -180,7 +180,7 @@ def update_of(data: Path, rows: list[tuple[int, str, int]], plan: bytes) -> list
     answers: list[tuple[dict[str, Any], list[bytes]]] = []
     base = bytes(4 * read_preprocessing(plan).length)
 
-    Child(lambda header, parts: answers.append((header, parts))).serve(
+    Worker(lambda header, parts: answers.append((header, parts))).serve(
         {"do": "train", "data": str(data), "training_round": 1, "org": "a"}, [plan, base]
     )
 
@@ -223,10 +223,10 @@ def test_so_few_rows_that_an_update_would_tell_each_of_them_are_refused(data, il
     data.write_text("age,sex,ill\n" + "".join(f"{20 + row},f,{int(row < ill)}\n" for row in range(4 + ill)))
     answers: list[dict[str, Any]] = []
 
-    Child(lambda header, _: answers.append(header)).serve({"do": "statistics", "data": str(data)}, [recipe()])
+    Worker(lambda header, _: answers.append(header)).serve({"do": "statistics", "data": str(data)}, [recipe()])
 
     assert answers[0]["kind"] == "error"
-    assert "training on so few would tell each of them" in answers[0]["reason"]
+    assert "at least one label needs 5 rows, or an update could reveal them" in answers[0]["reason"]
 
 
 def test_an_update_of_a_few_rows_does_not_tell_the_value_of_one(data):
@@ -242,10 +242,10 @@ def test_the_owner_hears_that_too_few_rows_have_a_label(data):
     answers: list[dict[str, Any]] = []
     data.write_text("age,sex,ill\n" + "".join(f"{20 + row},f,{int(row < 4)}\n" for row in range(30)))
 
-    Child(lambda header, _: answers.append(header)).serve({"do": "statistics", "data": str(data)}, [recipe()])
+    Worker(lambda header, _: answers.append(header)).serve({"do": "statistics", "data": str(data)}, [recipe()])
 
     assert answers[0]["notes"][0] == (
-        "column ill: under 5 rows have the label 1; an update would tell of them, so that they are left out"
+        "column ill: excluded label 1 from training; it has fewer than 5 rows, which an update could reveal"
     )
 
 
@@ -260,7 +260,7 @@ def test_a_positive_row_counts_as_declared(data):
 
 
 def test_a_loss_that_is_no_number_is_told_in_words(data):
-    with pytest.raises(LearnerError, match=r"not a number in epoch \d+ of training round 1|not finite"):
+    with pytest.raises(LearnerError, match=r"NaN or infinite in epoch \d+ of round 1|NaN or infinite parameters"):
         trained(data, model=HIDDEN, training={"learning_rate": 100.0, "epochs": 200, "weight_decay": 100.0})
 
 
@@ -362,7 +362,7 @@ def test_raw_rows_are_scored_in_order_from_csv_and_parquet_without_label(data, t
     assert found[0] == found[3] > 0.5 > found[1]
     assert all(0 <= probability <= 1 for probability in found)
     assert predict(file, parquet) == found
-    assert notes == ["column sex: 1 rows of categories that the recipe does not name"]
+    assert notes == ["column sex: 1 row has a category that is not in the recipe"]
     labels, scored = score(file, data)
     assert labels == [0] * 16 + [1] * 14
     assert scored == predict(file, data)
@@ -395,7 +395,7 @@ def test_alone_trains_without_a_column_that_this_owner_lacks(data):
     file = train_alone(recipe(training={"epochs": 50}), [data, data], 2)
 
     preparation, _ = open_model(file)
-    assert read_preprocessing(preparation).numeric["age"].scale == WITHOUT_EFFECT[1]
+    assert read_preprocessing(preparation).numeric["age"].scale == NEUTRAL_SCALING[1]
     assert predict(file, data)[0] < 0.5 < predict(file, data)[1]
 
 

@@ -17,7 +17,7 @@ from node.learning.evaluation.baseline import train_alone
 from node.learning.evaluation.metrics import evaluate_classes, evaluate_numbers
 from node.learning.evaluation.predict import columns_of, judge, predict
 from node.learning.spec.recipe import parse_recipe
-from node.learning.worker.process import Child
+from node.learning.worker.process import Worker
 
 CULTIVARS = ("barolo", "grignolino", "barbera")
 WINES = {"kind": "categorical", "name": "cultivar", "categories": CULTIVARS}
@@ -88,7 +88,7 @@ def test_numbers_are_learnt_as_by_a_known_library(tmp_path):
 
 @pytest.mark.parametrize(
     ("labels", "words"),
-    [(["barolo", ""], "row 2: the label is missing"), (["barolo", "merlot"], "row 2: the label is none of barolo")],
+    [(["barolo", ""], "row 2: the label is missing"), (["barolo", "merlot"], "row 2: the label must be one of barolo")],
 )
 def test_a_row_needs_a_label_that_the_job_names(tmp_path, labels, words):
     path = write(tmp_path / "rows.csv", ["acid"], np.ones((2, 1)), "cultivar", labels)
@@ -101,7 +101,7 @@ def test_a_class_of_few_rows_is_not_trained_on_and_its_owner_hears_of_it(tmp_pat
     path = write(tmp_path / "rows.csv", ["acid"], np.ones((9, 1)), "cultivar", ["barolo"] * 6 + ["barbera"] * 3)
     answers: list[dict[str, Any]] = []
 
-    Child(lambda header, _: answers.append(header)).serve(
+    Worker(lambda header, _: answers.append(header)).serve(
         {"do": "statistics", "data": str(path)}, [recipe(WINES, ["acid"])]
     )
 
@@ -109,16 +109,16 @@ def test_a_class_of_few_rows_is_not_trained_on_and_its_owner_hears_of_it(tmp_pat
     labels = read_rows(declared, path, labelled=True).labels
     assert labels is not None
     assert rows_to_train_on(declared, labels).tolist() == [True] * 6 + [False] * 3
-    assert "under 5 rows have the label barbera" in answers[0]["notes"][0]
-    assert "unless another participant has rows that are grignolino or barbera" in answers[0]["notes"][1]
+    assert "excluded label barbera from training; it has fewer than 5 rows" in answers[0]["notes"][0]
+    assert "unless another participant has rows with label grignolino or barbera" in answers[0]["notes"][1]
 
 
 @pytest.mark.parametrize(
     ("label", "training", "words"),
     [
-        ({**WINES, "categories": ["barolo"]}, {}, "2 classes at least"),
-        (WINES, {"positive_weight": 2.0}, "positive_weight belongs to a label of 0 and 1"),
-        ({"kind": "numeric", "name": "acid"}, {}, "the label acid cannot be an input as well"),
+        ({**WINES, "categories": ["barolo"]}, {}, "at least 2 classes"),
+        (WINES, {"positive_weight": 2.0}, "positive_weight requires a 0/1 label"),
+        ({"kind": "numeric", "name": "acid"}, {}, "the label acid cannot also be an input"),
     ],
 )
 def test_labels_that_make_no_sense_are_refused(label, training, words):
@@ -156,9 +156,9 @@ def test_weights_that_mean_nothing_are_refused(tmp_path):
     rows.write_text("x,sure,y\n" + "1,1,0\n2,0,1\n" * 30)
     declared = {**json.loads(recipe("y", ["x"])), "weight": "sure"}
 
-    with pytest.raises(LearnerError, match="Column sure, row 2: a row's weight must be greater than 0"):
+    with pytest.raises(LearnerError, match="Column sure, row 2: the sample weight must be greater than 0"):
         train_alone(json.dumps(declared).encode(), [rows], 1)
-    with pytest.raises(LearnerError, match="sure cannot be an input"):
+    with pytest.raises(LearnerError, match="sure cannot also be an input"):
         parse_recipe(json.dumps({**declared, "columns": [{"kind": "numeric", "name": "sure"}]}).encode())
-    with pytest.raises(LearnerError, match="class_weights names b, which is no class"):
+    with pytest.raises(LearnerError, match="class_weights lists b, which is not a class"):
         parse_recipe(recipe("y", ["x"], class_weights={"b": 2}))

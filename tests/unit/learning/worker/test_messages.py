@@ -11,8 +11,8 @@ from node.base.metrics import Evaluation
 from node.learning.spec.recipe import PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.learning.worker.messages import (
+    EvaluateAnswer,
     FailedAnswer,
-    JudgeAnswer,
     PrepareAnswer,
     ProgressAnswer,
     StatisticsAnswer,
@@ -29,7 +29,7 @@ GOOD = [
         StatisticsAnswer,
     ),
     ({"kind": "done", "parts": [5, 8], "length": 2, "notes": []}, PrepareAnswer),
-    ({"kind": "done", "parts": [8], "loss": 0.5, "judged": None}, TrainAnswer),
+    ({"kind": "done", "parts": [8], "loss": 0.5, "metrics": None}, TrainAnswer),
 ]
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=5),
@@ -78,7 +78,7 @@ def test_an_answer_with_any_field_missing_replaced_or_added_is_refused_or_has_it
         (b'{"kind": "done", "parts": [4], "loss": NaN}', 4, TrainAnswer),
         (b'{"kind": "done", "parts": [4], "loss": 1e999}', 4, TrainAnswer),
         (b'{"kind": "done", "parts": [4], "loss": 0.5}', 8, TrainAnswer),
-        (b'{"kind": "done", "parts": [4], "loss": 0.5, "judged": {"auc": 2}}', 4, TrainAnswer),
+        (b'{"kind": "done", "parts": [4], "loss": 0.5, "metrics": {"auc": 2}}', 4, TrainAnswer),
         (b'{"kind": "done", "parts": [4, 4], "loss": 0.5}', 8, TrainAnswer),
         (
             b'{"kind": "done", "parts": [%d], "loss": 0.5}' % (4 * PARAMETERS_MAX + 4),
@@ -108,6 +108,6 @@ def test_an_answer_of_another_form_or_size_is_refused(header, body_length, done)
 
 @pytest.mark.parametrize("found", [Evaluation(0.5, 1.0, 3, 4, fewest=3), Evaluation(None, None, 9, None, -3.5, 2.0)])
 def test_figures_come_as_they_were_computed(found):
-    header = json.dumps({"kind": "done", "parts": [], "judged": asdict(found)}).encode()
+    header = json.dumps({"kind": "done", "parts": [], "metrics": asdict(found)}).encode()
 
-    assert read_answer(header, 0, JudgeAnswer).judged.evaluation == found
+    assert read_answer(header, 0, EvaluateAnswer).metrics.evaluation == found
