@@ -79,7 +79,7 @@ def test_the_draft_can_be_trained_on_and_tells_the_others_nothing_of_single_rows
     rows = read_rows(parse_recipe(recipe), table, labelled=True)
 
     assert rows.count == 200
-    assert rows.notes == ("column sex: 1 rows of categories that the recipe does not name",)
+    assert rows.notes == ("column sex: 1 row has a category that is not in the recipe",)
     assert "Intersex" in text
     assert "Intersex" not in recipe.decode()
     assert "range" not in recipe.decode()
