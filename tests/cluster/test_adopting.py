@@ -55,7 +55,7 @@ async def test_who_lacks_the_adopted_cel_waits_and_says_so(tmp_path, tools):
         first = (await site.ask("m1"))["height"] + AHEAD
         adopt = ("network", "adopt", LATER, "--from-height")
         assert "is not a version" in refused("m1", "network", "adopt", "9 9", "--from-height", first)
-        assert "still to come" in refused("m1", *adopt, 1)
+        assert "must be in the future" in refused("m1", *adopt, 1)
         opened = printed("m1", *adopt, first)
         (motion,) = json.loads(printed("m2", "network", "motions", "--json"))
         listed = printed("m2", "network", "motions")

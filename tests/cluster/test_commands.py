@@ -201,9 +201,9 @@ def test_an_agreement_a_request_and_a_revocation(pair):
     assert "add --yes" in unasked
     assert "expiry" in late
     assert "west has yet to sign" in unsigned
-    assert "does not name this purpose" in outside
-    assert "Only the owner" in foreign
-    assert "cannot be taken back" in revoked
+    assert "cannot be recalled" in revoked
+    assert "must match one of the agreement's purposes" in outside
+    assert "Only the data set's owner" in foreign
     (shown,) = pair.json("east", "data", "requests")
     assert (shown["state"], shown["stands"], shown["why"]) == ("revoked", False, "over")
     assert shown["agreement"] == agreement
@@ -231,7 +231,7 @@ def test_copies_are_asked_for_held_declined_and_released(pair):
     assert "2 copies need 2 other members, but there are only 1" in too_few
     assert "west was asked to keep a copy" in added
     assert "nothing was published" in unasked
-    assert "to see whether it does: lepton data show large" in asked
+    assert "To see its state, run: lepton data show large" in asked
     limit = f"this member keeps {REPLICA_BYTES} bytes for others at most"
     assert copies(pair, "large") == {"west": ("dropped", limit)}
     assert limit in pair.lepton("east", "data", "show", "large").stdout
@@ -240,21 +240,21 @@ def test_copies_are_asked_for_held_declined_and_released(pair):
         (("nothing", "--at", "west"), "no data set east/nothing"),
         (("small", "--at", "nobody"), "not a member"),
         (("small", "--at", "N O"), "not an organisation's name"),
-        (("small", "--at", "east"), "another member than the owner"),
+        (("small", "--at", "east"), "cannot hold a replica of its own data set"),
         (("small", "--at", "west"), "already"),
-        (("small", "--at", "west", "--version", "9"), "no version of this number"),
+        (("small", "--at", "west", "--version", "9"), "has no such version"),
     ):
         assert why in pair.raised("east", "data", "replicate", *words, "--yes")
     assert "Only the owner" in pair.raised("west", "data", "replicate", "east/small", "--at", "east", "--yes")
-    assert "Nobody asked" in pair.raised("east", "data", "release", "large", "--at", "west")
+    assert "has not been asked" in pair.raised("east", "data", "release", "large", "--at", "west")
     assert "no data set" in pair.raised("east", "data", "release", "nothing", "--at", "west")
     assert list(at_west.rglob("*.record"))
     removed = pair.lepton("east", "data", "remove", "small", "--yes").stdout
-    assert "west still keeps its encrypted copy" in removed
+    assert "west still has an encrypted replica" in removed
     assert "lepton data release small --at west --version 1" in removed
     pair.lepton("east", "data", "restore", "small")
     released = pair.lepton("east", "data", "release", "small", "--at", "west").stdout
-    assert "west was told to delete its copy of small" in released
+    assert "Told west to delete its replica of small" in released
     pair.tools.wait_for(lambda: not [path for path in at_west.rglob("*") if path.is_file()], "the copy to be deleted")
     assert copies(pair, "small") == {}
 
@@ -301,7 +301,7 @@ def test_a_job_from_proposal_to_predictions(pair):
         pair.lepton(org, "job", "approve", job[:20], "--data", "data/rows.csv")
     watched = pair.lepton("west", "job", "watch", job).stdout
 
-    assert watched.splitlines()[-1].startswith("done: model ")
+    assert "\nTraining finished. Model SHA-256: " in watched
     found = pair.json("west", "job", "list")
     assert all("recipe" not in one for one in found)
     shown = pair.json("west", "job", "show", job)
@@ -339,7 +339,7 @@ def test_ages_in_months_are_refused_before_anything_is_published_unless_the_colu
     before = pair.json("east", "job", "show", job)["approved"]
     pair.lepton("east", *approve, "--accept-range", "age")
 
-    assert "most values are 310 to 880, and the job expects 18 to 110" in refused
+    assert "most values are 310 to 880, but the job expects 18 to 110" in refused
     assert "add --accept-range age" in refused
     assert before == []
     assert pair.json("east", "job", "show", job)["approved"] == ["east"]
@@ -363,7 +363,7 @@ def test_from_rows_to_a_model_without_writing_a_column(pair):
     assert tried["held_out"]["auc"] > 0.9
     assert tried["leaves"]["categories"] == {"sex": ["f", "m"]}
     assert "lepton data remove patients-" in approved.stderr
-    assert watched.splitlines()[-1].startswith("done: model ")
+    assert "\nTraining finished. Model SHA-256: " in watched
     assert after["recipe"]["start"]["sha256"] == before["model"]
     assert (after["rounds"], after["patience"], before["rounds"]) == (3, 10, 1)
 

@@ -156,11 +156,11 @@ def test_what_the_commands_refuse(tmp_path, tools):
         assert "no such organisation" in refused("remove", "nobody").lower()
         assert "last member" in refused("suspend", "north")
         assert "64 hexadecimal" in refused("revoke", "north", "beef")
-        assert "never had such a key" in refused("revoke", "north", "00" * 32)
+        assert "cards contains this key" in refused("revoke", "north", "00" * 32)
         assert "no open motion" in refused("support", "4f0c")
         assert "no open motion" in refused("withdraw", "4f0c")
         assert "not an organisation's name" in refused("remove", "No Name")
-        assert "in the network" in refused("admit", folder / "card.json")
+        assert "has already been admitted" in refused("admit", folder / "card.json")
         foreign = site.folder("south") / "card.json"
         content = json.loads(foreign.read_text())
         foreign.write_text(json.dumps({**content, "org": "north"}))

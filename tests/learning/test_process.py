@@ -109,7 +109,7 @@ async def test_whose_rows_have_one_label_is_told_what_that_does_to_the_model(lea
 
     notes = (await learner.statistics(JOB, recipe(), data)).notes
 
-    assert any("unless another participant has rows that are 1" in note for note in notes) == (others < 5)
+    assert any("unless another participant has rows with label 1" in note for note in notes) == (others < 5)
 
 
 async def test_rows_that_changed_are_read_again(learner, data):
@@ -126,14 +126,14 @@ async def test_refusals_in_words_leave_the_process_warm(learner, data, tmp_path)
     plan = await prepared(learner, data, recipe())
     process = learner.process_id(JOB)
 
-    with pytest.raises(LearnerError, match="recipe cannot be used"):
+    with pytest.raises(LearnerError, match="Invalid recipe"):
         await learner.statistics(JOB, b"{}", data)
-    with pytest.raises(LearnerError, match="absent cannot be read"):
+    with pytest.raises(LearnerError, match=r"Cannot read .*absent"):
         await learner.train(JOB, plan.preparation, tmp_path / "absent", 1, plan.initial, ignore)
-    with pytest.raises(LearnerError, match="There are no statistics"):
+    with pytest.raises(LearnerError, match="no member sent valid statistics"):
         await learner.prepare(JOB, recipe(), {B: b"lie"})
     told = await learner.prepare(JOB, recipe(), {A: (await learner.statistics(JOB, recipe(), data)).blob, B: b"lie"})
-    assert "member b cannot be used" in told.notes[0]
+    assert "Ignored the statistics of member b" in told.notes[0]
     with pytest.raises(LearnerError, match="base model has 2 bytes"):
         await learner.train(JOB, plan.preparation, data, 1, b"no", ignore)
 
@@ -144,7 +144,7 @@ async def test_a_loss_that_is_no_number_leaves_the_process_warm(learner, data):
     plan = await prepared(learner, data, recipe([8, 8], learning_rate=100.0, epochs=300, weight_decay=100.0))
     process = learner.process_id(JOB)
 
-    with pytest.raises(LearnerError, match=r"not a number|not finite"):
+    with pytest.raises(LearnerError, match="NaN or infinite"):
         await learner.train(JOB, plan.preparation, data, 1, plan.initial, ignore)
 
     assert learner.process_id(JOB) == process
@@ -172,7 +172,7 @@ async def test_memory_running_out_is_told_and_the_next_request_gets_a_new_proces
     plan = await prepared(learner, data, recipe([4096, 6000], optimiser="adam", momentum=0))
 
     with pytest.raises(
-        LearnerError, match=r"learning process (ended by itself|was ended).*(memory|allocate|Memory|MEM|SIG)"
+        LearnerError, match=r"training process (ended by itself|was ended|was killed).*(memory|allocate|Memory|MEM|SIG)"
     ):
         await learner.train(JOB, plan.preparation, data, 1, plan.initial, ignore)
 
@@ -227,8 +227,8 @@ async def test_a_hundred_megabytes_pass_unharmed(learner, data):
     [
         ("import sys; sys.exit('it broke ' + 'x' * 100_000)", "ended by itself with status 1: xxx|it broke"),
         ("import os; os.write(1, b'x' * 5)", "ended by itself with status 0"),
-        ("import os; os.write(1, b'\\0\\0\\0\\2' + bytes(8) + b'{}'); input()", "answer that cannot be used"),
-        ("import os; os.write(1, b'\\xff' * 100); input()", "answer that cannot be used.*larger than allowed"),
+        ("import os; os.write(1, b'\\0\\0\\0\\2' + bytes(8) + b'{}'); input()", "invalid reply"),
+        ("import os; os.write(1, b'\\xff' * 100); input()", "invalid reply.*larger than allowed"),
         # Between the first and the last real-time signal, which alone have names.
         ("import os; os.kill(os.getpid(), 40)", "ended by signal 40"),
     ],
@@ -269,7 +269,7 @@ sys.stdin.read()
 async def test_an_answer_that_is_malformed_is_a_refusal_and_ends_the_process_and_its_helpers(data, header, part):
     learner = ProcessLearner(A, command=[sys.executable, "-c", SAYING, repr(header), part])
 
-    with pytest.raises(LearnerError, match="gave an answer that cannot be used"):
+    with pytest.raises(LearnerError, match="sent an invalid reply"):
         await learner.train(JOB, b"", data, 1, b"base", ignore)
 
     assert learner.process_id(JOB) is None
@@ -305,7 +305,7 @@ asyncio.run(ProcessLearner("a", command=[sys.executable, "-c", {program!r}]).sta
 
 
 async def test_a_command_that_does_not_exist_is_told(data):
-    with pytest.raises(LearnerError, match="cannot be started"):
+    with pytest.raises(LearnerError, match="Cannot start the training process"):
         await ProcessLearner(A, command=["/nowhere/python"]).statistics(JOB, recipe(), data)
 
 
@@ -339,7 +339,7 @@ async def test_beyond_the_maximum_the_job_idle_longest_gives_way_and_busy_ones_d
         for job, one in zip([jobs[0], *jobs[2:]], begun, strict=True)
     ]
     await asyncio.gather(*(one.wait() for one in begun))
-    with pytest.raises(LearnerError, match=f"{PROCESSES_MAX} jobs are learning already"):
+    with pytest.raises(LearnerError, match=f"{PROCESSES_MAX} jobs are already training"):
         await learner.statistics(jobs[1], recipe(), data)
     for task in busy:
         task.cancel()
@@ -456,7 +456,7 @@ async def test_requests_of_one_program_at_the_same_time_share_its_process(data):
 async def test_a_program_that_is_not_allowed_starts_no_process(data):
     learner = ProcessLearner(A, unconfined=True, allows=lambda program: "nn.Conv2d" in program.source)
 
-    with pytest.raises(LearnerError, match="has not allowed the program"):
+    with pytest.raises(LearnerError, match="is not allowed on this member"):
         await learner.statistics(JOB, programmed(), data)
 
     assert children() == []

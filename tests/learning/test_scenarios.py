@@ -44,7 +44,7 @@ def test_every_file_fits_its_job(name):
 
     for org, file in job["members"].items():
         rows = read_rows(recipe, SCENARIOS / name / file, labelled=True)
-        assert not [note for note in rows.notes if "does not name" in note]
+        assert not [note for note in rows.notes if "not in the recipe" in note]
         assert outside_recipe(recipe, rows) == {}
         blobs[OrgId(org)] = statistics_of(recipe, rows)
 
@@ -62,7 +62,7 @@ def test_cholesterol_in_another_unit_does_not_fit_the_hospitals_job():
 
     outside = outside_recipe(recipe, replace(rows, numeric={**rows.numeric, "cholesterol_mg_dl": mmol_per_l}))
 
-    assert outside == {"cholesterol_mg_dl": "most values are 4.9 to 8.1, and the job expects 50 to 1000 mg/dl"}
+    assert outside == {"cholesterol_mg_dl": "most values are 4.9 to 8.1, but the job expects 50 to 1000 mg/dl"}
 
 
 def cut(seed: int, folder: Path) -> Parts:

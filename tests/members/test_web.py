@@ -182,7 +182,7 @@ async def test_what_cannot_be_done_is_said():
         missing, _, words = await browser.open("/do/jobs.stop", {"job": "00" * 32})
 
         assert (unknown, missing) == (422, 422)
-        assert "no job has this id" in words
+        assert "No such job" in words
 
 
 async def test_the_page_speaks_the_browsers_language_until_another_is_chosen():

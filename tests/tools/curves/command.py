@@ -20,7 +20,7 @@ from tests.tools.curves.drawing import Curve, draw
 
 DOCS = Path(__file__).parents[3] / "docs"
 HEAD = """\
-| scenario | members | training rounds | rows to train | rows held out | together | pooled | alone, mean | alone, best |
+| scenario | members | rounds | training rows | held-out rows | federated | centralized | local mean | local best |
 |---|---|---|---|---|---|---|---|---|"""
 
 

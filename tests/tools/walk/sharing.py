@@ -133,7 +133,7 @@ class SharingStory:
         drafted = shell.run(OWNER, "agreement", "draft", "--title", "Heart study", *terms, "--until", until, "--yes")
         self._agreement = self._at(drafted, PARTNER)
         shell.run(PARTNER, "agreement", "show", self._agreement[:16], prints=["Heart study", PARTNER])
-        shell.run(PARTNER, "agreement", "sign", self._agreement[:16], "--yes", prints=["the agreement is in force"])
+        shell.run(PARTNER, "agreement", "sign", self._agreement[:16], "--yes", prints=["The agreement is in force"])
 
     def _rule(self) -> None:
         shell = self._shell
@@ -148,14 +148,14 @@ class SharingStory:
         shell.title("4. Requests: one granted by a rule, one refused by a rule, one granted by a person")
         asked = ("data", "request", f"{OWNER}/patients", "--purpose", "heart research", "--operation", "train", "--yes")
         granted = shell.run(
-            PARTNER, *asked, "--agreement", self._agreement[:16], prints=["the request is granted", "line 2"]
+            PARTNER, *asked, "--agreement", self._agreement[:16], prints=["The request is granted", "line 2"]
         )
         self._granted = granted.transaction
-        shell.run(STRANGER, *asked, prints=["the request is refused", "Only parties of the Heart study"])
+        shell.run(STRANGER, *asked, prints=["The request is refused", "Only parties of the Heart study"])
         outside = ("--purpose", "marketing", "--operation", "train", "--agreement", self._agreement[:16], "--yes")
         shell.run(PARTNER, "data", "request", f"{OWNER}/patients", *outside, refused=True, prints=["purpose-outside"])
         wanted = ("--purpose", "heart research", "--operation", "download", "--words", "for our registry", "--yes")
-        waiting = shell.run(CARER, "data", "request", f"{PARTNER}/patients", *wanted, prints=["the request is waiting"])
+        waiting = shell.run(CARER, "data", "request", f"{PARTNER}/patients", *wanted, prints=["The request is waiting"])
         request = self._at(waiting, PARTNER)
         shell.run(STRANGER, "data", "grant", request[:16], "--yes", refused=True, prints=["not-owner"])
         shell.run(PARTNER, "data", "grant", request[:16], "--yes")
@@ -165,7 +165,7 @@ class SharingStory:
         shell = self._shell
         shell.title("5. Fetch: sealed chunks, served against the ledger alone")
         shell.run(PARTNER, "data", "fetch", f"{OWNER}/patients", "--yes", prints=["is in your vault"])
-        shell.run(PARTNER, "data", "verify", f"{OWNER}/patients", prints=["whole"])
+        shell.run(PARTNER, "data", "verify", f"{OWNER}/patients", prints=["no damage found"])
         shell.run(
             PARTNER, "data", "extract", f"{OWNER}/patients", "--to", "leak",
             refused=True, prints=["fetched for the operation train"],
@@ -193,7 +193,7 @@ class SharingStory:
         second = asyncio.run(self._killed(OWNER, above=first))
         cluster.launch(OWNER)
         shell.run(PARTNER, "data", "fetch", f"{OWNER}/scans", "--yes", prints=["is in your vault"])
-        shell.run(PARTNER, "data", "verify", f"{OWNER}/scans", prints=["whole"])
+        shell.run(PARTNER, "data", "verify", f"{OWNER}/scans", prints=["no damage found"])
         same = all(path.stat().st_mtime_ns == written for path, written in kept.items())
         shell.must(
             f"none of the {len(kept)} chunks that were here was fetched again", same and first <= len(kept) < second
@@ -254,7 +254,7 @@ class SharingStory:
         shell = self._shell
         shell.title("8. Revoke: nothing more is served, the next training round leaves the data out")
         why = "the study is over"
-        shell.run(OWNER, "data", "revoke", self._granted[:16], "--why", why, prints=["cannot be taken back"])
+        shell.run(OWNER, "data", "revoke", self._granted[:16], "--why", why, prints=["cannot be recalled"])
         shell.run(OWNER, "data", "requests", prints=["revoked", why])
         version = ("--label", "Patients with chest pain", "--purpose", "heart research", "--yes")
         shell.run(OWNER, "data", "add", "held_out/cleveland.csv", "--name", "patients", *version)
@@ -262,7 +262,7 @@ class SharingStory:
             PARTNER, "data", "fetch", f"{OWNER}/patients", "--version", "2", "--yes",
             refused=True, prints=["has no valid permission"],
         )  # fmt: skip
-        shell.run(STRANGER, "job", "watch", self._job[:16], prints=["done"])
+        shell.run(STRANGER, "job", "watch", self._job[:16], prints=["Training finished"])
         shell.run(STRANGER, "job", "show", self._job[:16], prints=["revoked"])
         left = list(self._shown()["left_out"])
         shell.must(f"{PARTNER}, whose grant ended, was left out; the others went on to the end", left == [PARTNER])
