@@ -1,4 +1,4 @@
-"""The command line, `lepton`. `main` is the entry point; each command or group of commands has a module."""
+"""The `lepton` command line. `main` is the entry point, and each command group has its own module."""
 
 import signal
 
@@ -6,8 +6,8 @@ __all__ = ["main"]
 
 
 def main() -> None:
-    """Load the command line and run it; exit code 0 only on success."""
-    # Loading takes a second. Until then Ctrl-C should end the program without a traceback, unless SIGINT is ignored.
+    """Import and run the command line."""
+    # The import takes a second. During it, Ctrl-C should exit without a traceback, unless SIGINT is ignored.
     is_default = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if is_default:
         signal.signal(signal.SIGINT, signal.SIG_DFL)

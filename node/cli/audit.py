@@ -1,4 +1,4 @@
-"""`lepton audit`: show who had access to data, and export that as a file that anybody can verify."""
+"""`lepton audit`: report who accessed data, and export the report with proofs."""
 
 import datetime
 from itertools import chain
@@ -10,35 +10,37 @@ from rich.progress import BarColumn, Progress, TextColumn
 
 from node.api import Member
 from node.app.formats.auditfile import audit_text, readable_audit
-from node.cli.common import Json, console, print_json, print_table, write_out
+from node.cli.common import Json, console, print_json, print_table, print_text, write_out
 from node.ledger.audit import Audit, joined
 
 
 def add_to(lepton: typer.Typer) -> None:
-    """Add `audit` to the top level."""
+    """Register `audit`."""
     lepton.command()(audit)
 
 
 def audit(
     context: typer.Context,
     data: Annotated[
-        str | None, typer.Option(help="Audit a data set: owner/name, or the name alone if it is yours.")
+        str | None, typer.Option(help="Audit a data set: owner/name, or just the name if it is yours.")
     ] = None,
-    org: Annotated[str | None, typer.Option(help="Audit an organisation: its data, and what it did.")] = None,
-    from_: Annotated[str | None, typer.Option("--from", help="Begin at this date or time (UTC).")] = None,
+    org: Annotated[str | None, typer.Option(help="Audit an organisation: its data and its actions.")] = None,
+    from_: Annotated[str | None, typer.Option("--from", help="Start at this date or time (UTC).")] = None,
     to: Annotated[str | None, typer.Option("--to", help="End before this date or time (UTC).")] = None,
     out: Annotated[
-        Path | None, typer.Option("--out", "-o", help="Write the audit with its proofs to this file.")
+        Path | None, typer.Option("--out", "-o", help="Export the audit and its proofs to this file.")
     ] = None,
     json: Json = False,
 ) -> None:
-    """Show who had access to which data, when, for what and under which agreement, and every refused attempt.
+    """Report who accessed which data, when and why.
 
-    Reads this member's copy of the ledger; the daemon need not run. Anybody who has the genesis file can check the
-    exported file with `lepton verify`, without a node. A large audit is written to several files: audit.json,
-    audit-2.json and so on.
+    Lists each grant with its purpose and agreement, and every refused attempt. Reads this member's copy of the ledger,
+    so the daemon need not run.
 
-    Example: lepton --dir cleveland audit --data patients --out audit.json
+    Anyone with the genesis file can check an exported audit with `lepton verify`. A large audit is split into
+    audit.json, audit-2.json and so on.
+
+    Example: lepton audit --data patients --out audit.json
     """
     with Progress(TextColumn("reading blocks"), BarColumn(), console=console, disable=json) as bar:
         task = bar.add_task("", total=None)
@@ -51,52 +53,50 @@ def audit(
         )
         first = next(parts)
         bar.update(task, completed=bar.tasks[0].total)
-    number, printed = 0, list[Audit]()
-    for number, found in enumerate(chain((first,), parts), start=1):
+    number, json_parts = 0, list[Audit]()
+    for number, part in enumerate(chain((first,), parts), start=1):
         file = out if out is None or number == 1 else out.with_stem(f"{out.stem}-{number}")
         if file is not None:
-            write_out(file, audit_text(found))
+            write_out(file, audit_text(part))
         if json:
-            printed.append(found)
+            json_parts.append(part)
             continue
-        show_audit(readable_audit(found))
+        show_audit(readable_audit(part))
         if file is not None:
-            words = f"exported to {file}; verify it with: lepton verify {file} --genesis genesis.json"
-            console.print(words, soft_wrap=True)
+            print_text(f"Exported to {file}. To verify it, run: lepton verify {file} --genesis genesis.json")
     if json:
-        print_json(readable_audit(joined(printed)))
+        print_json(readable_audit(joined(json_parts)))
     elif number > 1:
-        console.print(
-            f"The audit is too large for one file: it has {number} parts, in order of time. Give all files to "
-            "lepton verify at once, because only together do they show that nothing was left out.",
-            soft_wrap=True,
+        print_text(
+            f"The audit was split into {number} parts, in chronological order. To check that it is complete, pass all "
+            "the files to lepton verify together.",
         )
 
 
-def show_audit(shown: dict[str, Any]) -> None:
-    """Print an audit: who had access, what happened, whether it is complete, and what it does not prove."""
-    subject = shown["data"] or shown["org"]
-    columns = ["who", "operation", "purpose", "agreement", "decided", "ended", "at the end", "fetched", "trained in"]
-    if shown["org"]:
+def show_audit(report: dict[str, Any]) -> None:
+    """Print an audit's grants, transactions, completeness checks and limitations."""
+    subject = report["data"] or report["org"]
+    columns = ["recipient", "operation", "purpose", "agreement", "decided", "ended", "status", "fetched", "jobs"]
+    if report["org"]:
         columns.insert(0, "data")
     # A refused request may name a grant of other data. That grant is part of the audit, but not of this table.
-    uses = [use for use in shown["access"] if shown["org"] or use["data"] == shown["data"]]
-    print_table(f"{subject}: who had access", columns, [_use(use)[-len(columns) :] for use in uses])
+    uses = [use for use in report["access"] if report["org"] or use["data"] == report["data"]]
+    print_table(f"Access: {subject}", columns, [_access_row(use)[-len(columns) :] for use in uses])
     print_table(
-        f"{subject}: what happened",
-        ["time (UTC)", "block", "who", "call", "about", "outcome"],
-        [_row(row) for row in shown["transactions"]],
+        f"Transactions: {subject}",
+        ["time (UTC)", "block", "sender", "call", "details", "outcome"],
+        [_transaction_row(row) for row in report["transactions"]],
     )
-    head = shown["head"]
-    console.print(f"up to block {head['height']} of {_time(head['time_ms'])}, chain {shown['chain'][:16]}")
-    for claim in shown["whole"]:
-        words = "all are shown" if claim["whole"] else f"only {claim['shown']} are shown: the audit is NOT complete"
-        console.print(f"{claim['what']}: the ledger counts {claim['counted']}, {words}")
-    for sentence in shown["not_proven"]:
-        console.print(f"not proven: {sentence}", soft_wrap=True)
+    head = report["head"]
+    print_text(f"Covers chain {report['chain'][:16]} up to block {head['height']} ({_utc(head['time_ms'])} UTC).")
+    for claim in report["whole"]:
+        coverage = "all shown" if claim["whole"] else f"only {claim['shown']} shown; the audit is NOT complete"
+        print_text(f"{claim['what']}: {claim['counted']} on the ledger, {coverage}")
+    for sentence in report["not_proven"]:
+        print_text(f"Not proven: {sentence}")
 
 
-def _use(use: dict[str, Any]) -> tuple[object, ...]:
+def _access_row(use: dict[str, Any]) -> tuple[object, ...]:
     decided, ended = use["decided"], use["ended"]
     return (
         use["data"],
@@ -112,8 +112,8 @@ def _use(use: dict[str, Any]) -> tuple[object, ...]:
     )
 
 
-def _row(row: dict[str, Any]) -> tuple[object, ...]:
-    about = [
+def _transaction_row(row: dict[str, Any]) -> tuple[object, ...]:
+    fields = [
         *row["data"],
         row["recipient"] and f"to {row['recipient']}",
         row["operation"],
@@ -123,9 +123,9 @@ def _row(row: dict[str, Any]) -> tuple[object, ...]:
     ids = [f"{what} {row[what][:12]}" for what in ("basis", "agreement", "job") if row[what]]
     outcome = ", ".join(row["events"]) or "accepted" if row["accepted"] else f"refused: {row['reason']} ({row['code']})"
     line = f"; line {row['rule_line']} of the owner's rules" if row["rule_line"] else ""
-    words = "; ".join(part for part in (*about, *ids) if part)
-    return (_time(row["time_ms"]), row["height"], row["org"], row["call"], words, outcome + line)
+    details = "; ".join(part for part in (*fields, *ids) if part)
+    return (_utc(row["time_ms"]), row["height"], row["org"], row["call"], details, outcome + line)
 
 
-def _time(time_ms: int) -> str:
+def _utc(time_ms: int) -> str:
     return datetime.datetime.fromtimestamp(time_ms / 1000, datetime.UTC).strftime("%Y-%m-%d %H:%M:%S")

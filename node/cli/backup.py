@@ -1,4 +1,4 @@
-"""`lepton chain export`, `import`, `verify-backup`, `prune` and `repair`: back up a member's chain and restore it."""
+"""`lepton chain export`, `import`, `verify-backup`, `prune` and `repair`: backups and maintenance of the chain."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -10,49 +10,55 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 
 from node.api import Member
 from node.app.admin import backup
+from node.app.common.units import counted
 from node.app.folder.settings import Folder
-from node.cli.common import INTEGER_MAX, CommandError, Json, ask, console, print_json
+from node.cli.common import INTEGER_MAX, CommandError, Json, ask, console, print_json, print_text
 from node.edge.storage import SqliteReader, StoreError, read_genesis
 from node.ledger.stored import Verified
 
 PROGRESS_EVERY = 50
 
-File = Annotated[Path, typer.Argument(help="The exported file.")]
+File = Annotated[Path, typer.Argument(help="A backup from `lepton chain export`.")]
 
 
 def add_to(chain: typer.Typer) -> None:
     """Add the commands to `lepton chain`."""
-    chain.command("export")(export)
-    chain.command("import")(import_)
-    chain.command("verify-backup")(verify_backup)
-    chain.command("prune")(prune)
-    chain.command("repair")(repair)
+    for name, command in (("export", export), ("import", import_), ("verify-backup", verify_backup)):
+        chain.command(name, rich_help_panel="Back up and restore")(command)
+    chain.command(rich_help_panel="Maintain")(prune)
+    chain.command(rich_help_panel="Maintain")(repair)
 
 
 def export(
     context: typer.Context, file: Annotated[Path, typer.Argument(help="The file to write.")], json: Json = False
 ) -> None:
-    """Write this member's chain to a file that anybody with the genesis file can verify. The daemon may keep running.
+    """Export the chain to a backup file.
 
-    If this member pruned its chain or joined from a snapshot, the file contains the newest state and the headers that
-    prove it from the genesis on.
+    The daemon can keep running. Anyone with the genesis file can verify the backup. If this member pruned its chain or
+    joined from a snapshot, the backup contains the latest state and the headers that link it to the genesis.
 
-    Example: lepton --dir cleveland chain export cleveland.chain
+    Example: lepton chain export cleveland.chain
     """
-    with _bar(json, "blocks") as move:
-        height = ask(context.obj, lambda member: member.ledger.export(file, progress=move))
-    shown = {"height": height, "file": str(file), "bytes": file.stat().st_size}
-    _tell(json, shown, f"{file}: the chain up to height {height}, {shown['bytes']} bytes")
+    with _progress_bar(json, "blocks") as advance:
+        height = ask(context.obj, lambda member: member.ledger.export(file, progress=advance))
+    document = {"height": height, "file": str(file), "bytes": file.stat().st_size}
+    _print_result(json, document, f"Exported the chain up to height {height} to {file} ({document['bytes']:,} bytes).")
 
 
 def import_(context: typer.Context, file: File, json: Json = False) -> None:
-    """Import an exported chain into a member's folder that has no chain yet. Everything in it is verified.
+    """Verify a backup and restore the chain from it.
 
-    Example: lepton --dir cleveland chain import cleveland.chain
+    The member's folder must not contain a chain yet.
+
+    Example: lepton chain import cleveland.chain
     """
-    with _bar(json, "pieces") as move:
-        found = ask(context.obj, lambda member: member.ledger.import_from(file, progress=lambda done: move(done, None)))
-    _tell_verified(json, found, f"{file} was imported")
+    with _progress_bar(json, "records") as advance:
+        verified = ask(
+            context.obj, lambda member: member.ledger.import_from(file, progress=lambda done: advance(done, None))
+        )
+    _print_verified(json, verified, f"Imported {file}")
+    if not json:
+        print_text(f"Start the daemon: lepton --dir {context.obj.dir} run")
 
 
 def verify_backup(
@@ -61,63 +67,68 @@ def verify_backup(
     genesis: Annotated[Path | None, typer.Option(help="The genesis file (default: the member's own).")] = None,
     json: Json = False,
 ) -> None:
-    """Verify an exported chain with nothing but the genesis file: every block and signature that it contains.
+    """Verify every block and signature in a backup.
+
+    Needs only the genesis file.
 
     Example: lepton chain verify-backup cleveland.chain --genesis genesis.json
     """
     trusted = read_genesis(genesis or Folder(context.obj.dir).genesis)
-    with _bar(json, "pieces") as move:
-        found = backup.verify_backup(file, trusted, lambda done: move(done, None))
-    _tell_verified(json, found, f"{file} is valid")
+    with _progress_bar(json, "records") as advance:
+        verified = backup.verify_backup(file, trusted, lambda done: advance(done, None))
+    _print_verified(json, verified, f"{file} is valid")
 
 
 def prune(
     context: typer.Context,
-    keep: Annotated[int, typer.Option(min=1, max=INTEGER_MAX, help="How many of the newest blocks to keep whole.")],
+    keep: Annotated[int, typer.Option(min=1, max=INTEGER_MAX, help="How many recent blocks to keep in full.")],
     json: Json = False,
 ) -> None:
-    """Free disk space: delete the transactions of old blocks and keep their headers. Stop the daemon first.
+    """Free disk space by deleting old transactions.
 
-    Members that are behind then catch up from a snapshot of the state; if there is none, this command makes it. You
-    can still prove the state, and transactions in the blocks that are kept. To have the daemon prune by itself, set
-    `keep_blocks` under `[snapshots]` in node.toml.
+    Stop the daemon first. Block headers are kept, and you can still prove the state and the transactions in the
+    remaining blocks. Members that fall behind catch up from a state snapshot, which this command creates if there is
+    none.
 
-    Example: lepton --dir cleveland chain prune --keep 10000
+    To prune automatically, set `keep_blocks` under `[snapshots]` in node.toml.
+
+    Example: lepton chain prune --keep 10000
     """
     old, new = ask(context.obj, lambda member: member.ledger.prune(keep))
-    _tell(
+    _print_result(
         json,
         {"base": new, "pruned": new - old},
-        f"{new - old} blocks were pruned; whole blocks begin at height {new}",
+        f"Pruned {counted(new - old, 'block')}. Full blocks start at height {new}.",
     )
 
 
 def repair(
     context: typer.Context,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     json: Json = False,
 ) -> None:
-    """Find damage in this member's chain. If you agree, move the database away, to fetch the chain from peers again.
+    """Check for corruption and resync from peers if needed.
 
-    Stop the daemon first. The vote log is kept, so that this member does not sign two different votes for one height.
+    Stop the daemon first. If the chain is corrupt, the command offers to move the database aside, so that the daemon
+    downloads the chain again. The vote log is kept, which prevents conflicting votes.
 
-    Example: lepton --dir cleveland chain repair
+    Example: lepton chain repair
     """
-    with _bar(json, "blocks", _height(Folder(context.obj.dir))) as move:
-        damage = ask(context.obj, lambda member: member.ledger.damage(progress=lambda done: move(done, None)))
+    with _progress_bar(json, "blocks", _height(Folder(context.obj.dir))) as advance:
+        damage = ask(context.obj, lambda member: member.ledger.damage(progress=lambda done: advance(done, None)))
     if damage is None:
-        _tell(json, {"damaged": False}, "the chain is valid: there is nothing to repair")
+        _print_result(json, {"damaged": False}, "The chain is valid. There is nothing to repair.")
         return
-    if not yes and (json or not typer.confirm(f"{damage}\nMove the database away and fetch the chain from peers?")):
-        raise CommandError(f"{damage}; nothing was changed. To move the database away, add --yes")
-    place = Member(context.obj.dir).ledger.set_aside()
-    shown = {"damaged": True, "height": damage.height, "reason": damage.reason, "aside": str(place)}
-    advice = f"the database is now in {place}; start the daemon, which fetches the chain from peers"
-    _tell(json, shown, f"damaged at {damage}\n{advice}")
+    if not yes and (json or not typer.confirm(f"{damage}\nMove the database aside and resync from peers?")):
+        raise CommandError(f"{damage}; nothing was changed. To move the database aside, add --yes")
+    moved_to = Member(context.obj.dir).ledger.set_aside()
+    document = {"damaged": True, "height": damage.height, "reason": damage.reason, "aside": str(moved_to)}
+    advice = f"Moved the database to {moved_to}. Start the daemon to resync from peers."
+    _print_result(json, document, f"The chain is corrupt at {damage}\n{advice}")
 
 
 def _height(folder: Folder) -> int | None:
-    """The height of the folder's chain; None if the database is too damaged to tell."""
+    """Return the height of the folder's chain, or None if the database is unreadable."""
     try:
         reader = SqliteReader(folder.ledger, frozen=True)
     except StoreError:
@@ -131,52 +142,52 @@ def _height(folder: Folder) -> int | None:
 
 
 @contextmanager
-def _bar(json: bool, what: str, total: int | None = None) -> Iterator[Callable[[int, int | None], None]]:
-    progress = Progress(TextColumn(what), BarColumn(), MofNCompleteColumn(), console=console, disable=json)
+def _progress_bar(json: bool, label: str, total: int | None = None) -> Iterator[Callable[[int, int | None], None]]:
+    progress = Progress(TextColumn(label), BarColumn(), MofNCompleteColumn(), console=console, disable=json)
     with progress:
         task = progress.add_task("", total=total)
 
         last = 0
 
-        def move(done: int, of: int | None) -> None:
+        def advance(done: int, new_total: int | None) -> None:
             nonlocal last
             last = done
             if done % PROGRESS_EVERY == 0:
-                progress.update(task, completed=done, total=of if of is not None else total)
+                progress.update(task, completed=done, total=new_total if new_total is not None else total)
 
-        yield move
+        yield advance
         progress.update(task, completed=last, total=last)
 
 
-def _tell(json: bool, shown: dict[str, Any], text: str) -> None:
+def _print_result(json: bool, document: dict[str, Any], text: str) -> None:
     if json:
-        print_json(shown)
+        print_json(document)
     else:
-        console.print(text, soft_wrap=True)
+        print_text(text)
 
 
-def _tell_verified(json: bool, found: Verified, text: str) -> None:
+def _print_verified(json: bool, verified: Verified, text: str) -> None:
     if json:
-        print_json(verified_json(found))
+        print_json(verified_json(verified))
         return
-    console.print(f"{text} up to height {found.height}{from_base(found)}", soft_wrap=True)
-    console.print(f"head       {found.head_digest.hex()}", soft_wrap=True)
-    console.print(f"state root {found.state_root.hex()}", soft_wrap=True)
+    print_text(f"{text} up to height {verified.height}.{pruning_note(verified)}")
+    print_text(f"head       {verified.head_digest.hex()}")
+    print_text(f"state root {verified.state_root.hex()}")
 
 
-def verified_json(found: Verified) -> dict[str, Any]:
-    """What `chain verify`, `import` and `verify-backup` print with --json."""
+def verified_json(verified: Verified) -> dict[str, Any]:
+    """Return the JSON output of `chain verify`, `import` and `verify-backup`."""
     return {
-        "height": found.height,
-        "head_digest": found.head_digest.hex(),
-        "state_root": found.state_root.hex(),
-        "transactions": found.transactions,
-        "base": found.base,
+        "height": verified.height,
+        "head_digest": verified.head_digest.hex(),
+        "state_root": verified.state_root.hex(),
+        "transactions": verified.transactions,
+        "base": verified.base,
     }
 
 
-def from_base(found: Verified) -> str:
-    """What to add about a chain whose oldest blocks are missing."""
-    if found.base == 1:
+def pruning_note(verified: Verified) -> str:
+    """Return a sentence to append if the chain's oldest blocks are missing."""
+    if verified.base == 1:
         return ""
-    return f", from height {found.base} on; headers prove that this follows from the genesis"
+    return f" Full blocks start at height {verified.base}; headers link them to the genesis."

@@ -8,99 +8,104 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 
 from node.api import Member
 from node.api.ledger import BlockSummary
+from node.app.common.units import counted
 from node.cli import backup
-from node.cli.common import INTEGER_MAX, Json, ask, console, print_json, print_table
+from node.cli.common import INTEGER_MAX, Json, ask, console, print_json, print_table, print_text
 
 commands = typer.Typer(
-    no_args_is_help=True, help="Read, verify and back up this member's copy of the chain. The daemon need not run."
+    no_args_is_help=True,
+    help="Inspect, verify and back up this member's copy of the ledger.\n\nThese commands work without the daemon.",
 )
 
+PANEL = "Inspect"
 PROGRESS_EVERY = 50
 
-backup.add_to(commands)
 
-
-@commands.command()
+@commands.command(rich_help_panel=PANEL)
 def blocks(
     context: typer.Context,
     last: Annotated[int, typer.Option(min=1, max=INTEGER_MAX, help="How many blocks to list.")] = 20,
     json: Json = False,
 ) -> None:
-    """List the newest blocks, newest first.
+    """List the latest blocks, newest first.
 
-    Example: lepton --dir cleveland chain blocks --last 5
+    Example: lepton chain blocks --last 5
     """
 
     async def newest(member: Member) -> tuple[int, list[BlockSummary]]:
         return await member.ledger.base(), await member.ledger.blocks(last)
 
-    base, found = ask(context.obj, newest)
+    base, summaries = ask(context.obj, newest)
     if json:
-        print_json(found)
+        print_json(summaries)
         return
-    if not found:
-        console.print("no block yet: the first is made with the first transaction, or with the first heartbeat")
+    if not summaries:
+        print_text("No blocks yet. The first transaction or heartbeat creates one.")
         return
     rows = [
-        (b["height"], b["digest"][:16], _utc(b["time_ms"]), b["author"], b["transactions"], b["round"]) for b in found
+        (b["height"], b["digest"][:16], _utc(b["time_ms"]), b["author"], b["transactions"], b["round"])
+        for b in summaries
     ]
-    print_table("blocks", ["height", "digest", "time (UTC)", "author", "transactions", "decided in round"], rows)
-    if len(found) < last and base > 1:
-        console.print(f"This member keeps no whole block below height {base}.")
+    print_table("Blocks", ["height", "digest", "time (UTC)", "author", "transactions", "round"], rows)
+    if len(summaries) < last and base > 1:
+        print_text(f"This member stores no full blocks below height {base}.")
 
 
-@commands.command()
+@commands.command(rich_help_panel=PANEL)
 def block(
     context: typer.Context,
     height: Annotated[int, typer.Argument(min=1, max=INTEGER_MAX, help="The block's height.")],
     json: Json = False,
 ) -> None:
-    """Show a block: its header, who signed it, and its transactions with their outcomes.
+    """Show a block's header, signers and transactions.
 
-    Example: lepton --dir cleveland chain block 3 --json
+    Example: lepton chain block 3 --json
     """
-    shown = ask(context.obj, lambda member: member.ledger.block(height))
+    details = ask(context.obj, lambda member: member.ledger.block(height))
     if json:
-        print_json(shown)
+        print_json(details)
         return
     table = [
-        (name, " ".join(value) if name == "signed_by" else value) for name, value in shown.items() if name != "receipts"
+        (name, " ".join(value) if name == "signed_by" else value)
+        for name, value in details.items()
+        if name != "receipts"
     ]
-    print_table(f"block {height}", ["", ""], table)
+    print_table(f"Block {height}", ["", ""], table)
     rows = [
         (r["org"], f"{r['contract']}.{r['method']}", r["transaction"][:16], r["code"], r["reason"])
-        for r in shown["receipts"]
+        for r in details["receipts"]
     ]
-    print_table("transactions", ["organisation", "call", "id", "outcome", "reason"], rows)
+    print_table("Transactions", ["organisation", "call", "id", "outcome", "reason"], rows)
 
 
-@commands.command()
+@commands.command(rich_help_panel=PANEL)
 def tx(
     context: typer.Context,
     transaction: Annotated[str, typer.Argument(help="The transaction's id, 64 hexadecimal digits.")],
     json: Json = False,
 ) -> None:
-    """Show in which block a transaction is, and whether it was accepted.
+    """Show a transaction's block and outcome.
 
-    Example: lepton --dir cleveland chain tx 9c1f... --json
+    Example: lepton chain tx 9c1f... --json
     """
-    shown = ask(context.obj, lambda member: member.ledger.transaction(transaction))
+    details = ask(context.obj, lambda member: member.ledger.transaction(transaction))
     if json:
-        print_json(shown)
+        print_json(details)
         return
-    print_table(f"transaction {transaction}", ["", ""], [(name, str(value)) for name, value in shown.items()])
+    print_table(f"Transaction {transaction}", ["", ""], [(name, str(value)) for name, value in details.items()])
 
 
-@commands.command()
+@commands.command(rich_help_panel=PANEL)
 def verify(context: typer.Context, json: Json = False) -> None:
-    """Verify the whole chain: execute every block again from the genesis on, and check every signature and result.
+    """Replay the chain and verify every signature and result.
 
-    Works offline. If the database differs from what the network agreed on, the command names the first wrong height. It
-    stops at a block whose contracts were decided by another version of CEL than the installed one. If this member
-    pruned its chain or joined from a snapshot, it verifies the blocks that are left, and that they follow from the
-    genesis.
+    Works offline, and reports the first height at which the database differs from what the network agreed on. It stops
+    at a block that needs a different CEL version from the installed one.
 
-    Example: lepton --dir cleveland chain verify
+    If this member pruned its chain or joined from a snapshot, the command verifies the remaining blocks and that they
+    descend from the genesis.
+
+    Example: lepton chain verify
     """
     progress = Progress(TextColumn("blocks"), BarColumn(), MofNCompleteColumn(), console=console, disable=json)
     with progress:
@@ -115,13 +120,15 @@ def verify(context: typer.Context, json: Json = False) -> None:
     if json:
         print_json(backup.verified_json(verified))
         return
-    console.print(
-        f"the chain is valid up to height {verified.height}: "
-        f"{verified.transactions} transactions{backup.from_base(verified)}",
-        soft_wrap=True,
+    print_text(
+        f"The chain is valid up to height {verified.height}: "
+        f"{counted(verified.transactions, 'transaction')}.{backup.pruning_note(verified)}",
     )
-    console.print(f"head       {verified.head_digest.hex()}", soft_wrap=True)
-    console.print(f"state root {verified.state_root.hex()}", soft_wrap=True)
+    print_text(f"head       {verified.head_digest.hex()}")
+    print_text(f"state root {verified.state_root.hex()}")
+
+
+backup.add_to(commands)
 
 
 def _utc(time_ms: int) -> str:

@@ -1,4 +1,4 @@
-"""What the commands share: calls to the daemon, and output for people and programs."""
+"""Helpers shared by all commands: client calls, prompts, and text and JSON output."""
 
 import asyncio
 import json
@@ -27,24 +27,24 @@ T = TypeVar("T")
 
 console = Console()
 if not console.is_terminal:
-    # A pipe has no width. Rich would assume 80 columns, which break a digest into two lines.
+    # A pipe has no width. Rich would assume 80 columns and wrap digests.
     console = Console(width=120)
 
-WHOLE_CHARACTERS_MAX = 48
-"""The first column of a table is not wrapped up to this width; beyond it no room is left for the other columns."""
+UNWRAPPED_WIDTH_MAX = 48
+"""The widest first column that a table leaves unwrapped. A wider one would squeeze out the other columns."""
 
 INTEGER_MAX = (1 << 63) - 1
 """The largest integer that the ledger and the database can store."""
 
 answered: ContextVar[bool] = ContextVar("answered", default=False)
-"""Whether the command has printed its JSON document. An error after that goes to standard error alone."""
+"""Whether the command has printed its JSON document. A later error goes only to standard error."""
 
 Yes = Annotated[bool, typer.Option("--yes", help="Publish without asking for confirmation.")]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text.")]
 
 
 class CommandError(ExplainedError):
-    """The input of a command cannot be used; the message says what to do."""
+    """A command cannot proceed. The message is shown to the user."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,44 +55,45 @@ class MemberFolder:
 
 
 def prompt_passphrase() -> str:
-    """Ask at the terminal, without echo. Raises `CommandError` if there is no terminal."""
-    return _prompt("Passphrase of this member's keys", twice=False)
+    """Prompt for the passphrase without echo. Raises `CommandError` if there is no terminal."""
+    return _prompt("Key passphrase", twice=False)
 
 
 def prompt_new_passphrase() -> str:
-    """Ask twice at the terminal. Raises `CommandError` if there is no terminal."""
-    return _prompt("New passphrase for this member's keys", twice=True)
+    """Prompt for a new passphrase twice. Raises `CommandError` if there is no terminal."""
+    return _prompt("New key passphrase", twice=True)
 
 
 def prompt_old_passphrase() -> str:
-    """Ask for the passphrase that the keys had before. Raises `CommandError` if there is no terminal."""
-    return _prompt("Old passphrase of this member's keys", twice=False)
+    """Prompt for the previous passphrase. Raises `CommandError` if there is no terminal."""
+    return _prompt("Old key passphrase", twice=False)
 
 
-def _prompt(words: str, *, twice: bool) -> str:
+def _prompt(label: str, *, twice: bool) -> str:
     try:
         # On standard error, because standard output may go to a program or a file.
         with interruptible():
-            answer: str = typer.prompt(words, hide_input=True, confirmation_prompt=twice, err=True)
+            answer: str = typer.prompt(label, hide_input=True, confirmation_prompt=twice, err=True)
     except typer.Abort as error:
         if sys.stdin.isatty():
             raise
         raise CommandError(
-            "no passphrase was given: type it at a terminal, or put it into a file and name that file in node.toml: "
-            'passphrase_file = "FILE" (for lepton init: --passphrase-file FILE)'
+            'no passphrase was given: run this command in a terminal, or set passphrase_file = "FILE" in node.toml '
+            "(for lepton init, use --passphrase-file FILE)"
         ) from error
     return answer
 
 
-def ask(
-    member: MemberFolder, question: Callable[[Member], Awaitable[T]], *, yes: bool = False, json: bool = False
-) -> T:
-    """What the Python client answers. Before it publishes or deletes anything, the user is asked, unless `yes`."""
+def ask(member: MemberFolder, call: Callable[[Member], Awaitable[T]], *, yes: bool = False, json: bool = False) -> T:
+    """Run a call on the member's Python client and return its result.
+
+    Unless `yes` is set, the user must confirm before anything is published or deleted.
+    """
 
     async def connected() -> T:
         confirm = partial(consent, yes=yes, json=json)
-        async with Member(member.dir, confirm=confirm, say=say, passphrase=prompt_passphrase) as found:
-            return await question(found)
+        async with Member(member.dir, confirm=confirm, say=say, passphrase=prompt_passphrase) as client:
+            return await call(client)
 
     try:
         return asyncio.run(connected())
@@ -119,9 +120,9 @@ def publish(
     return outcome
 
 
-def say(words: str) -> None:
-    """Tell the user on standard error, where it is in no program's way."""
-    typer.echo(f"note: {legible(words, lines=False)}", err=True)
+def say(message: str) -> None:
+    """Print a note to standard error, so that it does not mix with output that scripts parse."""
+    typer.echo(f"note: {legible(message, lines=False)}", err=True)
 
 
 def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
@@ -142,16 +143,16 @@ def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
         say(note)
     if not as_json:
         if done:
-            console.print(legible(done), markup=False, highlight=False, soft_wrap=True)
+            print_text(done)
         # Scripts read the id from this line.
         receipt = f"accepted at height {outcome.height}: transaction {outcome.transaction.hex()}"
         console.print(receipt, style="dim", highlight=False, soft_wrap=True)
 
 
 def write_out(path: Path, text: str, *, private: bool = False) -> None:
-    """Write a file completely or not at all, so that a full disk keeps the old one. Raises `OSError`.
+    """Write a file atomically, so that a full disk leaves the old version intact. Raises `OSError`.
 
-    `private` files, such as those with data about single persons, can be read by their owner alone.
+    A `private` file, such as one with personal data, is readable only by its owner.
     """
     if path.is_symlink() or (path.exists() and not path.is_file()):
         # Devices such as /dev/stdout must not be replaced by a file.
@@ -163,6 +164,11 @@ def write_out(path: Path, text: str, *, private: bool = False) -> None:
         os.fsync(file.fileno())
 
 
+def print_text(text: str) -> None:
+    """Print a message verbatim and unwrapped, so that the ids and commands in it can be copied."""
+    console.print(legible(text), markup=False, highlight=False, soft_wrap=True)
+
+
 def print_json(value: Any) -> None:
     """Print a JSON document to standard output."""
     answered.set(True)
@@ -170,59 +176,60 @@ def print_json(value: Any) -> None:
 
 
 def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
-    """Print a table."""
-    # Other members choose names and values: they must not be read as markup or as control codes of the terminal.
+    """Print a table, escaping markup and control characters in its cells."""
+    # Other members choose names and values: they must not be interpreted as markup or terminal control codes.
     table = Table(title=escape(legible(title)), title_justify="left", show_header=any(columns))
     texts = [["" if cell is None else legible(str(cell)) for cell in row] for row in rows]
-    for at, column in enumerate(columns):
+    for index, column in enumerate(columns):
         # Users copy the first column into the next command, so it stays on one line; the others are wrapped.
-        is_whole = at == 0 and max((len(row[0]) for row in texts), default=0) <= WHOLE_CHARACTERS_MAX
-        table.add_column(escape(column), overflow="fold", no_wrap=is_whole)
+        no_wrap = index == 0 and max((len(row[0]) for row in texts), default=0) <= UNWRAPPED_WIDTH_MAX
+        table.add_column(escape(column), overflow="fold", no_wrap=no_wrap)
     for row in texts:
         table.add_row(*(escape(text) for text in row))
     console.print(table)
 
 
 def legible(text: str, *, lines: bool = True) -> str:
-    """Replace each character that the ledger does not allow in text, as refused transactions may contain any.
+    """Replace the characters that the ledger forbids in text, such as terminal control codes.
 
-    Without `lines`, line breaks are replaced too: text after one would look like the command's own output.
+    Rejected transactions may contain any character. With `lines=False`, line breaks are replaced too, because text
+    after one could pass for the command's own output.
     """
-    return "".join(one if is_text(one, 1, lines=lines) else "\N{REPLACEMENT CHARACTER}" for one in text)
+    return "".join(char if is_text(char, 1, lines=lines) else "\N{REPLACEMENT CHARACTER}" for char in text)
 
 
 def progress_lines(status: Mapping[str, Any]) -> list[str]:
-    """The latest progress message of each member that works on the training round, made safe to print."""
-    return [legible(f"{org}: {said}", lines=False) for org, said in sorted(status["progress"].items())]
+    """Return each member's latest progress message for the current training round, safe to print."""
+    return [legible(f"{org}: {message}", lines=False) for org, message in sorted(status["progress"].items())]
 
 
 def consent(question: Question, *, yes: bool, json: bool) -> None:
-    """Show what is about to be done and ask for confirmation. Raises `CommandError` without it."""
+    """Show what will be published and ask for confirmation. Raises `CommandError` unless the user confirms."""
     if yes:
         return
     if question.rows:
         if not json:
-            about = question.subject and f": {question.subject}"
-            print_table(f"what every member will see, for ever{about}", question.columns, question.rows)
+            suffix = question.subject and f": {question.subject}"
+            print_table(f"Permanently visible to all members{suffix}", question.columns, question.rows)
         if not console.is_terminal:
             raise CommandError("nothing was published: there is no terminal to ask for confirmation; add --yes")
     with interruptible():
         agreed = typer.confirm(question.words, err=json)
     if not agreed:
-        raise CommandError("nothing was published" if question.rows else "nothing was done")
+        raise CommandError("cancelled; nothing was published" if question.rows else "cancelled; nothing was changed")
 
 
 @contextmanager
 def interruptible() -> Iterator[None]:
-    """Let Ctrl-C end a question at once: asyncio would only note it until the question is answered."""
-    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    """Let Ctrl-C interrupt a prompt. Under asyncio it would take effect only after the prompt is answered."""
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         yield
     finally:
-        signal.signal(signal.SIGINT, before)
+        signal.signal(signal.SIGINT, previous)
 
 
-def say_more(found: Sequence[Any], one: str) -> None:
-    """Say below a list of the maximal length that there may be more; `one` is the command that shows an older entry."""
-    if len(found) >= LISTED_MAX:
-        console.print(f"Only the newest {LISTED_MAX} are listed; to see an older one: {one}")
+def say_more(entries: Sequence[Any], command: str) -> None:
+    """Print a hint below a list that may be truncated. `command` shows an older entry."""
+    if len(entries) >= LISTED_MAX:
+        print_text(f"Showing the newest {LISTED_MAX} only. To see an older entry, run: {command}")

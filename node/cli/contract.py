@@ -1,4 +1,4 @@
-"""`lepton contract`: write, test and deploy an organisation's own rules for who may use its data."""
+"""`lepton contract`: write, test and deploy an organisation's data access rules."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,6 +10,7 @@ import typer
 from node.api import Member
 from node.api.contracts import FailedCases, InvalidContract, Tested
 from node.app.common.timestamps import iso
+from node.app.common.units import counted
 from node.base.types import is_data_name
 from node.cli.common import (
     INTEGER_MAX,
@@ -17,9 +18,9 @@ from node.cli.common import (
     Json,
     Yes,
     ask,
-    console,
     print_json,
     print_table,
+    print_text,
     publish,
     say_more,
 )
@@ -32,59 +33,63 @@ if TYPE_CHECKING:
 
 commands = typer.Typer(
     no_args_is_help=True,
-    help="Your own rules for who may use your data sets: a list of conditions that decide every request at once. All "
-    "members can read every version that you deploy, for ever. The example cases in the file are not published.",
+    help="Write rules that decide data access requests automatically.\n\nA contract is an ordered list of CEL "
+    "conditions for your data sets. Every version that you deploy is permanently visible to all members. The test "
+    "cases in the file are not published.",
 )
 
-File = Annotated[Path, typer.Argument(help="The contract's file (TOML).")]
+File = Annotated[Path, typer.Argument(help="The contract file (TOML).")]
 _CASES_SHOWN_MAX = 1_000
 
 
 @commands.command()
 def new(
     out: Annotated[Path | None, typer.Argument(help="The file to write (default: TEMPLATE.toml).")] = None,
-    template: Annotated[str | None, typer.Option(help="The template to use. Without it, all are listed.")] = None,
+    template: Annotated[str | None, typer.Option(help="The template to use. Omit it to list the templates.")] = None,
     name: Annotated[str | None, typer.Option(help="The contract's name (default: the file's name).")] = None,
-    data: Annotated[str | None, typer.Option(help="Which of your data sets the contract is for.")] = None,
+    data: Annotated[str | None, typer.Option(help="The data set that the contract governs.")] = None,
 ) -> None:
-    """Write a new contract from a template, or list the templates.
+    """Create a contract from a template, or list the templates.
 
     Example: lepton contract new patients-access.toml --template by-requester --data patients
     """
     from node.app.formats.rules.templates import TEMPLATES, template_text
 
     if template is None:
-        print_table("templates", ["template", "who may have the data"], list(TEMPLATES.items()))
+        print_table("Templates", ["template", "who gets access"], list(TEMPLATES.items()))
         return
     if template not in TEMPLATES:
-        raise CommandError(f"there is no template {template!r}; choose one of: {', '.join(TEMPLATES)}")
+        raise CommandError(f"unknown template {template!r}; choose one of: {', '.join(TEMPLATES)}")
     target = out or Path(f"{template}.toml")
     if target.exists():
-        raise CommandError(f"{target} exists already; name another file")
-    called = name or target.stem.lower()
-    for what, text in (("contract", called), ("data set", data)):
+        raise CommandError(f"{target} already exists; choose another file")
+    contract_name = name or target.stem.lower()
+    for kind, text in (("contract", contract_name), ("data set", data)):
         if text is not None and not is_data_name(text):
-            raise CommandError(f"{text!r} cannot name a {what}: use 1 to 63 characters of a-z, 0-9, '.', '-' and '_'")
-    target.write_text(template_text(template, name=called, data=data), "utf-8")
-    console.print(f"wrote {target}. Edit it, then run: lepton contract test {target}")
+            raise CommandError(f"invalid {kind} name {text!r}: use 1 to 63 characters of a-z, 0-9, '.', '-' and '_'")
+    target.write_text(template_text(template, name=contract_name, data=data), "utf-8")
+    print_text(f"Wrote {target}. Edit it, then run: lepton contract test {target}")
 
 
 @commands.command()
 def check(file: File, json: Json = False) -> None:
-    """Parse and type-check every condition, and show line and column of each error. The daemon need not run.
+    """Parse and type-check a contract's conditions.
+
+    Reports the line and column of each error. Works offline.
 
     Example: lepton contract check patients-access.toml
     """
-    with _pointed(as_json=json):
+    with _reporting_errors(as_json=json):
         tested = Member(Path()).contracts.test(file)
-    read, compiled = tested.file, tested.compiled
+    parsed, compiled = tested.file, tested.compiled
     if json:
-        print_json({"valid": True, "lines": len(read.rules.lines), "cost": compiled.cost, "troubles": []})
+        print_json({"valid": True, "lines": len(parsed.rules.lines), "cost": compiled.cost, "troubles": []})
         return
-    console.print(
-        f"{file}: {len(read.rules.lines)} rules and a default are valid; "
-        f"a decision takes at most {compiled.cost:,} steps; {len(read.cases)} cases to test"
+    print_text(
+        f"{file} is valid: {counted(len(parsed.rules.lines), 'rule')} and a default, "
+        f"at most {counted(compiled.cost, 'step')} per decision, {counted(len(parsed.cases), 'test case')}."
     )
+    print_text(f"To run the test cases: lepton contract test {file}")
 
 
 @commands.command()
@@ -97,22 +102,23 @@ def variables(json: Json = False) -> None:
     if json:
         print_json(kinds)
         return
-    print_table("variables for conditions", ["variable", "type"], [*kinds.items(), ("dates.<name>", "number")])
-    console.print("Times are numbers: milliseconds since 1970, like now_ms.")
-    console.print(
-        "If a request names no agreement, agreement.present is false and the other agreement.* variables do not exist. "
-        "A condition that uses one of them then refuses the request: begin such a condition with agreement.present &&",
-        soft_wrap=True,
+    print_table("Variables", ["variable", "type"], [*kinds.items(), ("dates.<name>", "number")])
+    print_text("Times, such as now_ms, are milliseconds since the Unix epoch.")
+    print_text(
+        "For a request without an agreement, agreement.present is false and the other agreement.* variables are "
+        "undefined. Using one then refuses the request, so begin such a condition with agreement.present &&",
     )
 
 
 @commands.command(name="test")
-def try_cases(file: File, json: Json = False) -> None:
-    """Run the example cases in the file, without a network, and show which rule decided. Exit code 1 if one fails.
+def run_cases(file: File, json: Json = False) -> None:
+    """Run a contract's test cases.
+
+    Shows which rule decided each case, and exits with code 1 if any fails. Works offline.
 
     Example: lepton contract test patients-access.toml
     """
-    with _pointed(as_json=json):
+    with _reporting_errors(as_json=json):
         tested = Member(Path()).contracts.test(file)
     results, failed = tested.cases, tested.failed
     if json:
@@ -122,19 +128,24 @@ def try_cases(file: File, json: Json = False) -> None:
     else:
         _show_cases(tested)
     if failed:
-        raise CommandError(f"{len(failed)} of {len(results)} cases are not decided as expected")
+        raise CommandError(f"{len(failed)} of {counted(len(results), 'test case')} failed")
     if not results:
-        raise CommandError(f"{file} has no cases: add a [[case]] for each decision that you expect")
+        raise CommandError(f"{file} has no test cases: add a [[case]] for each decision that you expect")
+    if not json:
+        print_text(f"{counted(len(results), 'test case')} passed. To publish, run: lepton contract deploy {file}")
 
 
 @commands.command()
 def deploy(context: typer.Context, file: File, yes: Yes = False, json: Json = False) -> None:
-    """Publish a contract on the ledger, if its example cases pass. It decides requests from the next block on.
+    """Publish a contract on the ledger.
 
-    Example: lepton --dir cleveland contract deploy patients-access.toml
+    Its test cases must pass. It takes effect in the next block.
+
+    Example: lepton contract deploy patients-access.toml
     """
-    with _pointed(as_json=json):
-        publish(context.obj, lambda member: member.contracts.deploy(file), yes=yes, json=json)
+    done = f"Deployed {file}. It decides requests from the next block on."
+    with _reporting_errors(as_json=json):
+        publish(context.obj, lambda member: member.contracts.deploy(file), yes=yes, json=json, done=done)
 
 
 @commands.command()
@@ -143,43 +154,55 @@ def upgrade(
     file: File,
     from_height: Annotated[
         int | None,
-        typer.Option(min=1, max=INTEGER_MAX, help="The first height at which it decides (default: the next block)."),
+        typer.Option(min=1, max=INTEGER_MAX, help="The height at which it takes effect (default: the next block)."),
     ] = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Publish a new version of your contract. The earlier versions remain on the ledger.
+    """Publish a new version of a contract.
 
-    Example: lepton --dir cleveland contract upgrade patients-access.toml --from-height 5000
+    Earlier versions remain on the ledger.
+
+    Example: lepton contract upgrade patients-access.toml --from-height 5000
     """
-    with _pointed(as_json=json):
-        publish(context.obj, lambda member: member.contracts.upgrade(file, from_height=from_height), yes=yes, json=json)
+    start = "the next block" if from_height is None else f"height {from_height}"
+    done = f"Deployed {file} as a new version. It decides requests from {start} on."
+    with _reporting_errors(as_json=json):
+        publish(
+            context.obj,
+            lambda member: member.contracts.upgrade(file, from_height=from_height),
+            yes=yes,
+            json=json,
+            done=done,
+        )
 
 
 @commands.command(name="list")
 def list_contracts(context: typer.Context, json: Json = False) -> None:
-    """List the contracts of all organisations.
+    """List the contracts of all members.
 
-    Example: lepton --dir cleveland contract list
+    Example: lepton contract list
     """
-    found = ask(context.obj, lambda member: member.contracts.list())
+    listing = ask(context.obj, lambda member: member.contracts.list())
     if json:
-        print_json(found)
+        print_json(listing)
         return
     rows = [
         (
-            one["contract"],
-            "-" if one["in_force"] is None else one["in_force"],
-            ", ".join(f"{c['version']} from {c['from_height']:,}" for c in one["to_come"]),
-            one["lines"],
-            ", ".join(one["data"]),
+            entry["contract"],
+            "-" if entry["in_force"] is None else entry["in_force"],
+            ", ".join(f"{c['version']} from {c['from_height']:,}" for c in entry["to_come"]),
+            entry["lines"],
+            ", ".join(entry["data"]),
         )
-        for one in found["contracts"]
+        for entry in listing["contracts"]
     ]
-    print_table(f"contracts at height {found['height']:,}", ["contract", "in force", "to come", "rules", "data"], rows)
+    print_table(
+        f"Contracts at height {listing['height']:,}", ["contract", "active version", "scheduled", "rules", "data"], rows
+    )
 
 
-Contract = Annotated[str, typer.Argument(help="The contract: owner/name, or the name alone if it is yours.")]
+Contract = Annotated[str, typer.Argument(help="The contract: owner/name, or just the name if it is yours.")]
 
 
 @commands.command()
@@ -187,70 +210,73 @@ def show(
     context: typer.Context,
     contract: Contract,
     version: Annotated[
-        int | None, typer.Option(min=1, max=INTEGER_MAX, help="Which version (default: the one in force).")
+        int | None, typer.Option(min=1, max=INTEGER_MAX, help="The version to show (default: the active one).")
     ] = None,
     json: Json = False,
 ) -> None:
-    """Show a contract: its conditions in order, and its default.
+    """Show a contract's rules and its default.
 
-    Example: lepton --dir cleveland contract show patients-access
+    Example: lepton contract show patients-access
     """
-    found = ask(context.obj, lambda member: member.contracts.get(contract, version=version))
-    number = version or found["in_force"] or found["versions"]
-    shown = next((one for one in found["history"] if one["version"] == number), None)
-    if shown is None:
-        raise CommandError(f"{found['contract']} has no version {number}; it has {found['versions']}")
+    details = ask(context.obj, lambda member: member.contracts.get(contract, version=version))
+    number = version or details["in_force"] or details["versions"]
+    selected = next((entry for entry in details["history"] if entry["version"] == number), None)
+    if selected is None:
+        raise CommandError(f"{details['contract']} has no version {number}; the latest is {details['versions']}")
     if json:
-        print_json(shown)
+        print_json(selected)
         return
-    rows = [(str(i), line["when"], line["then"], line["words"]) for i, line in enumerate(shown["lines"], start=1)]
-    rows.append(("0", "otherwise", shown["otherwise"]["then"], shown["otherwise"]["words"]))
-    title = (
-        f"{found['contract']}, version {number}, from height {shown['from_height']:,}, over {', '.join(shown['data'])}"
-    )
-    print_table(title, ["line", "when", "then", "words"], rows)
-    if shown["dates"]:
-        print_table("dates", ["name", "moment"], [(f"dates.{name}", iso(ms)) for name, ms in shown["dates"].items()])
+    rows = [(str(i), line["when"], line["then"], line["words"]) for i, line in enumerate(selected["lines"], start=1)]
+    rows.append(("0", "otherwise", selected["otherwise"]["then"], selected["otherwise"]["words"]))
+    data = ", ".join(selected["data"])
+    title = f"{details['contract']}, version {number}, from height {selected['from_height']:,}, for {data}"
+    print_table(title, ["line", "when", "then", "reason"], rows)
+    if selected["dates"]:
+        print_table("Dates", ["name", "time"], [(f"dates.{name}", iso(ms)) for name, ms in selected["dates"].items()])
 
 
 @commands.command()
 def history(context: typer.Context, contract: Contract, json: Json = False) -> None:
-    """List a contract's newest versions: the height from which each decides, and when it was deployed.
+    """List a contract's recent versions.
 
-    Example: lepton --dir cleveland contract history patients-access
+    Example: lepton contract history patients-access
     """
-    found = ask(context.obj, lambda member: member.contracts.get(contract))
+    details = ask(context.obj, lambda member: member.contracts.get(contract))
     if json:
-        print_json(found)
+        print_json(details)
         return
-    coming = {one["version"] for one in found["to_come"]}
+    scheduled = {entry["version"] for entry in details["to_come"]}
     rows = [
         (
-            one["version"],
-            one["from_height"],
-            "in force" if one["version"] == found["in_force"] else "to come" if one["version"] in coming else "past",
-            iso(one["deployed_ms"]),
-            len(one["lines"]),
-            one["transaction"],
+            entry["version"],
+            entry["from_height"],
+            "active"
+            if entry["version"] == details["in_force"]
+            else "scheduled"
+            if entry["version"] in scheduled
+            else "superseded",
+            iso(entry["deployed_ms"]),
+            len(entry["lines"]),
+            entry["transaction"],
         )
-        for one in found["history"]
+        for entry in details["history"]
     ]
-    columns = ["version", "from height", "", "deployed", "rules", "transaction"]
-    print_table(f"{found['contract']} at height {found['height']:,}", columns, rows)
+    columns = ["version", "from height", "status", "deployed", "rules", "transaction"]
+    print_table(f"{details['contract']} at height {details['height']:,}", columns, rows)
     say_more(rows, "lepton contract show NAME --version NUMBER")
 
 
 @contextmanager
-def _pointed(*, as_json: bool) -> Iterator[None]:
-    """Show each error in a contract's file, and what its example cases gave where they fail."""
+def _reporting_errors(*, as_json: bool) -> Iterator[None]:
+    """Print the details of an invalid contract or of failed test cases, then re-raise the error."""
     try:
         yield
     except InvalidContract as error:
         if as_json:
-            print_json({"valid": False, "troubles": [_trouble_json(trouble) for trouble in error.troubles]})
+            print_json({"valid": False, "troubles": [_problem_json(problem) for problem in error.troubles]})
         else:
-            for trouble in error.troubles:
-                _point(error.file, trouble)
+            for problem in error.troubles:
+                _print_problem(error.file, problem)
         raise
     except FailedCases as error:
         if not as_json:
@@ -258,37 +284,37 @@ def _pointed(*, as_json: bool) -> Iterator[None]:
         raise
 
 
-def _point(file: Path, trouble: "FileProblem") -> None:
-    spot, rule = trouble.spot, f"rule {trouble.rule}: " if trouble.rule else ""
-    where = f"{file}:{spot.line}:{spot.column}" if spot is not None else f"{file}"
-    typer.echo(f"{where}: {rule}{trouble.words} ({trouble.code})", err=True)
-    if spot is not None:
-        typer.echo(f"    {spot.text}\n    {' ' * (spot.column - 1)}^", err=True)
+def _print_problem(file: Path, problem: "FileProblem") -> None:
+    position, rule = problem.spot, f"rule {problem.rule}: " if problem.rule else ""
+    where = f"{file}:{position.line}:{position.column}" if position is not None else f"{file}"
+    typer.echo(f"{where}: {rule}{problem.words} ({problem.code})", err=True)
+    if position is not None:
+        typer.echo(f"    {position.text}\n    {' ' * (position.column - 1)}^", err=True)
 
 
-def _trouble_json(trouble: "FileProblem") -> dict[str, Any]:
-    spot = trouble.spot
+def _problem_json(problem: "FileProblem") -> dict[str, Any]:
+    position = problem.spot
     return {
-        "code": trouble.code,
-        "words": trouble.words,
-        "rule": trouble.rule or None,
-        "line": None if spot is None else spot.line,
-        "column": None if spot is None else spot.column,
+        "code": problem.code,
+        "words": problem.words,
+        "rule": problem.rule or None,
+        "line": None if position is None else position.line,
+        "column": None if position is None else position.column,
     }
 
 
 def _show_cases(tested: Tested) -> None:
-    read, rows = tested.file, []
+    parsed, rows = tested.file, []
     for result in tested.cases[:_CASES_SHOWN_MAX]:
         decision, case = result.decision, result.case
         decided = f"line {decision.line}" if decision.line else "the default"
-        when = read.rules.lines[decision.line - 1].when if decision.line else "otherwise"
+        when = parsed.rules.lines[decision.line - 1].when if decision.line else "otherwise"
         expected = case.expect if case.line is None else f"{case.expect}, {case.line}"
-        said = decision.outcome.name.lower()
-        cells = (case.name, case.requester, expected, said, decided, when, "" if result.holds else "FAILS")
+        actual = decision.outcome.name.lower()
+        cells = (case.name, case.requester, expected, actual, decided, when, "ok" if result.holds else "FAILED")
         rows.append(cells)
-    columns = ["case", "requester", "expects", "decides", "by", "when", ""]
-    print_table(f"{read.path}: {read.rules.name}", columns, rows)
+    columns = ["case", "requester", "expected", "actual", "decided by", "condition", "result"]
+    print_table(f"{parsed.path}: {parsed.rules.name}", columns, rows)
 
 
 def _case_json(result: "CaseResult") -> dict[str, Any]:

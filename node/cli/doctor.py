@@ -1,4 +1,4 @@
-"""`lepton doctor`: find problems of this member and say how to solve them."""
+"""`lepton doctor`: diagnose a member's problems and suggest fixes."""
 
 import asyncio
 import dataclasses
@@ -9,6 +9,7 @@ from rich.table import Table
 
 from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
 from node.app.admin.doctor.snapshot import DaemonInfo
+from node.app.common.units import counted
 from node.app.folder.settings import SettingsError
 from node.cli.common import CommandError, Json, console, legible, print_json
 
@@ -17,60 +18,65 @@ _COLOURS = {Severity.OK: "green", Severity.NOTE: "cyan", Severity.WARNING: "yell
 
 
 def doctor(context: typer.Context, json: Json = False) -> None:
-    """Find problems and say what to do: keys, clocks, disk, ports, versions, links, members missing for a quorum.
+    """Diagnose problems and suggest fixes.
 
-    Works with and without a running daemon. Exit code 0: no problem; 1: problems; 2: the folder is not a member's.
+    Checks keys, clocks, disk space, ports, versions, peer connections and the quorum, with or without a running daemon.
+    Exits with code 0 if healthy, 1 if there are problems, and 2 if the folder is not a member's folder.
 
-    Example: lepton --dir north doctor
+    Example: lepton doctor
     """
     try:
-        seen = asyncio.run(gather(context.obj.dir))
+        snapshot = asyncio.run(gather(context.obj.dir))
     except SettingsError as error:
         typer.echo(f"lepton: {error}", err=True)
         if json:
             print_json({"error": str(error)})
         raise typer.Exit(CANNOT_RUN) from error
-    findings = examine(seen)
+    findings = examine(snapshot)
     problems = [finding for finding in findings if finding.severity is Severity.PROBLEM]
     if json:
-        print_json(as_json(seen, findings))
+        print_json(as_json(snapshot, findings))
     else:
-        _show(seen, findings)
+        _print_findings(snapshot, findings)
     if problems:
-        raise CommandError(f"{len(problems)} problem{'s' if len(problems) > 1 else ''} found")
+        raise CommandError(f"{counted(len(problems), 'problem')} found")
 
 
-def as_json(seen: Snapshot, findings: list[Finding]) -> dict[str, object]:
-    """Findings and measured values as a JSON object."""
+def as_json(snapshot: Snapshot, findings: list[Finding]) -> dict[str, object]:
+    """Return the findings and measurements as a JSON object."""
     return {
-        "org": seen.org,
+        "org": snapshot.org,
         "healthy": all(finding.severity is not Severity.PROBLEM for finding in findings),
-        "findings": [{**dataclasses.asdict(found), "severity": found.severity.name.lower()} for found in findings],
-        "readings": dataclasses.asdict(seen),
+        "findings": [
+            {**dataclasses.asdict(finding), "severity": finding.severity.name.lower()} for finding in findings
+        ],
+        "readings": dataclasses.asdict(snapshot),
     }
 
 
-def _show(seen: Snapshot, findings: list[Finding]) -> None:
-    table = Table("", "", "what", "what to do", title=f"{seen.org}", title_justify="left", show_lines=False)
+def _print_findings(snapshot: Snapshot, findings: list[Finding]) -> None:
+    table = Table("", "", "finding", "fix", title=f"{snapshot.org}", title_justify="left", show_lines=False)
     area = ""
-    for found in findings:
-        colour = _COLOURS[found.severity]
-        mark = f"[{colour}]{found.severity.name.lower()}[/]"
-        table.add_row("" if found.area == area else found.area, mark, escape(legible(found.says)), escape(found.advice))
-        area = found.area
+    for finding in findings:
+        colour = _COLOURS[finding.severity]
+        mark = f"[{colour}]{finding.severity.name.lower()}[/]"
+        table.add_row(
+            "" if finding.area == area else finding.area, mark, escape(legible(finding.says)), escape(finding.advice)
+        )
+        area = finding.area
     console.print(table)
-    if seen.daemon is not None and seen.daemon.peers:
-        console.print(peers_table(seen.daemon))
+    if snapshot.daemon is not None and snapshot.daemon.peers:
+        console.print(peers_table(snapshot.daemon))
 
 
 def peers_table(daemon: DaemonInfo) -> Table:
-    """A table with a row for each peer."""
-    at = daemon.agreement
-    columns = ("peer", "link", "since", "heard", "height", "round", "clock", "version")
-    table = Table(*columns, title="peers", title_justify="left")
+    """Build a table with one row per peer."""
+    consensus = daemon.agreement
+    columns = ("peer", "link", "since", "last seen", "height", "round", "clock skew", "version")
+    table = Table(*columns, title="Peers", title_justify="left")
     for peer in daemon.peers:
-        link = "none" if not peer.connected else "dialled by us" if peer.dialled else "dialled by it"
-        round_ = at.rounds.get(peer.org) if at is not None else None
+        link = "down" if not peer.connected else "outbound" if peer.dialled else "inbound"
+        round_ = consensus.rounds.get(peer.org) if consensus is not None else None
         table.add_row(
             peer.org,
             link,
@@ -78,7 +84,7 @@ def peers_table(daemon: DaemonInfo) -> Table:
             "" if peer.height is None else str(peer.height),
             "" if round_ is None else str(round_),
             "" if peer.clock_ahead_ms is None else f"{peer.clock_ahead_ms:+,} ms",
-            # The peer chooses this text: read as markup, a stray bracket would make the command fail.
+            # The peer controls this text. Parsed as markup, a stray bracket would crash the command.
             escape(legible(peer.software or "")),
         )
     return table

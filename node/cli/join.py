@@ -1,4 +1,4 @@
-"""`lepton network invite`, `join`, `discover` and `applicants`, and sending a card to a member over the network."""
+"""`lepton network invite`, `join`, `discover` and `applicants`, and sending a card to a member's join port."""
 
 import asyncio
 from dataclasses import asdict
@@ -10,91 +10,91 @@ import typer
 
 from node.api import Member
 from node.api.joining import LOOK_S
-from node.app.folder.settings import Folder, read_settings
+from node.app.folder.settings import read_settings
 from node.app.formats.invites import DAYS_MAX, code_of
 from node.base.codec import encode
 from node.base.types import Card
-from node.cli.common import Json, ask, console, legible, print_json, print_table, say
+from node.cli.common import Json, ask, legible, print_json, print_table, print_text, say
 from node.edge.storage import read_card, readable_card
 from node.edge.transport import show_card
 
 
-def add_to(network: typer.Typer) -> None:
-    """Add the commands to `lepton network`."""
-    for command in (invite, join, discover, applicants):
-        network.command()(command)
-
-
 def invite(
     context: typer.Context,
-    days: Annotated[int, typer.Option(min=1, max=DAYS_MAX, help="How long it is valid.")] = 7,
+    days: Annotated[int, typer.Option(min=1, max=DAYS_MAX, help="Days until the invite expires.")] = 7,
     json: Json = False,
 ) -> None:
-    """Invite others to this network: prints one line for them. It gives no right: the members vote on who joins.
+    """Print an invite to this network.
 
-    Example: lepton --dir north network invite
+    The invite is one line of text that identifies the network and says where to apply. It grants no access: the members
+    still vote on each applicant.
+
+    Example: lepton network invite
     """
-    found = ask(context.obj, lambda member: member.network.invite(days=days))
+    invited = ask(context.obj, lambda member: member.network.invite(days=days))
     if json:
-        print_json(asdict(found))
+        print_json(asdict(invited))
         return
-    typer.echo(found.line)
-    say(f"whoever has this line types: lepton network join LINE. It asks at {', '.join(found.addresses)}")
-    if not found.is_open:
-        say(f"nobody answers there yet: start the daemon with lepton --dir {context.obj.dir} run")
+    typer.echo(invited.line)
+    say("To join, run: lepton network join INVITE")
+    say(f"The applicant must be able to reach {' or '.join(invited.addresses)}.")
+    if not invited.is_open:
+        say(f"Nothing is listening there yet. Start the daemon: lepton --dir {context.obj.dir} run")
 
 
 def join(
     context: typer.Context,
-    invite: Annotated[str, typer.Argument(help="The line that lepton network invite printed.")],
+    invite: Annotated[str, typer.Argument(help="The output of `lepton network invite`.")],
     json: Json = False,
 ) -> None:
-    """Join the network of an invite: installs it into this member's folder, and hands in your card.
+    """Apply to join a network with an invite.
 
-    Example: lepton --dir south network join lepton-Uk1v...
+    Installs the network's genesis file and sends your card to the inviting member. You become a member once the members
+    vote to admit you.
+
+    Example: lepton network join lepton-Uk1v...
     """
-    found = ask(context.obj, lambda member: member.network.join(invite))
+    joined = ask(context.obj, lambda member: member.network.join(invite))
     if json:
-        print_json(asdict(found))
+        print_json(asdict(joined))
         return
-    console.print(f"network {legible(found.network, lines=False)}, chain {found.chain}", markup=False, soft_wrap=True)
-    console.print(f"The members have your card and vote on it. Tell them your code: {found.own_code}")
-    console.print(f"Start the daemon, which joins when they have agreed: lepton --dir {context.obj.dir} run")
+    print_text(f"Applied to join network {legible(joined.network, lines=False)}, chain {joined.chain}.")
+    print_text(f"Give the members your verification code, for example by phone: {joined.own_code}")
+    print_text(f"Start the daemon, which joins once they admit you: lepton --dir {context.obj.dir} run")
 
 
 def discover(
     context: typer.Context,
-    seconds: Annotated[float, typer.Option(min=0.1, max=60.0, help="How long to look.")] = LOOK_S,
+    seconds: Annotated[float, typer.Option(min=0.1, max=60.0, help="How long to search.")] = LOOK_S,
     interface: Annotated[
-        list[str] | None, typer.Option(help="Only on the interface with this IP address; may be repeated.")
+        list[str] | None, typer.Option(help="Search only the interface with this IP address. Repeatable.")
     ] = None,
     json: Json = False,
 ) -> None:
-    """Find networks and applicants on the local network: those whose node.toml says `announce = true`.
+    """Find networks and applicants on the local network.
 
-    Anybody can show any name. So compare the code with the other organisation, for example by phone.
+    Lists the organisations that set `announce = true` in node.toml. Names are not authenticated, so verify the code
+    over another channel, such as a phone call.
 
     Example: lepton network discover
     """
-    found = ask(context.obj, lambda member: member.network.discover(seconds=seconds, interfaces=interface or ()))
+    nearby = ask(context.obj, lambda member: member.network.discover(seconds=seconds, interfaces=interface or ()))
     if json:
-        print_json([asdict(one) for one in found])
+        print_json([asdict(entry) for entry in nearby])
         return
-    rows = [(one.org, one.code, one.network, one.network_code or "applies for it") for one in found]
-    print_table("on the local network", ["organisation", "code", "network", "the network's code"], rows)
-    for one in found:
-        if one.invite:
-            console.print(
-                f"To join {legible(one.network, lines=False)}: lepton network join {one.invite}", soft_wrap=True
-            )
+    rows = [(entry.org, entry.code, entry.network, entry.network_code or "(applicant)") for entry in nearby]
+    print_table("On the local network", ["organisation", "code", "network", "network code"], rows)
+    for entry in nearby:
+        if entry.invite:
+            print_text(f"To join {legible(entry.network, lines=False)}, run: lepton network join {entry.invite}")
 
 
 def applicants(context: typer.Context, json: Json = False) -> None:
-    """List the organisations that asked this member to join the network.
+    """List the organisations that have applied to this member.
 
-    Compare the code with the organisation, for example by phone. Then: lepton network admit NAME
+    Verify an applicant's code over another channel, such as a phone call, then run `lepton network admit NAME`.
 
-    Example: lepton --dir north network applicants
+    Example: lepton network applicants
     """
     read_settings(context.obj.dir)
     waiting = Member(context.obj.dir).network.applicants()
@@ -102,36 +102,33 @@ def applicants(context: typer.Context, json: Json = False) -> None:
         print_json(
             [
                 {
-                    **readable_card(found.card),
-                    "code": code_of(found.card.body.organisation_key),
-                    "file": str(found.file),
-                    "received_ms": found.received_ms,
+                    **readable_card(applicant.card),
+                    "code": code_of(applicant.card.body.organisation_key),
+                    "file": str(applicant.file),
+                    "received_ms": applicant.received_ms,
                 }
-                for found in waiting
+                for applicant in waiting
             ]
         )
         return
     rows = [
         (
-            found.card.body.org,
-            code_of(found.card.body.organisation_key),
-            f"{datetime.fromtimestamp(found.received_ms / 1_000, UTC):%Y-%m-%d %H:%M}",
-            found.file,
+            applicant.card.body.org,
+            code_of(applicant.card.body.organisation_key),
+            f"{datetime.fromtimestamp(applicant.received_ms / 1_000, UTC):%Y-%m-%d %H:%M}",
+            applicant.file,
         )
-        for found in waiting
+        for applicant in waiting
     ]
-    print_table("applicants", ["organisation", "code", "received (UTC)", "card"], rows)
+    print_table("Applicants", ["organisation", "code", "received (UTC)", "card"], rows)
+    if rows:
+        print_text("Verify the code with the applicant, then run: lepton network admit NAME")
 
 
-def hand_over(root: Path, to: str, member: Path) -> str:
-    """Send this member's card to the member at `to` (host:port), whose card file is `member`. Returns its answer.
+def send_card(card: Card, to: str, member: Path) -> str:
+    """Send a card to the member at `to` (host:port) and return its reply. Raises `LinkError`, `FileError`.
 
-    Raises `LinkError`, `FileError`.
+    `member` is the recipient's card file, which authenticates the connection.
     """
-    return hand_card(read_card(Folder(root).card), to, member)
-
-
-def hand_card(card: Card, to: str, member: Path) -> str:
-    """Send a card to the member at `to`, as `hand_over` does."""
     trusted = read_card(member)
     return asyncio.run(show_card(to, trusted.body.tls_certificate, encode(card)))

@@ -1,4 +1,4 @@
-"""`lepton keys`: show and renew a member's keys, and publish its new card."""
+"""`lepton keys`: show and rotate a member's keys, and publish its new card."""
 
 import enum
 import json
@@ -11,36 +11,35 @@ import typer
 
 from node.api import Outcome
 from node.app.admin.key_rotation import NextCard
+from node.app.common.units import counted
 from node.app.folder.creation import TLS_DAYS, member_passphrase
 from node.app.folder.settings import Settings, read_settings
 from node.cli.common import (
     CommandError,
     Json,
     ask,
-    console,
     print_json,
     print_table,
+    print_text,
     prompt_new_passphrase,
     prompt_old_passphrase,
     prompt_passphrase,
     publish,
     report,
 )
-from node.cli.join import hand_card
+from node.cli.join import send_card
 from node.edge.storage import change_passphrase, read_card, read_passphrase
 
-commands = typer.Typer(
-    no_args_is_help=True, help="Show and renew this member's keys, addresses and passphrase while the daemon runs."
-)
+commands = typer.Typer(no_args_is_help=True, help="Manage this member's keys, addresses and passphrase.")
 
 CardOut = Annotated[
     Path | None,
-    typer.Option("--card-out", help="Write the new card to this file for another member to publish; submit nothing."),
+    typer.Option("--card-out", help="Don't publish the new card; write it to this file for another member to publish."),
 ]
 
 
 class KeyKind(enum.Enum):
-    """The kinds of keys of a member."""
+    """A member's four keys."""
 
     NODE = "node"
     TLS = "tls"
@@ -50,61 +49,67 @@ class KeyKind(enum.Enum):
 
 @commands.command()
 def show(context: typer.Context, json: Json = False) -> None:
-    """Show this member's keys: which are on the ledger, and which the daemon has opened.
+    """Show which keys are on the ledger and loaded in the daemon.
 
-    Example: lepton --dir north keys show
+    Example: lepton keys show
     """
-    found = ask(context.obj, lambda member: member.keys.show())
+    keys = ask(context.obj, lambda member: member.keys.show())
     if json:
-        print_json(found)
+        print_json(keys)
         return
     print_table(
-        f"keys of {read_settings(context.obj.dir).org}, card {found['card']}",
-        ["key", "public half", "state", "held"],
-        [(row["key"], row["public"], row["state"], "yes" if row["held"] else "no") for row in found["keys"]],
+        f"Keys of {read_settings(context.obj.dir).org}, card {keys['card']}",
+        ["key", "public key", "state", "loaded"],
+        [(row["key"], row["public"], row["state"], "yes" if row["held"] else "no") for row in keys["keys"]],
     )
-    until = datetime.fromtimestamp(found["tls_until_ms"] / 1_000, UTC)
-    console.print(f"The TLS certificate may be used until {until:%Y-%m-%d %H:%M} UTC, by block time.")
-    for warning in found["notes"]:
-        console.print(f"Note: {warning}")
+    until = datetime.fromtimestamp(keys["tls_until_ms"] / 1_000, UTC)
+    print_text(f"The TLS certificate expires on {until:%Y-%m-%d at %H:%M} UTC (block time).")
+    for warning in keys["notes"]:
+        print_text(f"Note: {warning}")
 
 
 @commands.command()
 def rotate(
     context: typer.Context,
-    keys: Annotated[list[KeyKind], typer.Argument(help="Which key to renew, or which ones together.")],
+    keys: Annotated[list[KeyKind], typer.Argument(help="The keys to rotate.")],
     tls_days: Annotated[
-        int, typer.Option(min=1, max=3_650, help="How many days a new TLS certificate is valid.")
+        int, typer.Option(min=1, max=3_650, help="A new TLS certificate's lifetime in days.")
     ] = TLS_DAYS,
     card_out: CardOut = None,
     json: Json = False,
 ) -> None:
-    """Renew keys while the daemon runs. If the command is interrupted, give it again to finish the renewal.
+    """Rotate keys without restarting the daemon.
 
-    If several keys were revoked, name them all: members refuse a card that still contains a revoked key.
+    If the command is interrupted, run it again to finish. If several keys were revoked, rotate them together: a card
+    that still contains a revoked key is rejected.
 
-    Example: lepton --dir north keys rotate node tls --card-out renewed.json
+    Example: lepton keys rotate node tls --card-out renewed.json
     """
     kinds = [kind.value for kind in keys]
     renewed = ask(
         context.obj, lambda member: member.keys.rotate(kinds, tls_days=tls_days, card_out=card_out), json=json
     )
-    _tell(renewed, card_out, as_json=json)
+    done = f"Rotated the {', '.join(kinds)} {'key' if len(kinds) == 1 else 'keys'} and published the new card."
+    _print_new_card(renewed, card_out, as_json=json, done=done)
 
 
 @commands.command(name="passphrase")
 def renew_passphrase(
     context: typer.Context,
     passphrase_file: Annotated[
-        Path | None, typer.Option(help="A file with the new passphrase, readable by you alone. Default: ask.")
+        Path | None,
+        typer.Option(help="Read the new passphrase from this file (mode 600) instead of prompting."),
     ] = None,
 ) -> None:
-    """Change the passphrase of this member's key files. If the command is interrupted, give it again to finish.
+    """Change the passphrase of the key files.
 
-    The old passphrase is read from where the daemon reads it, or asked for. The keys themselves do not change: if
-    somebody may have copied the files and learnt the old passphrase, renew the keys as well (lepton keys rotate).
+    The old passphrase comes from the same source that the daemon uses, or from a prompt. If the command is interrupted,
+    run it again to finish.
 
-    Example: lepton --dir north keys passphrase --passphrase-file new-passphrase
+    The keys themselves do not change. If someone may have both the files and the old passphrase, also run `lepton keys
+    rotate`.
+
+    Example: lepton keys passphrase --passphrase-file new-passphrase
     """
     root: Path = context.obj.dir
     settings = read_settings(root)
@@ -115,90 +120,98 @@ def renew_passphrase(
         # The file that the daemon reads already contains the new passphrase.
         old = prompt_old_passphrase()
     count = change_passphrase(root, old, new)
-    console.print(f"{count} key files in {root} were encrypted with the new passphrase, and can be opened with it.")
-    console.print("A running daemon is not affected. At its next start it needs the new passphrase.")
+    print_text(f"Re-encrypted {counted(count, 'key file')} in {root} with the new passphrase.")
+    print_text("A running daemon is not affected, but needs the new passphrase at its next start.")
     if not is_replaced:
-        console.print(_where_the_old_one_stands(root, settings, passphrase_file), soft_wrap=True, markup=False)
-    console.print("Copies of the key files, as in backups, still need the old passphrase: keep it for them.")
+        print_text(_passphrase_advice(root, settings, passphrase_file))
+    print_text("Keep the old passphrase for existing backups of the key files.")
 
 
-def _where_the_old_one_stands(root: Path, settings: Settings, new_file: Path | None) -> str:
-    """What to do so that the daemon finds the new passphrase when it starts."""
+def _passphrase_advice(root: Path, settings: Settings, new_file: Path | None) -> str:
+    """Explain how to make the new passphrase available to the daemon."""
     if settings.passphrase_file is not None:
         old_file = root / settings.passphrase_file
-        how = "write the new one into it" if new_file is None else f"mv {quote(str(new_file))} {quote(str(old_file))}"
-        return f"Before that, replace the old one in {old_file}, which node.toml names: {how}"
+        how = (
+            "write the new passphrase to it"
+            if new_file is None
+            else f"mv {quote(str(new_file))} {quote(str(old_file))}"
+        )
+        return f"Before restarting, update {old_file} (passphrase_file in node.toml): {how}"
     if new_file is not None:
         return f"To read it from the file, set passphrase_file = {json.dumps(str(new_file.absolute()))} in node.toml"
-    return "If the daemon gets it from a systemd credential, renew that before: systemd-creds encrypt"
+    return "If the daemon reads it from a systemd credential, update that before restarting: systemd-creds encrypt"
 
 
 @commands.command()
 def address(
     context: typer.Context,
-    addresses: Annotated[list[str], typer.Argument(help="host:port at which others reach this member, best first.")],
+    addresses: Annotated[
+        list[str], typer.Argument(help="Each host:port that peers can connect to, in order of preference.")
+    ],
     card_out: CardOut = None,
     json: Json = False,
 ) -> None:
-    """Publish new addresses at which other members reach this one.
+    """Publish new addresses for this member.
 
-    Example: lepton --dir north keys address north.example:7400 203.0.113.7:7400
+    Example: lepton keys address north.example:7400 203.0.113.7:7400
     """
     renewed = ask(context.obj, lambda member: member.keys.change_addresses(addresses, card_out=card_out), json=json)
-    _tell(renewed, card_out, as_json=json)
+    _print_new_card(renewed, card_out, as_json=json, done=f"Peers now connect to {', '.join(addresses)}.")
 
 
 @commands.command()
 def take(context: typer.Context) -> None:
-    """Have the running daemon open new key files in the member's folder.
+    """Load new key files into the running daemon.
 
-    Example: lepton --dir north keys take
+    Example: lepton keys take
     """
-    taken = ask(context.obj, lambda member: member.keys.take())
-    console.print(f"opened: {', '.join(taken)}" if taken else "the daemon has already opened every key of this folder")
+    loaded = ask(context.obj, lambda member: member.keys.take())
+    print_text(f"Loaded {', '.join(loaded)}." if loaded else "The daemon has already loaded every key in this folder.")
 
 
 @commands.command()
 def present(
     context: typer.Context,
-    card: Annotated[Path, typer.Argument(help="The newer card of an organisation of this network.")],
+    card: Annotated[Path, typer.Argument(help="The member's new card file.")],
     to: Annotated[
-        str | None, typer.Option(help="Send it to another member: host:port, as join_listen in its node.toml.")
+        str | None, typer.Option(help="Send the card to a member at this host:port (its `join_listen` setting).")
     ] = None,
-    member: Annotated[Path | None, typer.Option(help="That member's card file, to recognise it by.")] = None,
+    member: Annotated[
+        Path | None, typer.Option(help="The recipient's card file, to authenticate it. Required with --to.")
+    ] = None,
     json: Json = False,
 ) -> None:
-    """Publish the newer card of an organisation that can no longer connect with its old keys.
+    """Publish a new card on behalf of another member.
 
-    Example: lepton --dir north keys present east-card.json
+    Use this when that member can no longer connect with its old keys.
+
+    Example: lepton keys present east-card.json
     """
     if (to is None) != (member is None):
-        raise CommandError("--to and --member go together: give a member's address and its card file")
+        raise CommandError("--to and --member must be used together: pass the recipient's address and its card file")
     if to is not None and member is not None:
-        answer = hand_card(read_card(card), to, member)
+        answer = send_card(read_card(card), to, member)
         if json:
             print_json({"answer": answer})
         else:
-            console.print(answer, markup=False)
+            print_text(answer)
         return
-    publish(context.obj, lambda found: found.keys.present(card), json=json)
+    publish(context.obj, lambda client: client.keys.present(card), json=json, done=f"Published the card in {card}.")
 
 
-def _tell(renewed: Outcome | NextCard, card_out: Path | None, *, as_json: bool) -> None:
-    """Say what came of a new card: it was published, or is in a file for another member to publish."""
+def _print_new_card(renewed: Outcome | NextCard, card_out: Path | None, *, as_json: bool, done: str) -> None:
+    """Report a new card that was either published or written to `card_out` for another member to publish."""
     if isinstance(renewed, Outcome):
-        report(renewed, as_json=as_json)
+        report(renewed, as_json=as_json, done=done)
         return
-    assert card_out is not None, "only a card that was written to a file is not published"
+    assert card_out is not None, "an unpublished card was written to a file"
     if as_json:
         sequence = renewed.card.body.sequence
         print_json({"card": sequence, "file": str(card_out), "needs_motion": renewed.has_new_organisation_key})
         return
-    console.print(f"card {renewed.card.body.sequence} is in {card_out}; give it to another member of the network")
+    print_text(f"Wrote card {renewed.card.body.sequence} to {card_out}. Send it to another member.")
     if renewed.has_new_organisation_key:
-        console.print(
-            f"It has a new organisation key, so the members must vote: lepton network replace {card_out.name}"
-        )
+        print_text(f"It has a new organisation key, so the members must vote: lepton network replace {card_out.name}")
     else:
-        console.print(f"That member publishes it with: lepton keys present {card_out.name}")
-        console.print(f"If this organisation is suspended, the members vote: lepton network admit {card_out.name}")
+        print_text(f"That member publishes it with: lepton keys present {card_out.name}")
+        print_text(f"If you are suspended, the members must vote instead: lepton network admit {card_out.name}")

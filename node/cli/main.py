@@ -1,4 +1,4 @@
-"""The entry point of the command line. Reports every known error as one sentence, with exit code 1."""
+"""The command line's entry point. Prints each expected error as one line and exits with code 1."""
 
 import errno
 import os
@@ -12,7 +12,7 @@ import typer
 import node
 from node.base.errors import EXPLAINED
 from node.cli.common import MemberFolder, answered, legible, print_json
-from node.cli.lazy_commands import MARKUP, LazyGroup
+from node.cli.lazy_commands import HELP_OPTIONS, MARKUP, LazyGroup
 from node.cli.owner import explain_import, explain_refusal, work_as_owner
 
 lepton = typer.Typer(
@@ -21,30 +21,30 @@ lepton = typer.Typer(
     no_args_is_help=True,
     rich_markup_mode=MARKUP,
     pretty_exceptions_enable=False,
-    context_settings={"help_option_names": ["-h", "--help"]},
-    help="""Build AI with other organisations: one daemon per organisation, no central server.
+    context_settings={"help_option_names": HELP_OPTIONS},
+    help="""Federated learning across organisations, without a central server.
 
-    Try it with several organisations on this machine:
+    To try it on this machine, run `lepton spawn`. To start a real network, one organisation founds it and invites the
+    others:
 
-        lepton spawn
+        north$ lepton init --org north --listen 0.0.0.0:7400 --address HOST:7400
+        north$ lepton network found --name trio
+        north$ lepton run                   # keep the daemon running
+        north$ lepton network invite        # prints INVITE
 
-    Found a network with two other organisations:
+        east$  lepton init --org east --listen 0.0.0.0:7400 --address HOST:7400
+        east$  lepton network join INVITE
+        east$  lepton run
 
-        lepton --dir north init --org north --listen 0.0.0.0:7400 --address north.example:7400
+        north$ lepton network admit east
 
-        lepton --dir north network found --name trio north/card.json east.json west.json --out trio.json
-
-        lepton --dir north network sign trio.json      (each founder signs, then passes the file on)
-
-        lepton --dir north network install trio.json   (each founder)
-
-        lepton --dir north run
+    For details and an example, run `lepton COMMAND --help`.
     """,
 )
 
 
-def _version(asked: bool) -> None:
-    if asked:
+def _print_version(requested: bool) -> None:
+    if requested:
         typer.echo(f"lepton {node.__version__}")
         raise typer.Exit
 
@@ -58,77 +58,77 @@ def options(
             "--dir",
             "-d",
             envvar="LEPTON_DIR",
-            help="The folder with this member's keys, settings and data.",
+            help="The member's folder: its keys, settings and data.",
             show_default=True,
             readable=False,
         ),
     ] = Path("lepton"),
     version: Annotated[
-        bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the version.")
+        bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit.")
     ] = False,
 ) -> None:
-    """Read the options that all commands have."""
+    """Resolve the global options before any command runs."""
     source = context.get_parameter_source("dir")
     is_named = source is not None and source.name != "DEFAULT"
-    context.obj = MemberFolder(work_as_owner(dir, is_named=is_named, makes_it=context.invoked_subcommand == "init"))
+    context.obj = MemberFolder(work_as_owner(dir, is_named=is_named, is_new=context.invoked_subcommand == "init"))
 
 
 def main() -> None:
-    """Run the command line; exit code 0 only on success."""
-    # No core dumps, which would write the opened keys to disk. Child processes inherit the limit.
+    """Run the command line."""
+    # No core dumps, which would write decrypted keys to disk. Child processes inherit the limit.
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     try:
         lepton()
     except EXPLAINED as error:
         # The message may quote a file or another member, hence `legible`.
-        more = explain_refusal(error)
-        _fail(legible(_describe(error) + ("" if more is None else f"; {more}")))
+        advice = explain_refusal(error)
+        _fail(legible(_describe(error) + ("" if advice is None else f"; {advice}")))
     except ImportError as error:
-        if (words := explain_import(error)) is None:
+        if (message := explain_import(error)) is None:
             raise
-        _fail(words)
+        _fail(message)
     except UnicodeEncodeError as error:
         # Python accepts arguments in any encoding, because they may be file names, and fails only when it writes them.
         quoted = ascii(error.object[max(0, error.start - 20) : error.end + 20])
-        _fail(f"{quoted} is not UTF-8 text: set the terminal to UTF-8 and type it again")
-    except SystemExit as end:
-        # The library has already reported wrong arguments and unanswered questions on standard error.
-        cause = end.__context__
+        _fail(f"{quoted} is not UTF-8 text: set the terminal to UTF-8 and try again")
+    except SystemExit as exit_error:
+        # Typer has already reported usage errors and aborted prompts on standard error.
+        cause = exit_error.__context__
         if isinstance(cause, typer.Abort):
-            _print_json_error("nothing was done: a question was not answered; most commands take --yes instead")
-        elif (words := getattr(cause, "format_message", None)) is not None:
-            _print_json_error(legible(words()))
-            if (more := explain_refusal(end)) is not None:
-                print(f"lepton: {more}", file=sys.stderr)
+            _print_json_error("cancelled: a prompt was not answered; most commands accept --yes to skip it")
+        elif (format_message := getattr(cause, "format_message", None)) is not None:
+            _print_json_error(legible(format_message()))
+            if (advice := explain_refusal(exit_error)) is not None:
+                print(f"lepton: {advice}", file=sys.stderr)
         raise
 
 
 def _describe(error: Exception) -> str:
-    """An error's message; for errors of the operating system one without its number, and with advice."""
+    """Format an error. For an `OSError`, omit the errno and add advice where there is some."""
     if not isinstance(error, OSError) or error.errno is None:
         return str(error)
     where = "" if error.filename is None else f": {os.fsdecode(error.filename)}"
     if error.errno == errno.ENOENT and where and not (folder := Path(os.fsdecode(error.filename)).parent).exists():
         # Name the folder, because the file may have a temporary name that the user does not know.
-        return f"there is no folder {folder}"
+        return f"the folder {folder} does not exist"
     if error.errno == errno.ELOOP:
-        return f"lepton does not follow symbolic links here; name the file itself{where}"
-    full = "; free some space, then give the command again" if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
-    return f"{error.strerror}{where}{full}"
+        return f"symbolic links are not allowed here{where}; use the path of the file itself"
+    advice = "; free some space and try again" if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
+    return f"{error.strerror}{where}{advice}"
 
 
-def _fail(words: str) -> NoReturn:
-    print(f"lepton: {words}", file=sys.stderr)
-    _print_json_error(words)
+def _fail(message: str) -> NoReturn:
+    print(f"lepton: {message}", file=sys.stderr)
+    _print_json_error(message)
     sys.exit(1)
 
 
-def _print_json_error(words: str) -> None:
+def _print_json_error(message: str) -> None:
     """With --json, also print the error as a JSON document, unless the command has printed one."""
     if "--json" not in sys.argv or answered.get():
         return
     try:
-        print_json({"error": words})
+        print_json({"error": message})
     except OSError:
-        # The reader is gone or the disk is full. Discard what is buffered, or Python reports a second error at exit.
+        # Broken pipe or full disk. Discard the buffer, or Python reports a second error at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

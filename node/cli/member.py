@@ -7,8 +7,9 @@ from typing import Annotated
 import typer
 
 from node.api.shapes import Status
-from node.app.admin.doctor import counted, daemon_info
+from node.app.admin.doctor import daemon_info
 from node.app.admin.doctor.snapshot import DaemonInfo
+from node.app.common.units import counted
 from node.app.folder.creation import TLS_DAYS, create_member, member_passphrase
 from node.app.folder.settings import Folder, read_settings
 from node.cli.common import (
@@ -18,6 +19,7 @@ from node.cli.common import (
     legible,
     print_json,
     print_table,
+    print_text,
     progress_lines,
     prompt_new_passphrase,
     prompt_passphrase,
@@ -27,7 +29,7 @@ from node.edge.storage import read_card, readable_card
 
 
 def add_to(lepton: typer.Typer) -> None:
-    """Add the member's commands to the top level."""
+    """Register the member commands."""
     for command in (init, card, run, status, doctor):
         lepton.command()(command)
 
@@ -37,30 +39,34 @@ def init(
     org: Annotated[
         str,
         typer.Option(
-            prompt="Your organisation's name in every network", help="Its name in every network: a-z, 0-9, '-' and '_'."
+            prompt="Organisation name",
+            help="Your organisation's name, the same in every network: a-z, 0-9, '-' and '_'.",
         ),
     ],
     listen: Annotated[
-        str, typer.Option(help="host:port to listen on. With port 0 the system chooses a port, which is then kept.")
+        str, typer.Option(help="The host:port to listen on. Port 0 picks a free port and saves it.")
     ] = "127.0.0.1:0",
     address: Annotated[
         list[str] | None,
-        typer.Option(help="host:port at which others reach this member, if it differs; may be repeated."),
+        typer.Option(help="The host:port that peers connect to, if it differs from --listen. Repeatable."),
     ] = None,
     passphrase_file: Annotated[
         Path | None,
-        typer.Option(help="A file with the passphrase for the keys, readable by you alone. Default: ask."),
+        typer.Option(help="Read the key passphrase from this file (mode 600) instead of prompting."),
     ] = None,
     tls_days: Annotated[
-        int, typer.Option(min=1, max=36_500, help="How many days the TLS certificate is valid.")
+        int, typer.Option(min=1, max=36_500, help="The TLS certificate's lifetime in days.")
     ] = TLS_DAYS,
 ) -> None:
-    """Create a member's folder with new keys, settings, and a card: the file that introduces it to others.
+    """Create a member's folder with new keys and settings.
 
-    Example: lepton --dir north init --org north --listen 0.0.0.0:7400 --address north.example:7400
+    The folder also gets a card (card.json): the public keys and addresses that identify this organisation to other
+    members.
+
+    Example: lepton init --org north --listen 0.0.0.0:7400 --address north.example:7400
     """
     root: Path = context.obj.dir
-    made = create_member(
+    new_card = create_member(
         root,
         org,
         listen=listen,
@@ -69,30 +75,30 @@ def init(
         prompt=prompt_new_passphrase,
         tls_days=tls_days,
     )
-    console.print(f"{made.body.org}: keys and card are in {root}; others connect to {', '.join(made.body.addresses)}")
-    console.print("Next: lepton network join INVITE, or lepton network found --name NAME for a new network.")
-    console.print(f"To found one together, give {Folder(root).card} to the other founders.")
+    print_text(f"Created member {new_card.body.org} in {root}. Peers connect to {', '.join(new_card.body.addresses)}.")
+    print_text(f"To join a network, run: lepton --dir {root} network join INVITE")
+    print_text(f"To start a new one, run: lepton --dir {root} network found --name NAME")
 
 
 def card(context: typer.Context, json: Json = False) -> None:
-    """Show this organisation's card: its public keys and addresses.
+    """Show this member's card: its public keys and addresses.
 
-    Example: lepton --dir north card --json
+    Example: lepton card --json
     """
-    shown = readable_card(read_card(Folder(context.obj.dir).card))
+    fields = readable_card(read_card(Folder(context.obj.dir).card))
     if json:
-        print_json(shown)
+        print_json(fields)
     else:
-        print_table(f"card of {shown['org']}", ["field", "value"], list(shown.items()))
+        print_table(f"Card of {fields['org']}", ["field", "value"], list(fields.items()))
 
 
 def run(
     context: typer.Context,
-    log_json: Annotated[bool, typer.Option("--log-json", help="Write the log as one JSON object per line.")] = False,
+    log_json: Annotated[bool, typer.Option("--log-json", help="Log one JSON object per line.")] = False,
 ) -> None:
-    """Run this member's daemon until you stop it (Ctrl-C or SIGTERM).
+    """Run this member's daemon until Ctrl-C or SIGTERM.
 
-    Example: lepton --dir north run
+    Example: lepton run
     """
     # Imported here because it loads the whole daemon, which would slow down every other command.
     from node.app.daemon.main import run_daemon
@@ -106,58 +112,63 @@ def run(
 
 
 def status(context: typer.Context, json: Json = False) -> None:
-    """Show this member's state: the height of its ledger, its peers, its training.
+    """Show the ledger height, peers and training progress.
 
-    Example: lepton --dir north status --json
+    Example: lepton status --json
     """
-    found = ask(context.obj, lambda member: member.status())
+    report = ask(context.obj, lambda member: member.status())
     if json:
-        print_json(found)
+        print_json(report)
         return
-    daemon = daemon_info(dict(found))
-    print_table(f"{found['org']} in network {found['network']}", ["", ""], _facts(found, daemon))
+    daemon = daemon_info(dict(report))
+    print_table(f"{report['org']} in network {report['network']}", ["", ""], _status_rows(report, daemon))
     if daemon.peers:
         console.print(peers_table(daemon))
 
 
-def _facts(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
+def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     age_s = max(0, time.time_ns() // 1_000_000 - status["head_time_ms"]) // 1000
-    facts = [
+    rows = [
         ("chain", status["chain"]),
-        ("height", f"{status['height']:,}, {age_s:,} s old"),
+        ("height", f"{status['height']:,} (last block {age_s:,} s ago)"),
         ("head", status["head_digest"]),
         ("state root", status["state_root"]),
         ("protocol", f"version {status['protocol']}"),
     ]
-    at = daemon.agreement
-    if at is not None:
-        linked = {peer.org for peer in daemon.peers if peer.connected} | {status["org"]}
-        present = len(linked & set(at.members))
-        facts.append(("members", f"{len(at.members)}; {at.quorum} must agree, {present} are linked"))
-        what = f"height {at.height:,}, round {at.round}, proposed by {at.proposer}" if at.wanted else "idle"
-        facts.append(("agreement", what))
-    facts.append(("waiting", counted(status["pending"], "transaction")))
+    consensus = daemon.agreement
+    if consensus is not None:
+        connected = {peer.org for peer in daemon.peers if peer.connected} | {status["org"]}
+        present = len(connected & set(consensus.members))
+        rows.append(("members", f"{len(consensus.members)} (quorum {consensus.quorum}, {present} connected)"))
+        activity = (
+            f"height {consensus.height:,}, round {consensus.round}, proposer {consensus.proposer}"
+            if consensus.wanted
+            else "idle"
+        )
+        rows.append(("consensus", activity))
+    rows.append(("pending", counted(status["pending"], "transaction")))
     if status["job"] is not None:
         loss = "" if status["loss"] is None else f", loss {status['loss']:.4f}"
-        facts.append(
+        rows.append(
             ("job", f"{status['job'][:16]}, training round {status['training_round']}, {status['phase']}{loss}")
         )
         if working := progress_lines(status):
-            facts.append(("at work", "\n".join(working)))
-    worked_on = (status["worked_on"] or "")[:16]
-    facts += [("note", legible(f"on job {worked_on}: {note}")) for note in status["notes"]]
+            rows.append(("progress", "\n".join(working)))
+    job_id = (status["worked_on"] or "")[:16]
+    rows += [("note", legible(f"job {job_id}: {note}")) for note in status["notes"]]
     if status["trouble"]:
-        facts.append(("trouble", f"in job {worked_on}: {status['trouble']}"))
+        rows.append(("error", f"job {job_id}: {status['trouble']}"))
     if daemon.silent_because is not None:
-        facts.append(("silent", daemon.silent_because))
+        rows.append(("not voting", daemon.silent_because))
     if daemon.unfit_because is not None:
-        facts.append(("does not vote", daemon.unfit_because))
+        rows.append(("not voting", daemon.unfit_because))
     if daemon.halt_at is not None:
-        facts.append(("halts at", f"{daemon.halt_at:,}"))
-    held = (
-        f"{status['memory_mb']:.0f} MB, {status['open_files']} files, {status['tasks']} tasks, {status['calls']} calls"
+        rows.append(("halt height", f"{daemon.halt_at:,}"))
+    usage = (
+        f"{status['memory_mb']:.0f} MB, {status['open_files']} open files, "
+        f"{status['tasks']} tasks, {status['calls']} calls"
     )
-    facts.append(
-        ("daemon", f"version {status['version']}, pid {status['pid']}, up {status['uptime_s']:,.0f} s; {held}")
+    rows.append(
+        ("daemon", f"version {status['version']}, pid {status['pid']}, up {status['uptime_s']:,.0f} s; {usage}")
     )
-    return facts
+    return rows

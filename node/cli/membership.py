@@ -1,4 +1,4 @@
-"""Commands under `lepton network` that show and change who belongs to the network, by votes of the members."""
+"""The `lepton network` commands that show the membership and vote on changes to it."""
 
 import shutil
 from collections.abc import Awaitable, Callable
@@ -7,102 +7,101 @@ from typing import Annotated
 
 import typer
 
-from node.api import Member
+from node.api import Member, NotAccepted
 from node.api.network import Vote
 from node.api.shapes import Membership, Motion
 from node.app.folder.settings import Folder
-from node.cli.common import INTEGER_MAX, CommandError, Json, ask, console, print_json, print_table, publish, report
-from node.cli.join import hand_over
+from node.cli.common import (
+    INTEGER_MAX,
+    CommandError,
+    Json,
+    ask,
+    print_json,
+    print_table,
+    print_text,
+    publish,
+    report,
+)
+from node.cli.join import send_card
 from node.edge.storage import read_card, readable_card
 from node.ledger import protocol
 
-PASSED = "the motion has passed; it comes into force within two blocks"
+PASSED = "The motion passed. It takes effect within two blocks."
 
-CardFile = Annotated[Path, typer.Argument(help="The organisation's card file.")]
 Organisation = Annotated[str, typer.Argument(help="The organisation's name.")]
-MotionId = Annotated[
-    str, typer.Argument(help="The motion's id, or its first digits; to list them: lepton network motions.")
-]
-
-
-def add_to(network: typer.Typer) -> None:
-    """Add the commands to `lepton network`."""
-    for command in (
-        apply,
-        admit,
-        suspend,
-        remove,
-        revoke,
-        replace,
-        adopt,
-        upgrade,
-        support,
-        withdraw,
-        leave,
-        members,
-        motions,
-    ):
-        network.command()(command)
+MotionId = Annotated[str, typer.Argument(help="The motion's id or a prefix of it, from `lepton network motions`.")]
 
 
 def apply(
     context: typer.Context,
     out: Annotated[Path | None, typer.Option(help="Copy the card to this file.")] = None,
     to: Annotated[
-        str | None, typer.Option(help="Send the card to a member: host:port, as join_listen in its node.toml.")
+        str | None, typer.Option(help="Send the card to a member at this host:port (its `join_listen` setting).")
     ] = None,
-    member: Annotated[Path | None, typer.Option(help="That member's card file, to recognise it by.")] = None,
+    member: Annotated[
+        Path | None, typer.Option(help="The recipient's card file, to authenticate it. Required with --to.")
+    ] = None,
     json: Json = False,
 ) -> None:
-    """Ask to join a network: show or send your card, which its members must admit, and say what to do next.
+    """Apply to join a network by sending your card.
 
-    Example: lepton --dir south network apply --out south.json
+    Shows your card and the next steps. If you have an invite, use `lepton network join` instead.
+
+    Example: lepton network apply --out south.json
     """
     if (to is None) != (member is None):
-        raise CommandError("--to and --member go together: give a member's address and its card file")
+        raise CommandError("--to and --member must be used together: pass the recipient's address and its card file")
     root: Path = context.obj.dir
     file = Folder(root).card
-    shown = readable_card(read_card(file))
+    fields = readable_card(read_card(file))
     if out is not None:
         if out.exists():
-            raise CommandError(f"{out} exists already; name another file with --out")
+            raise CommandError(f"{out} already exists; choose another file with --out")
         shutil.copyfile(file, out)
         file = out
-    answer = None if to is None or member is None else hand_over(root, to, member)
+    answer = None if to is None or member is None else send_card(read_card(Folder(root).card), to, member)
     if json:
-        print_json({**shown, "file": str(file), "answer": answer})
+        print_json({**fields, "file": str(file), "answer": answer})
         return
     if answer is not None:
-        console.print(answer, markup=False)
-    print_table(f"card of {shown['org']}", ["field", "value"], list(shown.items()))
-    console.print(
-        f"1. Give {file} to a member of the network. Tell it the organisation key in another way, to compare."
-    )
-    console.print(f"2. Its operator runs: lepton network admit {file.name}   Then enough other members must agree.")
-    console.print(f"3. Get the network's genesis file and run: lepton --dir {root} network install GENESIS")
-    console.print(f"4. Run: lepton --dir {root} run   The daemon joins by itself once you are admitted.")
+        print_text(answer)
+    print_table(f"Card of {fields['org']}", ["field", "value"], list(fields.items()))
+    print_text("Next steps:")
+    print_text(f"1. Send {file} to a member, and confirm your organisation key over another channel.")
+    print_text(f"2. That member opens a vote: lepton network admit {file.name}")
+    print_text(f"3. Get the network's genesis file and install it: lepton --dir {root} network install GENESIS")
+    print_text(f"4. Start the daemon, which joins once you are admitted: lepton --dir {root} run")
 
 
-def admit(context: typer.Context, card: CardFile, json: Json = False) -> None:
-    """Vote to admit the organisation of a card. First compare its organisation key, for example by phone.
+def admit(
+    context: typer.Context,
+    card: Annotated[Path, typer.Argument(help="An applicant's name, or a card file.")],
+    json: Json = False,
+) -> None:
+    """Vote to admit an organisation.
 
-    Example: lepton --dir north network admit south.json
+    First verify its code or organisation key over another channel, such as a phone call. A motion passes when more than
+    two thirds of the members vote for it.
+
+    Example: lepton network admit south
     """
     _vote(context, lambda member: member.network.admit(card), as_json=json)
 
 
 def suspend(context: typer.Context, org: Organisation, json: Json = False) -> None:
-    """Vote to suspend a member: it can neither vote nor connect until it is admitted again.
+    """Vote to suspend a member.
 
-    Example: lepton --dir north network suspend south
+    A suspended member cannot vote or connect until it is readmitted.
+
+    Example: lepton network suspend south
     """
     _vote(context, lambda member: member.network.suspend(org), as_json=json)
 
 
 def remove(context: typer.Context, org: Organisation, json: Json = False) -> None:
-    """Vote to remove an organisation from the network.
+    """Vote to remove a member.
 
-    Example: lepton --dir north network remove south
+    Example: lepton network remove south
     """
     _vote(context, lambda member: member.network.remove(org), as_json=json)
 
@@ -111,42 +110,50 @@ def revoke(
     context: typer.Context,
     org: Organisation,
     key: Annotated[
-        str, typer.Argument(help="The stolen key as the card shows it; for a TLS key its certificate_sha256.")
+        str, typer.Argument(help="The public key as shown on the card. For a TLS key, its `certificate_sha256`.")
     ],
     json: Json = False,
 ) -> None:
-    """Vote to revoke a stolen key for ever. If it is a node key, its owner is suspended until its new card is admitted.
+    """Vote to revoke a stolen key permanently.
 
-    Example: lepton --dir north network revoke south 8a6f01c2d3e4f5061728394a5b6c7d8e9fa0b1c2d3e4f5061728394a5b6c7d8e
+    Revoking a node key suspends its owner until a new card is admitted.
+
+    Example: lepton network revoke south 8a6f01c2d3e4f5061728394a5b6c7d8e9fa0b1c2d3e4f5061728394a5b6c7d8e
     """
     _vote(context, lambda member: member.network.revoke(org, key), as_json=json)
 
 
-def replace(context: typer.Context, card: CardFile, json: Json = False) -> None:
-    """Vote for the new card of a member that lost its organisation key, or from which the key was stolen.
+def replace(
+    context: typer.Context,
+    card: Annotated[Path, typer.Argument(help="The member's new card file.")],
+    json: Json = False,
+) -> None:
+    """Vote to replace a lost or stolen organisation key.
 
-    Example: lepton --dir north network replace south-2.json
+    The member creates the new card with `lepton keys rotate organisation --card-out FILE`.
+
+    Example: lepton network replace south-2.json
     """
     _vote(context, lambda member: member.network.replace(card), as_json=json)
 
 
 def adopt(
     context: typer.Context,
-    cel_version: Annotated[str, typer.Argument(help="The version of the package cel-expr-python.")],
+    cel_version: Annotated[str, typer.Argument(help="A version of the cel-expr-python package.")],
     from_height: Annotated[int, typer.Option(min=1, max=INTEGER_MAX, help="The first height that uses the version.")],
     json: Json = False,
 ) -> None:
-    """Vote to evaluate contracts with another version of CEL, their expression language, from a height on.
+    """Vote to switch to another CEL version at a given height.
 
-    A member votes on blocks only while it has the version of the current height. So install the new version when the
-    height is reached, not before, and restart the daemon.
+    CEL is the expression language of contracts. A member can vote on a block only if it has the CEL version for that
+    height, so install the new version when the chain reaches the height, not before, and restart the daemon.
 
-    Example: lepton --dir north network adopt 0.1.4 --from-height 250000
+    Example: lepton network adopt 0.1.4 --from-height 250000
     """
     passed = (
-        f"the motion has passed: from height {from_height} on, contracts are evaluated with CEL {cel_version}. At that "
-        f"height each operator stops the daemon, installs cel-expr-python {cel_version} and starts the daemon again; "
-        "until then the member does not vote"
+        f"The motion passed: from height {from_height} on, contracts are evaluated with CEL {cel_version}.\n"
+        f"At that height, each operator must install cel-expr-python {cel_version} and restart the daemon. "
+        "A member cannot vote until it has done so."
     )
     _vote(
         context,
@@ -157,103 +164,122 @@ def adopt(
 
 
 def upgrade(context: typer.Context, json: Json = False) -> None:
-    """Vote to upgrade the ledger to the latest protocol version that this Lepton supports.
+    """Vote to upgrade to the latest ledger protocol version.
 
-    The new contract rules apply once more than two thirds of the members have voted. An upgrade cannot be undone.
+    Proposes the latest version that this Lepton supports. Its contract rules apply once more than two thirds of the
+    members have voted. An upgrade cannot be undone.
 
-    Example: lepton --dir north network upgrade
+    Example: lepton network upgrade
     """
-    passed = f"The motion has passed: the network now uses protocol version {protocol.LATEST}."
-    _vote(context, lambda member: member.network.upgrade(), as_json=json, passed=passed)
+    result = ask(context.obj, _vote_to_upgrade, json=json)
+    if isinstance(result, Vote):
+        passed = f"The motion passed: the network now uses protocol version {protocol.LATEST}."
+        _print_vote(result, as_json=json, passed=passed)
+    elif json:
+        print_json({"protocol": result, "accepted": False, "code": "not-newer"})
+    else:
+        print_text(f"The network already uses protocol version {result}. No vote is needed.")
 
 
 def support(context: typer.Context, motion: MotionId, json: Json = False) -> None:
-    """Vote for a motion of another member. Read it first: `lepton network motions --json`.
+    """Vote for an open motion.
 
-    Example: lepton --dir east network support 4f0c
+    Review it first with `lepton network motions --json`.
+
+    Example: lepton network support 4f0c
     """
     _vote(context, lambda member: member.network.support(motion), as_json=json)
 
 
 def withdraw(context: typer.Context, motion: MotionId, json: Json = False) -> None:
-    """Withdraw this member's vote for a motion that has not passed yet.
+    """Withdraw your vote from an open motion.
 
-    Example: lepton --dir east network withdraw 4f0c
+    Example: lepton network withdraw 4f0c
     """
-    publish(context.obj, lambda member: member.network.withdraw(motion), json=json)
+    publish(
+        context.obj,
+        lambda member: member.network.withdraw(motion),
+        json=json,
+        done=f"Withdrew your vote for motion {motion}.",
+    )
 
 
 def leave(
     context: typer.Context,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     json: Json = False,
 ) -> None:
-    """Leave the network. To come back, this organisation must be admitted by its members again.
+    """Leave the network.
 
-    Example: lepton --dir south network leave --yes
+    To rejoin, the members must vote to admit you again.
+
+    Example: lepton network leave --yes
     """
-    publish(context.obj, lambda member: member.network.leave(), yes=yes, json=json)
+    done = "Leaving the network. To rejoin later, the members must vote to admit you again."
+    publish(context.obj, lambda member: member.network.leave(), yes=yes, json=json, done=done)
 
 
 def members(context: typer.Context, json: Json = False) -> None:
-    """List the network's members and their keys, open motions, changes that come into force soon, and proven faults.
+    """List the members and their keys.
 
-    Example: lepton --dir north network members
+    Also shows open motions, pending changes and members that signed conflicting messages.
+
+    Example: lepton network members
     """
-    found = ask(context.obj, lambda member: member.network.members())
+    membership = ask(context.obj, lambda member: member.network.members())
     if json:
-        print_json(found)
+        print_json(membership)
         return
     rows = [
-        (m["org"], m["state"], m["since"], m["node_key"][:16], m["tls_until"] + (" OVER" if m["tls_over"] else ""))
-        for m in found["members"]
+        (m["org"], m["state"], m["since"], m["node_key"][:16], m["tls_until"] + (" (expired)" if m["tls_over"] else ""))
+        for m in membership["members"]
     ]
-    title = f"members at height {found['height']}, quorum {found['quorum']}"
-    print_table(title, ["organisation", "state", "since height", "node key", "TLS term"], rows)
-    _print_motions(found)
-    if found["waiting"]:
-        changes = [(w["org"], w["change"], w["accepted"]) for w in found["waiting"]]
-        print_table("accepted, not in force yet", ["organisation", "change", "accepted at height"], changes)
-    if found["faults"]:
+    title = f"Members at height {membership['height']}, quorum {membership['quorum']}"
+    print_table(title, ["organisation", "state", "since height", "node key", "TLS expiry"], rows)
+    _print_motions(membership)
+    if membership["waiting"]:
+        changes = [(w["org"], w["change"], w["accepted"]) for w in membership["waiting"]]
+        print_table("Pending changes", ["organisation", "change", "accepted at height"], changes)
+    if membership["faults"]:
         faults = [
             (f["org"], f"two {f['signed_twice']}s", f"{f['height']} / {f['round']}", f["reporter"], f["time"])
-            for f in found["faults"]
+            for f in membership["faults"]
         ]
-        columns = ["organisation", "signed", "height / round", "shown by", "when"]
-        print_table("members that signed two different messages", columns, faults)
+        columns = ["organisation", "signed", "height / round", "reported by", "time"]
+        print_table("Members that signed conflicting messages", columns, faults)
 
 
 def motions(context: typer.Context, json: Json = False) -> None:
-    """List the open motions, who supports them, and how many votes they need.
+    """List the open motions and their votes.
 
-    Example: lepton --dir north network motions
+    Example: lepton network motions
     """
-    found = ask(context.obj, lambda member: member.network.members())
+    membership = ask(context.obj, lambda member: member.network.members())
     if json:
-        print_json(found["motions"])
-    elif found["motions"]:
-        _print_motions(found)
+        print_json(membership["motions"])
+    elif membership["motions"]:
+        _print_motions(membership)
     else:
-        console.print("no motion is open")
+        print_text("No open motions.")
 
 
-def _print_motions(found: Membership) -> None:
+def _print_motions(membership: Membership) -> None:
     rows = [
         (
             m["id"][:12],
-            _what(m),
+            _describe_motion(m),
             f"{m['counted']} of {m['needed']}",
             ", ".join(m["supporters"]),
-            m["until"] + (" RUN OUT" if m["run_out"] else ""),
+            m["until"] + (" (expired)" if m["run_out"] else ""),
         )
-        for m in found["motions"]
+        for m in membership["motions"]
     ]
     if rows:
-        print_table("open motions", ["motion", "what", "votes", "supporters", "until"], rows)
+        print_table("Open motions", ["motion", "proposal", "votes", "supporters", "expires"], rows)
 
 
-def _what(motion: Motion) -> str:
-    """A motion in a few words, with the key: anybody can make a card with another organisation's name."""
+def _describe_motion(motion: Motion) -> str:
+    """Summarize a motion. Includes the key, because anyone can create a card with another organisation's name."""
     about = motion["about"]
     if "protocol" in about:
         return f"upgrade to protocol version {about['protocol']}"
@@ -264,13 +290,32 @@ def _what(motion: Motion) -> str:
 def _vote(
     context: typer.Context, vote: Callable[[Member], Awaitable[Vote]], *, as_json: bool, passed: str = PASSED
 ) -> None:
-    """Vote for a motion, and say what came of it."""
-    found = ask(context.obj, vote, json=as_json)
-    report(found.outcome, as_json=as_json)
-    if as_json:
-        return
-    if found.motion is None:
-        console.print(passed, soft_wrap=True)
-    else:
-        counted, needed, id_ = found.motion["counted"], found.motion["needed"], found.motion["id"]
-        console.print(f"{counted} of {needed} votes; to agree, others run: lepton network support {id_[:12]}")
+    """Cast a vote and print the tally, or `passed` if this vote decided the motion."""
+    _print_vote(ask(context.obj, vote, json=as_json), as_json=as_json, passed=passed)
+
+
+def _print_vote(vote: Vote, *, as_json: bool, passed: str) -> None:
+    report(vote.outcome, as_json=as_json, done=passed if vote.motion is None else _tally(vote.motion))
+
+
+def _tally(motion: Motion) -> str:
+    """Say how many votes an open motion has, and how the other members vote for it."""
+    short_id = motion["id"][:12]
+    command = "upgrade" if motion["about"].get("protocol") == protocol.LATEST else f"support {short_id}"
+    return (
+        f"Voted for motion {short_id}: {_describe_motion(motion)}.\n"
+        f"It has {motion['counted']} of {motion['needed']} votes. Other members vote with: lepton network {command}"
+    )
+
+
+async def _vote_to_upgrade(member: Member) -> Vote | int:
+    """Vote for the latest protocol version. Returns the network's version instead if no upgrade is needed."""
+    if (current := (await member.status())["protocol"]) >= protocol.LATEST:
+        return current
+    try:
+        return await member.network.upgrade()
+    except NotAccepted as error:
+        # Another member cast the deciding vote in the meantime.
+        if error.outcome.code == "not-newer":
+            return protocol.LATEST
+        raise

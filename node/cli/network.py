@@ -1,11 +1,13 @@
-"""`lepton network found`, `sign`, `install` and `show`: found a network and install its genesis file."""
+"""The `lepton network` group, and its commands that create, sign and install a genesis file."""
 
 import dataclasses
+from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from node.app.common.units import counted
 from node.app.common.versions import installed_cel_version
 from node.app.folder.creation import draft_network, install_network, keep_peers, sign_network
 from node.app.folder.settings import Folder
@@ -16,110 +18,111 @@ from node.cli.common import (
     CommandError,
     Json,
     ask,
-    console,
     legible,
     print_json,
     print_table,
+    print_text,
     prompt_passphrase,
 )
 from node.edge.storage import GenesisDraft, read_genesis_draft, readable_card
 
-commands = typer.Typer(no_args_is_help=True, help="Found or join a network, and vote on who belongs to it.")
-membership.add_to(commands)
-join.add_to(commands)
+commands = typer.Typer(no_args_is_help=True, help="Found or join a network, and vote on its membership.")
 
-GenesisFile = Annotated[Path, typer.Argument(help="The genesis file that goes from founder to founder.")]
+GenesisFile = Annotated[Path, typer.Argument(help="The network's genesis file.")]
 
 
-@commands.command()
 def found(
     context: typer.Context,
     name: Annotated[str, typer.Option(help="The network's name.")],
     cards: Annotated[
         list[Path] | None,
-        typer.Argument(help="The card files of all founders, including your own. Default: found it alone."),
+        typer.Argument(help="For a joint founding, the card files of all founders, including your own."),
     ] = None,
-    out: Annotated[Path | None, typer.Option(help="With several founders, the genesis file to write.")] = None,
+    out: Annotated[Path | None, typer.Option(help="For a joint founding, the genesis file to write.")] = None,
     round_timeout_ms: Annotated[
         int,
-        typer.Option(min=50, max=INTEGER_MAX, help="How long to wait for a block before the next member proposes one."),
+        typer.Option(min=50, max=INTEGER_MAX, help="How long to wait for a block before changing the proposer."),
     ] = Parameters().round_timeout_ms,
     heartbeat_ms: Annotated[
-        int, typer.Option(min=1_000, max=INTEGER_MAX, help="How often an idle network makes an empty block.")
+        int, typer.Option(min=1_000, max=INTEGER_MAX, help="The interval between empty blocks when idle.")
     ] = Parameters().heartbeat_ms,
 ) -> None:
-    """Found a network: alone, and then invite others, or together, with a genesis file that all founders sign.
+    """Found a new network.
 
-    Example: lepton --dir north network found --name trio
+    By default you are its only member, and you add others with `lepton network invite`. To found it jointly, list every
+    founder's card. That writes a genesis file for all of them to sign and install.
 
-    Example: lepton --dir north network found --name trio north/card.json east.json west.json --out trio.json
+    Example: lepton network found --name trio
+
+    Example: lepton network found --name duo north.json east.json --out duo.json
     """
     parameters = Parameters(
         round_timeout_ms=round_timeout_ms, heartbeat_ms=heartbeat_ms, cel_version=installed_cel_version()
     )
     if not cards:
         if out is not None:
-            raise CommandError("--out is for several founders: name the card files of all of them")
+            raise CommandError("--out is only for a joint founding: list the card files of all founders, or omit it")
         chain = ask(context.obj, lambda member: member.network.found(name, parameters=parameters))
-        console.print(f"network {name}, chain {chain.hex()}: this organisation is its only member", soft_wrap=True)
-        console.print(f"Start the daemon: lepton --dir {context.obj.dir} run   Then: lepton network invite")
+        print_text(f"Founded network {name}, chain {chain.hex()}.")
+        print_text(f"Start the daemon: lepton --dir {context.obj.dir} run")
+        print_text(f"Then invite others: lepton --dir {context.obj.dir} network invite")
         return
     if out is None:
-        raise CommandError("name the genesis file that goes from founder to founder: --out FILE")
+        raise CommandError("a joint founding needs --out FILE, the genesis file for the founders to sign")
     draft_network(name, cards, out, parameters)
     try:
         signed = sign_network(context.obj.dir, out, prompt_passphrase)
     except BaseException:
-        # Otherwise the same command, repeated with the right passphrase, would refuse to overwrite the file.
+        # Otherwise a retry with the right passphrase would refuse to overwrite the file.
         out.unlink()
         raise
-    _report(signed, out)
+    _print_signatures(signed, out)
 
 
-@commands.command()
 def sign(context: typer.Context, genesis: GenesisFile) -> None:
-    """Sign a genesis file as a founder. Read it first: `lepton network show FILE`.
+    """Sign a genesis file as a founder.
 
-    Example: lepton --dir east network sign trio.json
+    Review it first with `lepton network show FILE`.
+
+    Example: lepton network sign trio.json
     """
-    _report(sign_network(context.obj.dir, genesis, prompt_passphrase), genesis)
+    _print_signatures(sign_network(context.obj.dir, genesis, prompt_passphrase), genesis)
 
 
-@commands.command()
 def install(
     context: typer.Context,
     genesis: GenesisFile,
     peer: Annotated[
-        list[Path] | None, typer.Option(help="A newer card of a member whose address changed; may be repeated.")
+        list[Path] | None, typer.Option(help="The current card of a member whose address has changed. Repeatable.")
     ] = None,
 ) -> None:
-    """Copy the genesis file that all founders signed into this member's folder, as a founder or to join later.
+    """Install a signed genesis file in this member's folder.
 
-    Example: lepton --dir north network install trio.json --peer east-2.json
+    Each founder does this once all have signed. So does an organisation that joins later without an invite.
+
+    Example: lepton network install trio.json --peer east-2.json
     """
     root: Path = context.obj.dir
     keep_peers(root, peer or [])
     if peer and Folder(root).genesis.exists():
-        console.print(f"{len(peer)} cards were stored; the daemon of {root} uses them after its next start")
+        print_text(f"Stored {counted(len(peer), 'peer card')} in {root}. Restart the daemon to apply the change.")
         return
     installed, chain, founder = install_network(root, genesis)
-    # Strangers may have chosen the name, hence `legible`.
+    # The name comes from an untrusted file.
     name = legible(installed.body.name, lines=False)
-    console.print(f"network {name}, chain {chain.hex()}, {len(installed.body.cards)} founders", markup=False)
+    print_text(f"Installed network {name}, chain {chain.hex()} ({counted(len(installed.body.cards), 'founder')}).")
     if not founder:
-        console.print("This organisation is not a founder: its daemon waits until the members admit its card.")
+        print_text("This organisation is not a founder, so its daemon will wait until the members admit it.")
     if not Folder(root).votes.exists():
-        console.print(
-            "This folder has no vote log, so these keys may have signed votes that nobody remembers. The daemon will "
-            "not vote until the chain is past every height at which they may have voted.",
-            soft_wrap=True,
+        print_text(
+            "This folder has no vote log. To avoid conflicting votes, the daemon will not vote until the chain has "
+            "passed every height at which these keys may have voted.",
         )
-    console.print(f"Start the daemon: lepton --dir {context.obj.dir} run")
+    print_text(f"Start the daemon: lepton --dir {context.obj.dir} run")
 
 
-@commands.command()
 def show(genesis: GenesisFile, json: Json = False) -> None:
-    """Show the contents of a genesis file and who has signed it.
+    """Show a genesis file and who has signed it.
 
     Example: lepton network show trio.json
     """
@@ -128,24 +131,47 @@ def show(genesis: GenesisFile, json: Json = False) -> None:
     members = [{**readable_card(card), "signed": card.body.org in draft.signatures} for card in draft.body.cards]
     parameters = dataclasses.asdict(draft.body.parameters)
     if json:
-        shown = {"name": draft.body.name, "chain": chain, "time_ms": draft.body.time_ms}
-        print_json({**shown, "parameters": parameters, "members": members})
+        summary = {"name": draft.body.name, "chain": chain, "time_ms": draft.body.time_ms}
+        print_json({**summary, "parameters": parameters, "members": members})
         return
     rows = [
         (m["org"], m["organisation_key"], ", ".join(m["addresses"]), "yes" if m["signed"] else "no") for m in members
     ]
     print_table(f"{draft.body.name}, chain {chain}", ["founder", "organisation key", "addresses", "signed"], rows)
-    # Mark unusual values: whoever drafted the file chose them, and some harm. If motions lasted only a moment, for
-    # example, no member could ever be removed.
-    usual = dataclasses.asdict(Parameters())
-    marked = [
-        (name, value, "" if value == usual[name] else f"usual: {usual[name]}") for name, value in parameters.items()
+    # Flag non-default values, because the file's author could choose harmful ones. For example, if motions expired
+    # immediately, no member could ever be removed.
+    defaults = dataclasses.asdict(Parameters())
+    parameter_rows = [
+        (name, value, "" if value == defaults[name] else f"default: {defaults[name]}")
+        for name, value in parameters.items()
     ]
-    print_table("parameters, which can never change", ["parameter", "value", ""], marked)
+    print_table("Parameters (permanent)", ["parameter", "value", ""], parameter_rows)
 
 
-def _report(draft: GenesisDraft, path: Path) -> None:
+def _print_signatures(draft: GenesisDraft, path: Path) -> None:
     if draft.missing:
-        console.print(f"signed; signatures still missing: {', '.join(draft.missing)}. Pass {path} on to them.")
+        print_text(f"Signed {path}. Waiting for: {', '.join(draft.missing)}.")
+        print_text(f"Pass the file on. The next founder runs: lepton network sign {path}")
     else:
-        console.print(f"signed by all {len(draft.signatures)} founders. Each runs: lepton network install {path}")
+        print_text(f"Signed {path}. All founders have signed.")
+        print_text(f"Each founder now runs: lepton network install {path}")
+
+
+_PANELS: dict[str, tuple[Callable[..., None], ...]] = {
+    "Found or join": (found, join.invite, join.join, join.discover),
+    "Inspect": (membership.members, join.applicants, membership.motions),
+    "Change the membership": (
+        membership.admit,
+        membership.support,
+        membership.withdraw,
+        membership.suspend,
+        membership.remove,
+        membership.leave,
+    ),
+    "Compromised keys": (membership.revoke, membership.replace),
+    "Upgrade": (membership.upgrade, membership.adopt),
+    "Set up without an invite": (show, sign, install, membership.apply),
+}
+for _panel, _commands in _PANELS.items():
+    for _command in _commands:
+        commands.command(rich_help_panel=_panel)(_command)

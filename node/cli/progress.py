@@ -10,27 +10,27 @@ from node.cli.common import console
 
 
 class _Speed(TransferSpeedColumn):
-    """The speed; empty if the work ended at once, for which the library would print a question mark."""
+    """The transfer speed. Blank if the work finished instantly, where Rich would print a question mark."""
 
     def render(self, task: Task) -> Text:
         return Text() if task.finished_speed is None and task.speed is None else super().render(task)
 
 
 @contextmanager
-def byte_bar(words: str, *, quiet: bool = False) -> Iterator[Callable[[int, int], None]]:
-    """Show a bar, or nothing if `quiet`. Yields a function to call with the bytes done and the total."""
-    columns = (TextColumn(words), BarColumn(), DownloadColumn(), _Speed())
+def byte_bar(label: str, *, quiet: bool = False) -> Iterator[Callable[[int, int], None]]:
+    """Show a progress bar, unless `quiet`. Yields a callback that takes the bytes done and the total."""
+    columns = (TextColumn(label), BarColumn(), DownloadColumn(), _Speed())
     progress = Progress(*columns, console=console, disable=quiet)
     task = progress.add_task("", total=None)
 
-    def tell(done: int, total: int) -> None:
-        # Only while the work goes on: a question may come before it or after it, on the same lines of the terminal.
+    def update(done: int, total: int) -> None:
+        # Show the bar only during the work, so that it does not overwrite a prompt before or after it.
         progress.start()
         progress.update(task, completed=done, total=total)
         if done >= total:
             progress.stop()
 
     try:
-        yield tell
+        yield update
     finally:
         progress.stop()

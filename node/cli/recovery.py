@@ -1,70 +1,80 @@
-"""`lepton recover` and `lepton halt-at`: rare interventions by the operator."""
+"""`lepton recover` and `lepton halt-at`: manual control over a member's voting."""
 
 from typing import Annotated
 
 import typer
 
-from node.cli.common import INTEGER_MAX, CommandError, Json, ask, console, print_json
+from node.cli.common import INTEGER_MAX, CommandError, Json, ask, print_json, print_text
 
 
 def add_to(lepton: typer.Typer) -> None:
-    """Add the commands to the top level."""
+    """Register `recover` and `halt-at`."""
     lepton.command()(recover)
     lepton.command("halt-at")(halt_at)
 
 
 def recover(
     context: typer.Context,
-    yes: Annotated[bool, typer.Option("--yes", help="Do it. Without this option, nothing is done.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Accept the risk of conflicting votes. Required.")] = False,
     json: Json = False,
 ) -> None:
-    """Let a member that lost its vote log vote again at once. Read this help first.
+    """Force a member that lost its vote log to resume voting.
 
-    The vote log (votes.log) records what this member has signed. If it is missing, the daemon follows the chain
-    without voting, asks the other members for their heights, and votes again three blocks above the highest. That
-    needs no command. Use this command only if the chain cannot get that far without this member's votes: in a network
-    of 3 members or fewer, or when more than a third have lost their vote logs or are away for long.
+    The vote log (votes.log) records what this member has signed. If it is missing, the daemon follows the chain without
+    voting, asks its peers for their heights, and resumes voting three blocks above the highest. That happens
+    automatically.
 
-    The member may then vote a second time, and differently, at a height where it had voted before it lost the log.
-    Others can report that as a fault. To make it less likely, let the other running members connect first: the command
-    refuses while this member is behind any of them. Recover one member at a time, and no more than the chain needs.
+    Use this command only if the chain cannot advance without this member: in a network of 3 members or fewer, or when
+    more than a third have lost their vote logs or are offline for a long time.
 
-    The recovery is recorded in the vote log and, with the next block, on the ledger, where all members can see it.
+    **The member may then sign a vote that conflicts with one it has forgotten,** which others can report as a fault. To
+    reduce the risk, let the other running members connect first: the command fails while this member is behind any of
+    them. Recover one member at a time, and only as many as a quorum needs.
 
-    Example: lepton --dir north recover --yes
+    The recovery is recorded in the vote log and, in the next block, on the ledger, where all members can see it.
+
+    Example: lepton recover --yes
     """
     if not yes:
-        raise CommandError("this can make the member vote twice: read `lepton recover --help`, then add --yes")
-    done = ask(context.obj, lambda member: member.recover())
+        raise CommandError(
+            "recovery can make this member sign conflicting votes: read `lepton recover --help`, then add --yes"
+        )
+    recovery = ask(context.obj, lambda member: member.recover())
     if json:
-        print_json(done)
+        print_json(recovery)
     else:
-        console.print(f"recovered at height {done['recovered_at']}: this member votes from {done['votes_from']} on")
+        print_text(
+            f"Recovered at height {recovery['recovered_at']}. Voting resumes at height {recovery['votes_from']}."
+        )
 
 
 def halt_at(
     context: typer.Context,
     height: Annotated[
-        int | None, typer.Argument(min=1, max=INTEGER_MAX, help="The last block before the halt.")
+        int | None, typer.Argument(min=1, max=INTEGER_MAX, help="The height of the last block to apply.")
     ] = None,
-    show: Annotated[bool, typer.Option("--show", help="Show whether a halt is set, and at which height.")] = False,
-    off: Annotated[bool, typer.Option("--off", help="End the halt: this member votes again.")] = False,
+    show: Annotated[bool, typer.Option("--show", help="Show the halt height, if one is set.")] = False,
+    off: Annotated[bool, typer.Option("--off", help="Lift the halt and resume voting.")] = False,
     json: Json = False,
 ) -> None:
-    """Stop this member at a height, for an upgrade. It stays stopped, also after a restart, until you give --off.
+    """Pause this member at a block height, for an upgrade.
 
-    The daemon keeps running and answers, but signs and applies no block above that height. If all members name the same
-    height, all stop at the same block: upgrade them, then end the halt at each.
+    The daemon keeps running and answers queries, but does not sign or apply blocks above that height. The halt persists
+    across restarts until you run `lepton halt-at --off`.
 
-    Example: lepton --dir north halt-at 120000
+    For a coordinated upgrade, set the same height on all members, upgrade them, then lift the halt on each. Choose a
+    height well ahead: a running job makes several blocks a second.
+
+    Example: lepton halt-at 120000
     """
     if (height is not None) + show + off != 1:
-        raise CommandError("give one of these: a height, --show, --off")
-    found = ask(context.obj, lambda member: member.halt(height, off=off))
+        raise CommandError("specify exactly one of HEIGHT, --show and --off")
+    halt = ask(context.obj, lambda member: member.halt(height, off=off))
     if json:
-        print_json(found)
-    elif found["halt_at"] is None:
-        console.print(f"no halt; height {found['height']}")
+        print_json(halt)
+    elif halt["halt_at"] is None:
+        print_text(f"No halt is set. The current height is {halt['height']}.")
+    elif halt["halted"]:
+        print_text(f"Halted at height {halt['halt_at']}. To resume, run: lepton halt-at --off")
     else:
-        state = "halted" if found["halted"] else "runs"
-        console.print(f"halts at height {found['halt_at']}; {state}, height {found['height']}")
+        print_text(f"This member will halt at height {halt['halt_at']}. The current height is {halt['height']}.")

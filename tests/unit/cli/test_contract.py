@@ -52,7 +52,7 @@ def test_a_case_that_fails_fails_the_test_and_keeps_the_contract_here(file: Path
 
     tested, deployed = run("test", file), run("deploy", file, "--yes")
 
-    assert "FAILS" in tested.output
+    assert "FAILED" in tested.output
     assert isinstance(tested.exception, CommandError)
     assert "nothing was published: 1 of its example cases fail (b asks)" in str(deployed.exception)
 
@@ -60,7 +60,7 @@ def test_a_case_that_fails_fails_the_test_and_keeps_the_contract_here(file: Path
 def test_nothing_is_published_where_nobody_can_be_asked(file: Path) -> None:
     deployed = run("deploy", file)
 
-    assert "what every member will see, for ever" in deployed.output
+    assert "Permanently visible to all members" in deployed.output
     assert "add --yes" in str(deployed.exception)
 
 

@@ -36,7 +36,19 @@ def test_a_command_loads_no_other_command():
 
     found = subprocess.run([sys.executable, "-P", "-c", look], capture_output=True, text=True, check=True).stdout
 
-    parts = ("bar", "common", "figures", "job", "jobfile", "jobterms", "lazily", "main", "owner", "table")
+    parts = (
+        "common",
+        "job",
+        "jobfile",
+        "jobstatus",
+        "jobterms",
+        "lazy_commands",
+        "main",
+        "metrics",
+        "owner",
+        "progress",
+        "table",
+    )
     assert found.split() == [f"node.cli.{name}" for name in parts]
 
 
@@ -64,6 +76,27 @@ def test_every_whole_number_that_a_command_takes_has_a_range():
     ]
 
     assert unbounded == []
+
+
+def test_no_help_shows_a_flag_with_a_value_or_a_64_bit_limit():
+    for name, _ in commands("lepton", get_command(lepton)):
+        # Wide enough that nothing is wrapped.
+        helped = CliRunner().invoke(lepton, [*name.split()[1:], "--help"], env={"COLUMNS": "200"})
+
+        assert helped.exit_code == 0, name
+        assert "--help" in helped.output, name
+        assert "<bool>" not in helped.output, name
+        assert "9223372" not in helped.output, name
+
+
+@pytest.mark.parametrize(
+    ("group", "panel"), [([], "Get started"), (["network"], "Found or join"), (["chain"], "Back up and restore")]
+)
+def test_long_lists_of_commands_are_grouped_in_panels(group, panel):
+    listed = CliRunner().invoke(lepton, [*group, "--help"]).output
+
+    assert f"─ {panel} ─" in listed
+    assert "─ Commands ─" not in listed
 
 
 def commands(name, found):
@@ -172,7 +205,8 @@ def test_after_its_answer_a_command_that_fails_prints_no_second_document(tmp_pat
 def test_what_the_system_refuses_is_told_in_words_and_a_full_disk_with_what_to_do():
     assert _describe(PermissionError(errno.EACCES, "Permission denied", "rows.csv")) == "Permission denied: rows.csv"
     assert (
-        _describe(FileNotFoundError(errno.ENOENT, "No such file", "none/.trio.json.a078")) == "there is no folder none"
+        _describe(FileNotFoundError(errno.ENOENT, "No such file", "none/.trio.json.a078"))
+        == "the folder none does not exist"
     )
     assert "free some space" in _describe(OSError(errno.ENOSPC, "No space left on device"))
     assert _describe(StoreError("the ledger is in use")) == "the ledger is in use"

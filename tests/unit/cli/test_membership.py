@@ -1,7 +1,14 @@
 """What operators see before they vote."""
 
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from node.api import NotAccepted, Outcome
 from node.app.daemon.queries.membership import read_membership
-from node.cli.membership import _print_motions
+from node.cli.membership import _print_motions, _tally, _vote_to_upgrade
+from node.ledger import protocol
 from node.ledger.contracts.membership import Admit, Support
 from node.testing.signing import HashSigner
 from tests.tools.society import Society
@@ -18,3 +25,34 @@ def test_two_cards_of_one_name_can_be_told_apart_before_one_is_admitted(capsys):
 
     told = capsys.readouterr().out
     assert all(f"admit eve, key {card.body.organisation_key.hex()[:16]}" in told for card in cards)
+
+
+def test_a_tally_names_the_command_that_other_members_vote_with():
+    motion = {"id": "4f0c" * 16, "counted": 1, "needed": 3}
+    removal = {**motion, "kind": "remove", "org": "eve", "about": {"org": "eve"}}
+    upgrade = {**motion, "kind": "upgrade", "org": "", "about": {"protocol": protocol.LATEST}}
+
+    assert _tally(removal).endswith("1 of 3 votes. Other members vote with: lepton network support 4f0c4f0c4f0c")
+    assert _tally(upgrade).endswith("1 of 3 votes. Other members vote with: lepton network upgrade")
+
+
+def rejecting_member(version, code):
+    """A member at this protocol version, whose vote to upgrade the ledger rejects with this code."""
+
+    async def status():
+        return {"protocol": version}
+
+    async def upgrade():
+        raise NotAccepted(Outcome(bytes(32), final=True, height=7, accepted=False, code=code, reason="No."))
+
+    return SimpleNamespace(status=status, network=SimpleNamespace(upgrade=upgrade))
+
+
+def test_an_upgrade_that_has_already_passed_is_not_an_error():
+    upgraded = rejecting_member(protocol.LATEST, "must-not-vote")
+    overtaken = rejecting_member(protocol.FIRST, "not-newer")
+
+    assert asyncio.run(_vote_to_upgrade(upgraded)) == protocol.LATEST
+    assert asyncio.run(_vote_to_upgrade(overtaken)) == protocol.LATEST
+    with pytest.raises(NotAccepted):
+        asyncio.run(_vote_to_upgrade(rejecting_member(protocol.FIRST, "already-supported")))

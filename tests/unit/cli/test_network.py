@@ -26,7 +26,7 @@ def test_a_founder_sees_the_parameters_that_it_signs(tmp_path, capsys):
 
     show(draft)
     (line,) = (line for line in capsys.readouterr().out.splitlines() if "motion_ms" in line)
-    assert line.split()[1::2][:3] == ["motion_ms", "1", "usual:"]
+    assert line.split()[1::2][:3] == ["motion_ms", "1", "default:"]
 
     show(draft, json=True)
     assert json.loads(capsys.readouterr().out)["parameters"]["motion_ms"] == 1

@@ -20,7 +20,7 @@ WORK = """
 import os, sys
 from pathlib import Path
 from node.cli.owner import work_as_owner
-work_as_owner(Path(sys.argv[1]), is_named=True, makes_it=sys.argv[2] == "init", programs=())
+work_as_owner(Path(sys.argv[1]), is_named=True, is_new=sys.argv[2] == "init", programs=())
 print(*os.getresuid(), *os.getresgid(), *os.getgroups())
 print(os.access(sys.argv[3], os.R_OK))
 """
@@ -61,7 +61,7 @@ def test_a_link_by_which_a_user_calls_another_folder_is_not_asked_a_second_time(
     (place / "link").symlink_to(place / "roots")
     asked = (
         "import sys; from pathlib import Path; from node.cli.owner import work_as_owner\n"
-        "print(work_as_owner(Path(sys.argv[1]), is_named=True, makes_it=False))"
+        "print(work_as_owner(Path(sys.argv[1]), is_named=True, is_new=False))"
     )
 
     words = [sys.executable, "-P", "-c", asked, str(place / "link")]
@@ -100,6 +100,6 @@ def test_an_owner_who_cannot_read_this_program_is_told_what_to_do(place: Path) -
 
     assert done.returncode == 1
     (line,) = done.stderr.splitlines()
-    assert "may not read" in line
+    assert "cannot read" in line
     assert "sudo -u" in line
     assert f"chown -R root {member}" in line
