@@ -24,7 +24,7 @@ class Curve:
     together: tuple[float, ...]
     """The shared model after each training round."""
     pooled: float
-    """One model of all rows in one place."""
+    """The centralized baseline."""
     alone: float
     """The members' own models, on average."""
 
@@ -40,8 +40,8 @@ def draw(curve: Curve) -> str:
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" role="img" '
             'aria-labelledby="title text" font-family="Helvetica, Arial, DejaVu Sans, sans-serif" font-size="13">',
             f'  <title id="title">The scenario {curve.name}: AUC by training round</title>',
-            f'  <desc id="text">Trained together, round by round: {said}. One model of all rows: {curve.pooled:.3f}. '
-            f"Members alone, on average: {curve.alone:.3f}.</desc>",
+            f'  <desc id="text">Federated, by round: {said}. Centralized: {curve.pooled:.3f}. '
+            f"Local-only, mean: {curve.alone:.3f}.</desc>",
             f'  <rect width="{WIDTH}" height="{HEIGHT}" rx="10" fill="#ffffff"/>',
             '  <g fill="#1f2933">',
             *_key(curve),
@@ -65,9 +65,9 @@ def draw(curve: Curve) -> str:
 def _key(curve: Curve) -> list[str]:
     """What each line is, with its last value: above the plot, where nothing can cover it."""
     lines = (
-        (LEFT, TOGETHER, f"together: {curve.together[-1]:.3f}"),
-        (216, POOLED, f"one model of all rows: {curve.pooled:.3f}"),
-        (462, ALONE, f"members alone, on average: {curve.alone:.3f}"),
+        (LEFT, TOGETHER, f"federated: {curve.together[-1]:.3f}"),
+        (216, POOLED, f"centralized: {curve.pooled:.3f}"),
+        (462, ALONE, f"local-only, mean: {curve.alone:.3f}"),
     )
     found = [
         f'    <text x="{LEFT - 8}" y="28.5" text-anchor="end">AUC</text>',
