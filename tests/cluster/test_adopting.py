@@ -77,12 +77,12 @@ async def test_who_lacks_the_adopted_cel_waits_and_says_so(tmp_path, tools):
         await restart("m4")
         await site.catch_up("m4", "m1")
 
-        assert "1 of 3 votes; to agree, others run: lepton network support" in opened
+        assert "1 of 3 votes. Other members vote with: lepton network support" in opened
         assert f"adopt {LATER}" in listed
         assert f"from height {first} on, contracts are evaluated with CEL {LATER}" in passed
         assert f"from height {first} on, contracts are evaluated with CEL {LATER}" in announced
         assert waiting == verified["height"] == first - 1
-        assert "does not vote" in shown
+        assert "not voting" in shown
         for told in (status, doctor):
             assert f"evaluates contracts with CEL {LATER}" in told
             assert f"install cel-expr-python {LATER}" in told

@@ -47,7 +47,7 @@ async def test_the_doctor_says_who_blocks_the_quorum_and_what_to_do(tmp_path, to
         site.stop()
 
     assert (code, whole["healthy"]) == (HEALTHY, True), whole["findings"]
-    assert all(words in shown for words in ("4; 3 must agree, 4 are linked", "bob", "dialled by us"))
+    assert all(words in shown for words in ("4 (quorum 3, 4 connected)", "bob", "outbound"))
     assert (blocked_code, blocked["healthy"]) == (PROBLEMS, False)
     (problem,) = [found for found in blocked["findings"] if found["severity"] == "problem"]
     assert problem["area"] == "quorum"

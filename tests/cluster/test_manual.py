@@ -27,7 +27,8 @@ ROOT = Path(__file__).resolve().parents[2]
 BLOCK = re.compile(r"^```(\w+) (run|file=(\S+))\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 STARTS = re.compile(r"lepton --dir (\S+) run$")
 NAMED = re.compile(r"#.*\bid ([0-9a-f]{4})\b")
-MADE = re.compile(r"(?:transaction|network support) ([0-9a-f]{12,64})")
+MOTION = re.compile(r"network support ([0-9a-f]{12,64})")
+MADE = re.compile(r"transaction ([0-9a-f]{12,64})")
 SHOWN_DIGITS = 12
 """Of an id: enough for every command, and the beginning of the folder of a job's models."""
 PRACTISED = ("data", "contracts", "training", "python", "programs", "tasks", "settings", "members", "operations")
@@ -73,7 +74,7 @@ class Reader:
         code, said = self._done(words)
         assert code == 0, f"{line}\n{said}"
         if named := NAMED.search(line):
-            made = MADE.findall(said)
+            made = MOTION.findall(said) or MADE.findall(said)
             assert made, f"{line} names an id and made no transaction: {said}"
             self._ids[named[1]] = made[-1][:SHOWN_DIGITS]
 

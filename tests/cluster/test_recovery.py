@@ -95,7 +95,7 @@ async def test_a_wiped_folder_rejoins_by_itself_and_a_halt_stops_all_at_one_bloc
     assert halts == [head + 2] * 4
     assert "is already at height" in late
     assert {status["height"] for status in stood.values()} == {head + 2} == {still["cid"]["height"]}
-    assert re.search(rf"halts at height {head + 2}; halted", shown)
+    assert re.search(rf"Halted at height {head + 2}\.", shown)
     assert not waiting.final
     assert all(status["halt_at"] is None and status["silent_until"] is None for status in ended.values())
     tools.assert_clean(site.logs())

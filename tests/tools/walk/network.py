@@ -67,7 +67,7 @@ class NetworkStory:
         self._launch(NEW)
         self._decide("admit", f"{NEW}/card.json")
         self._until_state(NEW, "member")
-        shell.run(NEW, "status", prints=["5; 4 must agree"])
+        shell.run(NEW, "status", prints=["5 (quorum 4,"])
         shell.run(FIRST, "network", "members", prints=[NEW, "quorum 4"])
 
     def _rotate(self) -> None:
@@ -126,7 +126,7 @@ class NetworkStory:
             copy.stop()
         self._cluster.end(NEW)
         self._until_state(NEW, "suspended")
-        shell.run(FIRST, "network", "members", prints=["signed two different messages", NEW])
+        shell.run(FIRST, "network", "members", prints=["signed conflicting messages", NEW])
 
     def _is_caught(self, copy: ProcessCluster) -> bool:
         """Give both work, unless the ledger names the member."""
@@ -179,7 +179,7 @@ class NetworkStory:
         for org in FOUNDERS:
             shell.run(org, "halt-at", str(height))
         shell.wait(self._are_halted, "all to halt")
-        shell.run(THIRD, "halt-at", "--show", prints=[f"halts at height {height}; halted"])
+        shell.run(THIRD, "halt-at", "--show", prints=[f"Halted at height {height}."])
         heights = {self._status(org)["height"] for org in FOUNDERS}
         shell.must(f"all stand at height {height}", heights == {height})
         for org in FOUNDERS:
