@@ -1,6 +1,6 @@
-"""Finds other organisations on the local network by zeroconf (multicast DNS), and shows this one to them.
+"""Discovers other organisations on the local network, and announces this one, with zeroconf (multicast DNS).
 
-Everything that is found comes from strangers: it is bounded here, and judged by whoever uses it.
+Announcements are untrusted: this module bounds their size, and the caller validates them.
 """
 
 import asyncio
@@ -15,23 +15,23 @@ FOUND_MAX = 256
 LABEL_BYTES_MAX = 63
 ANSWER_MS = 1_000
 QUESTIONS = DNSQuestionType.QM
-"""Answers come by multicast. One to this machine alone would reach only one of the programs that share the port."""
+"""Request multicast responses. A unicast response would reach only one of the processes that share the port."""
 
 Announcement = Mapping[str, str]
-"""Short texts by name; one with its name has at most 255 bytes."""
+"""TXT records. Each key and value together have at most 255 bytes."""
 
 
 class Announcer:
-    """Shows one announcement on the interfaces with these IPv4 addresses, or on all."""
+    """Publishes one announcement on the interfaces with these IPv4 addresses, or on all."""
 
     def __init__(self, name: str, interfaces: Sequence[str]) -> None:
-        """`name` tells this organisation from others."""
+        """`name` distinguishes this organisation from others."""
         self._name = f"{name}.{SERVICE}"
         self._zeroconf = _opened(interfaces)
         self._shown: Announcement | None = None
 
     async def show(self, announcement: Announcement) -> None:
-        """Show this from now on. Raises `OSError`."""
+        """Publish or update the announcement. Raises `OSError`."""
         if announcement == self._shown:
             return
         info = AsyncServiceInfo(SERVICE, self._name, port=1, server=self._name, properties=dict(announcement))
@@ -45,13 +45,13 @@ class Announcer:
         self._shown = announcement
 
     async def close(self) -> None:
-        """Tell the others that this organisation is gone."""
+        """Withdraw the announcement."""
         await self._zeroconf.async_unregister_all_services()
         await self._zeroconf.async_close()
 
 
 async def look_around(seconds: float, interfaces: Sequence[str]) -> list[Announcement]:
-    """What others announce now, at most `FOUND_MAX`, sorted by their names. Raises `OSError`."""
+    """Browse for `seconds`, and return at most `FOUND_MAX` announcements, sorted by name. Raises `OSError`."""
     names: set[str] = set()
 
     def changed(zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange) -> None:
@@ -87,9 +87,9 @@ def _opened(interfaces: Sequence[str]) -> AsyncZeroconf:
 
 
 def _texts(info: AsyncServiceInfo) -> Announcement:
-    """What of the announcement is text."""
-    found = {}
+    """The announcement's records that are valid UTF-8."""
+    records = {}
     for name, value in info.properties.items():
         with suppress(UnicodeDecodeError):
-            found[name.decode()] = (value or b"").decode()
-    return found
+            records[name.decode()] = (value or b"").decode()
+    return records

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import compress, count
-from typing import Any
+from typing import Any, ClassVar
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import BadChunk, BulkRefused, Clock, LinkError, StateReader
@@ -37,6 +37,8 @@ Proves = Callable[[str, Collection[bytes], float], Awaitable[bool]]
 @dataclass(frozen=True, slots=True)
 class ReachRequest:
     """Asks a peer to dial the sender. The response is a single `Reached`."""
+
+    TAG: ClassVar[str] = "ReachRequest"
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
-"""Decides how something in chunks is fetched from other members.
+"""The logic of chunked downloads from other members, without I/O.
 
-`machine` decides which member is asked for which chunks. `progress` decides when a transfer of any kind is too slow.
+`machine` assigns chunks to sources. `progress` detects transfers that are too slow.
 """
 
 from node.core.transfer.machine import (

@@ -1,10 +1,12 @@
-"""The state machine of a download: requests missing chunks from several sources, a few consecutive ones at a time.
+"""The state machine of a download, which requests runs of missing chunks from several sources.
 
-Where the sources are asked one by one, the next one gets its turn when those before it bring nothing.
+Rules:
 
-Each chunk is verified when it arrives, so a malicious source can only waste time. A source that sends false data is not
-asked again. One whose answer breaks off is asked again later, and the next source is asked for the missing chunks.
-Requests are short, so that faster sources deliver more.
+- Each chunk is verified on arrival, so a malicious source can only waste time.
+- A source that sends corrupt data over a direct link is never asked again.
+- A source whose response is interrupted is retried with exponential backoff. Its missing chunks go to the next source.
+- Requests are short, so that faster sources deliver more.
+- With `one_by_one`, a source is asked only when the previous ones have failed.
 """
 
 from collections import deque
@@ -15,14 +17,14 @@ from typing import assert_never
 from node.base.types import Instant, OrgId, Tick
 
 RUN_CHUNKS_MAX = 8
-"""Chunks in one request."""
+"""The maximum number of chunks in one request."""
 ASKS_PER_SOURCE_MAX = 4
-"""Open requests to one source. More than one keeps its link busy between answers."""
+"""The maximum number of open requests per source. Pipelining keeps its link busy between responses."""
 REST_FIRST_MS = 200
 REST_MAX_MS = 10_000
-"""Pause after an answer broke off. It doubles each time that the source delivered nothing."""
+"""The backoff after an interrupted response. It doubles each time that the source delivers nothing."""
 REST_IN_TURN_MAX_MS = 500
-"""The longest pause where sources are asked one by one. Such a piece is often being made, and others wait for it."""
+"""The maximum backoff with `one_by_one`. Such data is often still being computed, and other members are waiting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,12 +33,12 @@ class ChunkSource:
 
     org: OrgId
     via: OrgId | None = None
-    """The member that relays the answer; None for a direct link."""
+    """The relay, or None for a direct link."""
 
 
 @dataclass(frozen=True, slots=True)
 class SourcesChanged:
-    """The sources that can be asked now, best first; given at every change."""
+    """The available sources, best first. Sent on every change."""
 
     sources: tuple[ChunkSource, ...]
 
@@ -51,12 +53,12 @@ class ChunkReceived:
 
 @dataclass(frozen=True, slots=True)
 class RequestEnded:
-    """The answer to this request is complete or broke off; `fault` is empty if nothing was wrong."""
+    """A response completed or was interrupted. `fault` is empty on success."""
 
     ask: int
     fault: str = ""
     is_lie: bool = False
-    """Whether the source sent false data."""
+    """Whether the source sent corrupt data."""
 
 
 Input = SourcesChanged | ChunkReceived | RequestEnded | Tick
@@ -64,7 +66,7 @@ Input = SourcesChanged | ChunkReceived | RequestEnded | Tick
 
 @dataclass(frozen=True, slots=True)
 class AskChunks:
-    """Ask the source for the chunks [start, stop); answered by `ChunkReceived` for each and one `RequestEnded`."""
+    """Request the chunks [start, stop). The caller reports a `ChunkReceived` for each, then one `RequestEnded`."""
 
     ask: int
     source: ChunkSource
@@ -81,7 +83,7 @@ class StopRequest:
 
 @dataclass(frozen=True, slots=True)
 class DropSource:
-    """This source sent false data and is not asked again."""
+    """This source sent corrupt data and will not be asked again."""
 
     source: ChunkSource
     reason: str
@@ -96,16 +98,16 @@ Effect = AskChunks | StopRequest | DropSource | AllReceived
 
 
 @dataclass(slots=True)
-class _Asked:
+class _OpenRequest:
     source: ChunkSource
     next: int
     """The next chunk to arrive."""
     stop: int
-    brought: bool = False
+    has_delivered: bool = False
 
 
 @dataclass(slots=True)
-class _Rest:
+class _Backoff:
     until_ms: int
     ms: int
 
@@ -118,10 +120,10 @@ class Transfer:
         self._one_by_one = one_by_one
         self._missing = deque(_runs(missing))
         self._sources: tuple[ChunkSource, ...] = ()
-        self._asked: dict[int, _Asked] = {}
+        self._open: dict[int, _OpenRequest] = {}
         self._last_ask = 0
-        self._rests: dict[ChunkSource, _Rest] = {}
-        self._liars: set[OrgId] = set()
+        self._backoffs: dict[ChunkSource, _Backoff] = {}
+        self._malicious: set[OrgId] = set()
         self._is_finished = False
         self._wake_at: int | None = None
 
@@ -133,18 +135,18 @@ class Transfer:
     @property
     def sources(self) -> tuple[ChunkSource, ...]:
         """The sources with open requests."""
-        asked = {asked.source for asked in self._asked.values()}
-        return tuple(sorted(asked, key=lambda source: (source.org, source.via or "")))
+        sources = {request.source for request in self._open.values()}
+        return tuple(sorted(sources, key=lambda source: (source.org, source.via or "")))
 
     @property
     def have_all_failed(self) -> bool:
-        """Whether the last answer of every source was a refusal or broke off."""
-        return all(source in self._rests or source.org in self._liars for source in self._sources)
+        """Whether the last request to every source was refused or interrupted."""
+        return all(source in self._backoffs or source.org in self._malicious for source in self._sources)
 
     @property
     def liars(self) -> frozenset[OrgId]:
-        """Members that sent false data."""
-        return frozenset(self._liars)
+        """The members that sent corrupt data."""
+        return frozenset(self._malicious)
 
     def step(self, input: Input, *, now: Instant) -> list[Effect]:
         """Process one input. The caller performs the effects in order."""
@@ -153,75 +155,77 @@ class Transfer:
             case SourcesChanged(sources):
                 effects += self._set_sources(sources)
             case ChunkReceived(ask, index):
-                self._came(ask, index)
+                self._on_chunk(ask, index)
             case RequestEnded(ask, fault, is_lie):
-                effects += self._ended(ask, fault, is_lie, now)
+                effects += self._on_request_ended(ask, fault, is_lie, now)
             case Tick():
                 pass
             case _:
                 assert_never(input)
         effects += self._next(now)
-        self._wake_at = self._next_rested(now) if self._missing else None
+        self._wake_at = self._next_retry(now) if self._missing else None
         return effects
 
-    def _next_rested(self, now: Instant) -> int | None:
-        """When the first paused source may be asked again."""
-        resting = (rest.until_ms for source, rest in self._rests.items() if source.org not in self._liars)
-        return min((until_ms for until_ms in resting if until_ms > now.mono_ms), default=None)
+    def _next_retry(self, now: Instant) -> int | None:
+        """When the earliest backoff expires."""
+        deadlines = (
+            backoff.until_ms for source, backoff in self._backoffs.items() if source.org not in self._malicious
+        )
+        return min((until_ms for until_ms in deadlines if until_ms > now.mono_ms), default=None)
 
     def _set_sources(self, sources: tuple[ChunkSource, ...]) -> list[Effect]:
         self._sources = sources
-        gone = [ask for ask, asked in self._asked.items() if asked.source not in sources]
+        gone = [ask for ask, request in self._open.items() if request.source not in sources]
         for ask in gone:
-            self._take_back(self._asked.pop(ask))
-        self._rests = {source: rest for source, rest in self._rests.items() if source in sources}
+            self._requeue(self._open.pop(ask))
+        self._backoffs = {source: backoff for source, backoff in self._backoffs.items() if source in sources}
         return [StopRequest(ask) for ask in gone]
 
-    def _came(self, ask: int, index: int) -> None:
-        asked = self._asked.get(ask)
-        if asked is None:
+    def _on_chunk(self, ask: int, index: int) -> None:
+        request = self._open.get(ask)
+        if request is None:
             # Its source is gone, so the chunk is requested again and overwritten.
             return
-        assert index == asked.next < asked.stop, "chunks come in the order in which they were asked for"
-        asked.next += 1
-        asked.brought = True
+        assert index == request.next < request.stop, "chunks arrive in the requested order"
+        request.next += 1
+        request.has_delivered = True
 
-    def _ended(self, ask: int, fault: str, is_lie: bool, now: Instant) -> list[Effect]:
-        asked = self._asked.pop(ask, None)
-        if asked is None:
+    def _on_request_ended(self, ask: int, fault: str, is_lie: bool, now: Instant) -> list[Effect]:
+        request = self._open.pop(ask, None)
+        if request is None:
             return []
-        self._take_back(asked)
-        source = asked.source
-        # False data that came over a relay does not prove a fault of the source.
+        self._requeue(request)
+        source = request.source
+        # Corrupt data that came through a relay doesn't prove that the source is at fault.
         if is_lie and source.via is None:
-            self._liars.add(source.org)
-            others = [other for other, known in self._asked.items() if known.source.org == source.org]
+            self._malicious.add(source.org)
+            others = [other for other, known in self._open.items() if known.source.org == source.org]
             for other in others:
-                self._take_back(self._asked.pop(other))
+                self._requeue(self._open.pop(other))
             return [DropSource(source, fault), *(StopRequest(other) for other in others)]
-        if fault or is_lie or asked.next < asked.stop:
-            known, most_ms = self._rests.get(source), REST_IN_TURN_MAX_MS if self._one_by_one else REST_MAX_MS
-            ms = REST_FIRST_MS if asked.brought or known is None else min(2 * known.ms, most_ms)
-            self._rests[source] = _Rest(now.mono_ms + ms, ms)
+        if fault or is_lie or request.next < request.stop:
+            known, max_ms = self._backoffs.get(source), REST_IN_TURN_MAX_MS if self._one_by_one else REST_MAX_MS
+            ms = REST_FIRST_MS if request.has_delivered or known is None else min(2 * known.ms, max_ms)
+            self._backoffs[source] = _Backoff(now.mono_ms + ms, ms)
         else:
-            self._rests.pop(source, None)
+            self._backoffs.pop(source, None)
         return []
 
-    def _take_back(self, asked: _Asked) -> None:
-        if asked.next < asked.stop:
-            self._missing.appendleft((asked.next, asked.stop))
+    def _requeue(self, request: _OpenRequest) -> None:
+        if request.next < request.stop:
+            self._missing.appendleft((request.next, request.stop))
 
     def _next(self, now: Instant) -> list[Effect]:
         """Request the next missing chunks from every free source."""
-        if not self._missing and not self._asked and not self._is_finished:
+        if not self._missing and not self._open and not self._is_finished:
             self._is_finished = True
             return [AllReceived()]
         effects: list[Effect] = []
         if self._one_by_one:
             free = [source for source in self._sources if self._is_free(source, 0, now)]
-            # Who has waited longest is next. Otherwise the first few, refusing slowly, would take all turns.
-            free.sort(key=lambda source: self._rests[source].until_ms if source in self._rests else 0)
-            return [self._ask(free[0])] if free and self._missing and not self._asked else []
+            # Pick the source that has waited longest. Otherwise the first few could take every turn by refusing slowly.
+            free.sort(key=lambda source: self._backoffs[source].until_ms if source in self._backoffs else 0)
+            return [self._ask(free[0])] if free and self._missing and not self._open else []
         # Every source gets one request before any gets a second.
         for count in range(ASKS_PER_SOURCE_MAX):
             for source in self._sources:
@@ -230,22 +234,22 @@ class Transfer:
         return effects
 
     def _is_free(self, source: ChunkSource, count: int, now: Instant) -> bool:
-        rest = self._rests.get(source)
-        if source.org in self._liars or (rest is not None and rest.until_ms > now.mono_ms):
+        backoff = self._backoffs.get(source)
+        if source.org in self._malicious or (backoff is not None and backoff.until_ms > now.mono_ms):
             return False
-        return sum(asked.source == source for asked in self._asked.values()) <= count
+        return sum(request.source == source for request in self._open.values()) <= count
 
     def _ask(self, source: ChunkSource) -> AskChunks:
         start, stop = self._missing.popleft()
         # Divide the last chunks among all sources, so that the end does not depend on a slow one.
-        honest = sum(other.org not in self._liars for other in self._sources)
+        honest = sum(other.org not in self._malicious for other in self._sources)
         left = stop - start + sum(end - begin for begin, end in self._missing)
         size = min(RUN_CHUNKS_MAX, -(-left // honest))
         if stop - start > size and not self._one_by_one:
             self._missing.appendleft((start + size, stop))
             stop = start + size
         self._last_ask += 1
-        self._asked[self._last_ask] = _Asked(source, start, stop)
+        self._open[self._last_ask] = _OpenRequest(source, start, stop)
         return AskChunks(self._last_ask, source, start, stop)
 
 

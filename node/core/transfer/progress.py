@@ -1,4 +1,4 @@
-"""Decides when a transfer is too slow to go on. Slow links are fine as long as bytes keep arriving."""
+"""Detects transfers that are too slow to continue. A slow link is acceptable as long as bytes keep arriving."""
 
 from collections.abc import Callable
 from math import inf
@@ -6,20 +6,20 @@ from math import inf
 from node.base.types import OrgId
 
 PROGRESS_BYTES = 64 << 10
-"""The least that must arrive within each deadline."""
+"""The minimum that must arrive within each deadline."""
 SLOWER_MAX = 10
-"""A source may take this many times what most others took for as many bytes."""
+"""A source may be this many times slower than the median of the others."""
 OTHERS_MIN = 2
 """Compare a source with others only if there are at least this many: a single one may simply be nearer."""
 
 
 class TransferProgress:
-    """The progress of one answer. All times are in seconds."""
+    """The progress of one response. All times are in seconds."""
 
     def __init__(self, deadline_s: float, now_s: float, most_others: Callable[[], float] = lambda: inf) -> None:
-        """`most_others()` returns the seconds per byte of most other sources, infinity if unknown."""
+        """`most_others()` returns the median seconds per byte of the other sources, or infinity if unknown."""
         self.size = 0
-        """Bytes so far."""
+        """The bytes received so far."""
         self._deadline_s = deadline_s
         self._most_others = most_others
         self._began_s = now_s
@@ -28,20 +28,20 @@ class TransferProgress:
         self._since_mark = 0
 
     def arrived(self, size: int, now_s: float) -> None:
-        """`size` more bytes arrived."""
+        """Record the arrival of `size` bytes."""
         self.size += size
         self._since_mark += size
         if self._since_mark >= PROGRESS_BYTES:
             self._mark_s, self._since_mark = now_s, 0
 
     def pause(self, duration_s: float) -> None:
-        """Do not count this time, in which the receiver itself was busy."""
+        """Exclude time during which the receiver itself was busy."""
         self._began_s += duration_s
         self._mark_s += duration_s
 
     @property
     def ends_s(self) -> float:
-        """When to give up the transfer, unless more arrives before."""
+        """The time at which to abandon the transfer unless more data arrives."""
         too_slow_s = max(self._deadline_s, SLOWER_MAX * self._most_others() * (self.size + PROGRESS_BYTES))
         return min(self._mark_s + self._deadline_s, self._began_s + too_slow_s)
 
@@ -58,18 +58,18 @@ class Speeds:
         """The time of the measurement, and the seconds per byte."""
 
     def begin(self, source: OrgId) -> None:
-        """A request was sent. A source counts as slow until it is measured."""
+        """Record a request. A source counts as slow until it has been measured."""
         self._measured.setdefault(source, (-inf, inf))
 
     def measure(self, source: OrgId, progress: TransferProgress, now_s: float) -> None:
-        """An answer is complete. Short ones are ignored, because they measure only the latency."""
+        """Record a complete response. Short ones are ignored, because they measure only latency."""
         if progress.size >= PROGRESS_BYTES:
             self._measured[source] = (now_s, progress.took_s(now_s) / progress.size)
 
     def most_others(self, source: OrgId, since_s: float) -> float:
-        """The seconds per byte that more than half of the other sources did not exceed since then.
+        """The upper median of the other sources' seconds per byte, measured since `since_s`.
 
-        Earlier measurements do not count, because this member's own link may have become slower.
+        Earlier measurements count as infinitely slow, because this member's own link may have slowed down.
         """
         others = sorted(
             s_per_byte if at_s >= since_s else inf

@@ -1,9 +1,10 @@
-"""One way to move bytes between members: typed requests, answered in chunks as long as a rule allows it.
+"""Bulk data exchange between members: typed requests with streamed, access-controlled responses.
 
-A capability says what peers may ask of it, and the rule that each request stands under::
+A capability declares the requests that it serves, each with a wire tag and an access check::
 
     @dataclass(frozen=True, slots=True)
     class ProgramRequest:
+        TAG: ClassVar[str] = "ProgramRequest"
         task: Digest
         program: Digest
 
@@ -11,18 +12,18 @@ A capability says what peers may ask of it, and the rule that each request stand
         return [Served(ProgramRequest, self._why_not, self._program)]
 
     def _why_not(self, asker: OrgId, asked: ProgramRequest) -> str | None:
-        return None if asker in self._task(asked.task).runners else "only who runs the task may have its program"
+        return None if asker in self._task(asked.task).runners else "only the task's runners may fetch its program"
 
     async def _program(self, asker: OrgId, asked: ProgramRequest) -> Chunks:
         yield await asyncio.to_thread(self._files.read, asked.program)
 
-Whoever needs it names the members that have it, and the exchange finds a way::
+The client lists the members that have the data, and the exchange routes the request, through relays if necessary::
 
     program = File(ProgramRequest(task, digest), digest, PROGRAM_BYTES_MAX)
     await fetcher.fetch(Search(program, lambda: [owner]))
     program.content
 
-Short answers need no `Piece`: see `Fetcher.answers`. What has chunks that are checked one by one implements `Piece`.
+Implement `Piece` for data whose chunks can be verified individually. For short responses, use `Fetcher.answers`.
 """
 
 from node.engine.exchange.fetching import RELAYS_MAX, CorruptSources, Fetcher, Piece, Search, Watch

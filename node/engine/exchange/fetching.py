@@ -1,7 +1,7 @@
-"""Fetches what other members have: from several of them at once, or from one after the other.
+"""Downloads data from other members, from several at once or from one at a time.
 
-Each chunk is checked when it arrives. A transfer goes on at the missing chunk, whoever brings the rest. Members
-without a direct link are asked through others, which relay what is sealed to this one.
+Each chunk is verified on arrival, and any source can resume at the first missing chunk. Members without a direct link
+are reached through relays, with end-to-end encryption.
 """
 
 import asyncio
@@ -35,27 +35,27 @@ from node.engine.exchange.reading import TooSlow, arriving
 from node.engine.exchange.requests import EARLY_WAIT_MS, PIECE_BYTES, Ask, ask_for, relay_info
 
 IDLE_MS = 10_000
-"""A source is left if less than 64 KiB of its answer arrive in this time."""
+"""A request is abandoned if less than 64 KiB arrive in this time."""
 LOOK_S = 1.0
 """How often the list of available sources is updated."""
 DETOUR_MS = 30_000
 """A linked member that delivered nothing is also asked through relays for this long."""
 RELAYS_MAX = 2
-"""Relays that are asked for each member without a link."""
+"""The number of relays to try for each member without a direct link."""
 EARLY_PER_PEER_MAX = 2
-"""Early requests to one peer; a further one ends the oldest. Those sent in vain must not take a link's few places."""
-TOLD_PER_DEADLINE = 4
+"""The maximum per peer; another one cancels the oldest, so that unused ones don't fill a link's few slots."""
+REPORTS_PER_DEADLINE = 4
 
 OnFault = Callable[[OrgId, str], None]
 Messages = AsyncGenerator[bytes | memoryview, None]
 
 
 class CorruptSources(Exception):
-    """Everybody who has it sent false data."""
+    """Every source sent corrupt data."""
 
 
 class Piece(Protocol):
-    """Something that is fetched in numbered chunks, each checked as it arrives."""
+    """Data that is fetched in numbered chunks, each verified on arrival."""
 
     @property
     def missing(self) -> Sequence[int]:
@@ -63,27 +63,27 @@ class Piece(Protocol):
         ...
 
     def request(self, start: int, stop: int) -> Any:
-        """What asks for the chunks [start, stop)."""
+        """The request for the chunks [start, stop)."""
         ...
 
     async def take(self, index: int, message: bytes | memoryview) -> bool:
-        """Check and keep the next message of this chunk. Returns whether the chunk is complete.
+        """Verify and store the next message of a chunk. Returns whether the chunk is complete.
 
-        Longer chunks come in messages of `PIECE_BYTES`, and the last one may be shorter. Raises `BadChunk`, `OSError`.
+        Large chunks arrive in messages of `PIECE_BYTES`; the last may be shorter. Raises `BadChunk`, `OSError`.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """Callbacks that report how a search goes."""
+    """Progress callbacks of a search."""
 
     arrived: Callable[[OrgId], None] = lambda source: None
-    """Bytes of this member's arrived."""
+    """Called when data arrives from this member."""
     waiting: Callable[[str], None] = lambda detail: None
-    """Nothing arrived lately, and the search goes on; told until the piece is unobtainable."""
+    """Called periodically while nothing arrives, until the piece is reported as unobtainable."""
     unobtainable: Callable[[str], None] = lambda reason: None
-    """Nothing arrived in time from any source; told once. The search still goes on."""
+    """Called once when no source has delivered in time. The search continues."""
 
 
 @dataclass(slots=True)
@@ -94,19 +94,19 @@ class Search:
     holders: Callable[[], Sequence[OrgId]]
     """The members that have it."""
     one_by_one: bool = False
-    """Whether to ask the next holder only when the ones before bring nothing."""
+    """Whether to ask the next holder only when the previous ones have failed."""
     deadline_ms: int = IDLE_MS
     refused_ms: int | None = None
-    """How long everybody may refuse before the piece is called unobtainable; None for the deadline."""
+    """How long all sources may refuse before the piece is unobtainable. Defaults to `deadline_ms`."""
     watch: Watch = Watch()
     sources: tuple[ChunkSource, ...] = ()
-    """Who is being asked."""
+    """The sources with open requests."""
     fault: str = ""
-    """The last fault of a source."""
+    """The most recent error from any source."""
 
 
 class Fetcher:
-    """Fetches for one member."""
+    """The client side of one member's exchange."""
 
     def __init__(
         self,
@@ -116,7 +116,7 @@ class Fetcher:
         data_private_keys: Callable[[], Sequence[bytes]],
         on_fault: OnFault,
     ) -> None:
-        """`data_private_keys` open what was relayed, and `on_fault` is told of peers that sent false data."""
+        """`data_private_keys` decrypt relayed responses. `on_fault` is called for peers that send corrupt data."""
         self._org = org
         self._transport = transport
         self._clock = clock
@@ -124,30 +124,30 @@ class Fetcher:
         self._on_fault = on_fault
         self._detours: dict[OrgId, int] = {}
         self._speeds = Speeds()
-        self._early: dict[tuple[OrgId, str, bytes], _Early] = {}
+        self._early: dict[tuple[OrgId, str, bytes], _EarlyRequest] = {}
 
     def ask_early(self, peer: OrgId, request: Any) -> None:
-        """Ask for what the peer may not give yet, so that it comes as soon as that may. `fetch` takes it over."""
+        """Send a request in advance, so that the peer responds as soon as it may. A later `fetch` uses the response."""
         ask = ask_for(request, EARLY_WAIT_MS)
         key = (peer, ask.kind, ask.body)
         if key in self._early or self.sources([peer])[:1] != (ChunkSource(peer),):
-            # If `fetch` goes through a relay, nobody would take this answer.
+            # `fetch` would use a relay and never read this response.
             return
         waiting = [early for (asked, _, _), early in self._early.items() if asked == peer]
         if len(waiting) >= EARLY_PER_PEER_MAX:
             waiting[0].give_up()
         answer = cast("Messages", self._transport.fetch(peer, encode(ask)))
-        self._early[key] = _Early(answer, partial(self._early.pop, key, None))
+        self._early[key] = _EarlyRequest(answer, partial(self._early.pop, key, None))
 
     async def ask(self, source: ChunkSource, request: Any, bytes_max: int) -> bytes:
-        """Get one short answer as a whole. Raises `LinkError`, `BadChunk`."""
+        """Fetch a short response in full. Raises `LinkError`, `BadChunk`."""
         content = bytearray()
         progress = self._begin(source, IDLE_MS, asyncio.get_running_loop().time())
         async with aclosing(self._messages(source, request, progress)) as messages:
             async for message in messages:
                 if len(content) % PIECE_BYTES:
                     # Otherwise a source could hold up the others for weeks by sending a byte every few seconds.
-                    raise BadChunk(f"{source.org} sent more after a message that was not full")
+                    raise BadChunk(f"{source.org} sent more data after its final message")
                 content += message
                 if len(content) > bytes_max:
                     raise BadChunk(f"{source.org} sent more than {bytes_max} bytes")
@@ -157,7 +157,7 @@ class Fetcher:
     async def answers(
         self, holders: Sequence[OrgId], request: Any, bytes_max: int
     ) -> AsyncGenerator[tuple[ChunkSource, bytes], None]:
-        """Ask one source after the other for a short answer, and yield each with its source."""
+        """Request a short response from each source in turn, and yield it with its source."""
         tried: set[ChunkSource] = set()
         # Compute the sources again each time, so that relays are used as soon as the direct link fails.
         while source := next((source for source in self.sources(holders) if source not in tried), None):
@@ -170,7 +170,7 @@ class Fetcher:
                 yield source, answer
 
     def sources(self, holders: Sequence[OrgId]) -> tuple[ChunkSource, ...]:
-        """Whom to ask now, best first: linked members directly, others through two relays."""
+        """The available sources, best first: linked members directly, and the others through relays."""
         linked, now_ms = self._transport.connected(), self._clock.now().mono_ms
         others = [holder for holder in dict.fromkeys(holders) if holder != self._org]
         avoided = [holder for holder in others if self._detours.get(holder, 0) > now_ms]
@@ -187,16 +187,16 @@ class Fetcher:
         )
 
     def blame(self, source: ChunkSource, reason: str) -> None:
-        """Report a source that sent false data."""
-        # False data that came through a relay does not prove a fault of the source.
+        """Report a source that sent corrupt data."""
+        # Corrupt data that came through a relay doesn't prove that the source is at fault.
         if source.via is None:
             self._on_fault(source.org, reason)
 
     async def fetch(self, search: Search) -> None:
-        """Get all missing chunks. Raises `CorruptSources`, and `OSError` if the disk fails."""
+        """Fetch all missing chunks. Raises `CorruptSources`, and `OSError` if the disk fails."""
         machine = Transfer(search.piece.missing, one_by_one=search.one_by_one)
         run = _Run(search, machine, asyncio.get_running_loop().time(), self._clock.now().mono_ms)
-        telling = asyncio.ensure_future(run.tell(self._clock))
+        reporting = asyncio.ensure_future(run.report_progress(self._clock))
         try:
             inputs: list[Input] = [SourcesChanged(self.sources(search.holders()))]
             while True:
@@ -204,13 +204,13 @@ class Fetcher:
                     if self._perform(run.machine.step(input, now=self._clock.now()), run):
                         return
                 search.sources = run.machine.sources
-                self._check_hope(run, any(isinstance(input, RequestEnded) for input in inputs))
+                self._check_unobtainable(run, any(isinstance(input, RequestEnded) for input in inputs))
                 inputs = await self._next_inputs(run)
         finally:
-            telling.cancel()
+            reporting.cancel()
             for task in run.tasks.values():
                 task.cancel()
-            ending = asyncio.gather(telling, *run.tasks.values(), return_exceptions=True)
+            ending = asyncio.gather(reporting, *run.tasks.values(), return_exceptions=True)
             # A cancelled task's traceback refers to `run`. That cycle would keep the piece until a full collection.
             run.tasks.clear()
             await ending
@@ -233,27 +233,27 @@ class Fetcher:
             return [input]
         return [input, SourcesChanged(self.sources(run.search.holders()))]
 
-    def _check_hope(self, run: "_Run", has_answer_ended: bool) -> None:
-        """Say once that the piece cannot be had, if nothing has arrived for too long. Raises `CorruptSources`."""
+    def _check_unobtainable(self, run: "_Run", has_answer_ended: bool) -> None:
+        """Report the piece as unobtainable, once, if nothing has arrived for too long. Raises `CorruptSources`."""
         search = run.search
         holders = [holder for holder in search.holders() if holder != self._org]
         if holders and run.machine.liars.issuperset(holders):
-            raise CorruptSources(f"all that have it lied: {search.fault}")
+            raise CorruptSources(f"all sources sent corrupt data: {search.fault}")
         # Refusals take time too, so with several sources there may never be a moment without an open request.
         is_refused = not run.machine.sources or (has_answer_ended and run.machine.have_all_failed)
         refused_ms = search.deadline_ms if search.refused_ms is None else search.refused_ms
-        # The direct way alone may take a whole deadline, so the other sources get as long again.
+        # The direct attempt alone may take a whole deadline, so allow another one for the other sources.
         wait_ms = refused_ms if is_refused else 2 * search.deadline_ms
-        if not run.told and self._clock.now().mono_ms >= run.quiet_since_ms + wait_ms:
-            run.told = True
-            search.watch.unobtainable(f"no source had it within {wait_ms} ms: {search.fault or 'nobody answers'}")
+        if not run.is_unobtainable and self._clock.now().mono_ms >= run.quiet_since_ms + wait_ms:
+            run.is_unobtainable = True
+            search.watch.unobtainable(f"no source delivered within {wait_ms} ms: {search.fault or 'no response'}")
 
     def _perform(self, effects: list[TransferEffect], run: "_Run") -> bool:
-        """Perform effects. Returns whether everything is here."""
+        """Perform effects. Returns whether the download is complete."""
         for effect in effects:
             match effect:
                 case AskChunks():
-                    run.tasks[effect.ask] = asyncio.ensure_future(self._carry_out(effect, run))
+                    run.tasks[effect.ask] = asyncio.ensure_future(self._request_chunks(effect, run))
                 case StopRequest(ask):
                     # Keep the task until it has ended: it must not store a chunk after the transfer is over.
                     if (task := run.tasks.get(ask)) is not None:
@@ -264,28 +264,28 @@ class Fetcher:
                     return True
         return False
 
-    async def _carry_out(self, ask: AskChunks, run: "_Run") -> None:
-        """Carry out one request. Raises `OSError` if the disk fails."""
-        piece, source, came = run.search.piece, ask.source, ask.start
+    async def _request_chunks(self, ask: AskChunks, run: "_Run") -> None:
+        """Send one request and store its chunks. Raises `OSError` if the disk fails."""
+        piece, source, next_chunk = run.search.piece, ask.source, ask.start
         fault, is_lie, quiet_since_ms = "", False, run.quiet_since_ms
         progress = run.progress[source.org] = self._begin(source, run.search.deadline_ms, run.began_s)
         try:
             async with aclosing(self._messages(source, piece.request(ask.start, ask.stop), progress)) as messages:
-                while came < ask.stop and (message := await anext(messages, None)) is not None:
-                    if await piece.take(came, message):
-                        run.inbox.put_nowait(ChunkReceived(ask.ask, came))
-                        came += 1
-                        run.moved(source.org, self._clock.now().mono_ms)
+                while next_chunk < ask.stop and (message := await anext(messages, None)) is not None:
+                    if await piece.take(next_chunk, message):
+                        run.inbox.put_nowait(ChunkReceived(ask.ask, next_chunk))
+                        next_chunk += 1
+                        run.record_progress(source.org, self._clock.now().mono_ms)
             self._measure(source, progress)
         except LinkError as error:
             fault = str(error)
             if isinstance(error, TooSlow):
-                # Nobody must wait for such a slow transfer.
+                # A transfer this slow doesn't count as progress.
                 run.quiet_since_ms = quiet_since_ms
-            if came == ask.start or isinstance(error, TooSlow):
+            if next_chunk == ask.start or isinstance(error, TooSlow):
                 self._avoid(source, error)
         except BadChunk as error:
-            fault, is_lie = f"chunk {came} from {source.org}: {error}", True
+            fault, is_lie = f"chunk {next_chunk} from {source.org}: {error}", True
         run.search.fault = fault or run.search.fault
         run.inbox.put_nowait(RequestEnded(ask.ask, fault, is_lie))
 
@@ -312,7 +312,9 @@ class Fetcher:
                 try:
                     opened = await asyncio.to_thread(open_sealed_with_any, keys, bytes(message), info)
                 except SealError as error:
-                    raise BadChunk(f"{source.via} or {source.org} sealed something else: {error}") from error
+                    raise BadChunk(
+                        f"cannot decrypt the response from {source.org} via {source.via}: {error}"
+                    ) from error
                 yield opened
                 count += 1
 
@@ -323,7 +325,7 @@ class Fetcher:
         return cast("Messages", self._transport.fetch(source.org, encode(ask))) if early is None else early.messages()
 
     def _avoid(self, source: ChunkSource, error: Exception) -> None:
-        """Ask the source through relays for a while. That does not help against a refusal."""
+        """Prefer relays to this source for a while, unless it refused: a relay would be refused too."""
         if source.via is None and not isinstance(error, PeerRefused):
             self._detours[source.org] = self._clock.now().mono_ms + DETOUR_MS
 
@@ -337,61 +339,61 @@ class _Run:
     began_s: float
     """In the event loop's time."""
     quiet_since_ms: int
-    """When something last arrived, at first the start."""
-    told: bool = False
+    """When data last arrived; initially the start time."""
+    is_unobtainable: bool = False
     """Whether `unobtainable` was called since then."""
     tasks: dict[int, asyncio.Task[None]] = field(default_factory=dict)
     """The open requests."""
     progress: dict[OrgId, TransferProgress] = field(default_factory=dict)
-    """Of each member's last answer."""
+    """The progress of each member's latest response."""
     inbox: asyncio.Queue[Input] = field(default_factory=asyncio.Queue)
     """Bounded by the open requests and their chunks."""
 
-    def moved(self, source: OrgId, now_ms: int) -> None:
-        """Something arrived."""
-        self.quiet_since_ms, self.told = now_ms, False
+    def record_progress(self, source: OrgId, now_ms: int) -> None:
+        """Record that data arrived."""
+        self.quiet_since_ms, self.is_unobtainable = now_ms, False
         self.search.watch.arrived(source)
 
-    async def tell(self, clock: Clock) -> None:
-        """Say several times in each deadline that the search goes on, and whether bytes come. Runs until cancelled.
+    async def report_progress(self, clock: Clock) -> None:
+        """Report progress to the `Watch` several times per deadline, until cancelled.
 
-        Nothing is said once the piece is unobtainable: the others then stop waiting for this member.
+        No `waiting` is reported once the piece is unobtainable, so that other members stop waiting for this one.
         """
         seen: dict[OrgId, tuple[TransferProgress, int]] = {}
         while True:
-            await asyncio.sleep(self.search.deadline_ms / 1000 / TOLD_PER_DEADLINE)
+            await asyncio.sleep(self.search.deadline_ms / 1000 / REPORTS_PER_DEADLINE)
             asked = {source.org for source in self.machine.sources if source.org in self.progress}
-            if not asked and not self.told:
-                # Between two tries: whoever waits for this member must hear that it still works on it.
+            if not asked and not self.is_unobtainable:
+                # Between retries, members that wait for this one must still see that it is active.
                 self.search.watch.waiting(f"waiting for {', '.join(self.search.holders()[:1])}")
             for org in asked:
                 progress = self.progress[org]
                 before, size = seen.get(org, (progress, 0))
                 if progress.size >= (size if before is progress else 0) + PROGRESS_BYTES:
-                    self.moved(org, clock.now().mono_ms)
-                elif not self.told:
+                    self.record_progress(org, clock.now().mono_ms)
+                elif not self.is_unobtainable:
                     self.search.watch.waiting(f"waiting for {org}")
                 seen[org] = (progress, progress.size)
 
 
-class _Early:
-    """A request that was sent early, and the beginning of its answer."""
+class _EarlyRequest:
+    """A request that was sent in advance, and the first message of its response."""
 
     def __init__(self, answer: Messages, forget: Callable[[], object]) -> None:
         self._answer = answer
         self._forget = forget
         self._first = asyncio.ensure_future(anext(answer, None))
-        self._first.add_done_callback(self._began)
+        self._first.add_done_callback(self._on_first_message)
         self._end = asyncio.get_running_loop().call_later(2 * EARLY_WAIT_MS / 1000, self.give_up)
 
-    def _began(self, first: "asyncio.Future[bytes | memoryview | None]") -> None:
-        """Forget an answer that failed, so that the peer is asked again when it is time."""
+    def _on_first_message(self, first: "asyncio.Future[bytes | memoryview | None]") -> None:
+        """Forget a failed request, so that it is sent again when the data is needed."""
         if not self._end.cancelled() and not first.cancelled() and first.exception() is not None:
             self._end.cancel()
             self._forget()
 
     async def messages(self) -> Messages:
-        """The whole answer."""
+        """The whole response."""
         self._end.cancel()
         try:
             message = await self._first
@@ -402,7 +404,7 @@ class _Early:
             await self._close()
 
     def give_up(self) -> None:
-        """Free the memory and the place on the link of an answer that nobody needed after all."""
+        """Cancel an unused request, freeing its memory and its slot on the link."""
         self._end.cancel()
         self._forget()
         self._closing = asyncio.ensure_future(self._close())

@@ -1,4 +1,4 @@
-"""A file that is known by its SHA-256."""
+"""A file identified by its SHA-256 digest."""
 
 import asyncio
 import hashlib
@@ -10,11 +10,11 @@ from node.engine.exchange.requests import PIECE_BYTES
 
 
 class File:
-    """A file that is fetched as a whole, since only the whole can be checked. Implements `Piece`."""
+    """A `Piece` with a single chunk, because only the whole file can be verified."""
 
     def __init__(self, request: Any, digest: Digest, bytes_max: int) -> None:
         self.missing = () if digest == hashlib.sha256().digest() else (0,)
-        """See `Piece`. An empty file is here already."""
+        """An empty file needs no download."""
         self._request = request
         self._digest = digest
         self._bytes_max = bytes_max
@@ -24,23 +24,22 @@ class File:
 
     @property
     def content(self) -> bytes:
-        """The file, when it is here."""
+        """The file's content, once the download is complete."""
         return b"".join(self._parts)
 
     def request(self, start: int, stop: int) -> Any:
-        """See `Piece`. Another source begins anew."""
+        """Discard partial content: each request starts from the beginning."""
         self._parts, self._size, self._hash = [], 0, hashlib.sha256()
         return self._request
 
     async def take(self, index: int, message: bytes | memoryview) -> bool:
-        """See `Piece`."""
         self._size += len(message)
         if self._size > self._bytes_max:
-            raise BadChunk(f"the file has more than {self._bytes_max} bytes")
+            raise BadChunk(f"the file is larger than {self._bytes_max} bytes")
         self._parts.append(bytes(message))
         await asyncio.to_thread(self._hash.update, message)
         is_complete = self._hash.digest() == self._digest
         if not is_complete and self._size % PIECE_BYTES:
             # Only the last message may be shorter.
-            raise BadChunk("the file is another one")
+            raise BadChunk("the file does not match its digest")
         return is_complete

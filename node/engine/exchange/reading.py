@@ -1,4 +1,4 @@
-"""Reads the chunks of a bulk answer, and gives up if it is too slow by the rules of `core.transfer.progress`."""
+"""Reads a bulk response, and abandons it if it is too slow according to `core.transfer.progress`."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -10,34 +10,34 @@ from node.core.transfer import PROGRESS_BYTES, TransferProgress
 
 
 class TooSlow(LinkError):
-    """Too little of the answer arrived in time."""
+    """The response arrived too slowly."""
 
 
 async def arriving(
     answer: AsyncIterator[bytes | memoryview], progress: TransferProgress
 ) -> AsyncGenerator[bytes | memoryview, None]:
-    """The chunks of what `Transport.fetch` returned. Raises `LinkError`; `TooSlow` when the answer is given up.
+    """Yield the chunks of a `Transport.fetch` response. Raises `LinkError`, including `TooSlow`.
 
-    `progress` is kept in the time of the running loop.
+    `progress` uses the running loop's clock.
     """
     now_s = asyncio.get_running_loop().time
     async with aclosing(cast("AsyncGenerator[bytes | memoryview, None]", answer)) as chunks:
-        told = 0
+        counted = 0
         while True:
             try:
                 async with asyncio.timeout_at(progress.ends_s):
                     chunk = await anext(chunks, None)
             except TimeoutError as error:
-                raise TooSlow(f"only {progress.size} bytes came in {progress.took_s(now_s()):.1f} s") from error
+                raise TooSlow(f"only {progress.size} bytes arrived in {progress.took_s(now_s()):.1f} s") from error
             if chunk is None:
                 return
             if not chunk:
                 # The transport yields an empty chunk for each `PROGRESS_BYTES` of an unfinished one.
                 progress.arrived(PROGRESS_BYTES, now_s())
-                told += PROGRESS_BYTES
+                counted += PROGRESS_BYTES
                 continue
-            progress.arrived(max(0, len(chunk) - told), now_s())
-            told = 0
-            given_s = now_s()
+            progress.arrived(max(0, len(chunk) - counted), now_s())
+            counted = 0
+            yielded_s = now_s()
             yield chunk
-            progress.pause(now_s() - given_s)
+            progress.pause(now_s() - yielded_s)

@@ -1,4 +1,4 @@
-"""What peers may ask for, and the byte form of a request on the bulk connection."""
+"""Request types and their encoding on the bulk connection."""
 
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
@@ -9,11 +9,11 @@ from node.base.crypto import digest
 from node.base.types import OrgId
 
 PIECE_BYTES = 2 << 20
-"""Longer chunks travel in several messages, all of this size but the last."""
+"""Larger chunks are split into messages of this size; the last one may be shorter."""
 WAIT_MS = 150
-"""How long the answerer holds a request that it must refuse: its ledger is often one block behind the asker's."""
+"""How long the server holds a request before refusing it: its ledger is often one block behind the client's."""
 EARLY_WAIT_MS = 60_000
-"""The longest that it holds one, for who asks before the ledger allows the answer."""
+"""The maximum hold time, used by requests that are sent before the ledger permits the response."""
 
 R = TypeVar("R")
 Chunks = AsyncGenerator[bytes | memoryview, None]
@@ -21,14 +21,14 @@ Chunks = AsyncGenerator[bytes | memoryview, None]
 
 @dataclass(frozen=True, slots=True)
 class Served(Generic[R]):
-    """A type of request that this member answers. The name of its class is part of the protocol."""
+    """A request type that this member serves."""
 
     request: type[R]
-    """A frozen dataclass that `node.base.codec` can write."""
+    """A frozen dataclass that `node.base.codec` can encode, with a `TAG`: see `tag_of`."""
     why_not: Callable[[OrgId, R], str | None]
-    """Why the peer may not have the answer now; None if it may. Asked before every chunk."""
+    """The access check: returns the reason to refuse the peer, or None. Called before every chunk."""
     answer: Callable[[OrgId, R], Chunks]
-    """Yields the chunks, each valid until the next one. Raises `BulkRefused` if this member doesn't have them (yet)."""
+    """Yields the chunks, each valid until the next. Raises `BulkRefused` if this member doesn't have them (yet)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,23 +36,32 @@ class Ask:
     """A request on the wire."""
 
     kind: str
-    """The name of the request's class."""
+    """The tag of the request's type."""
     body: bytes
     wait_ms: int = WAIT_MS
-    """How long the answerer may hold the request until it can answer."""
+    """How long the server may hold the request while it cannot respond."""
     source: OrgId | None = None
-    """Given to a relay: the member that it is to ask in the sender's name."""
+    """Set in a request to a relay: the member to forward it to."""
     asker: OrgId | None = None
-    """Given by a relay: the member that wants the answer, to which each message of it is sealed."""
+    """Set by a relay: the original requester, to which each response message is sealed."""
+
+
+def tag_of(request_type: type[Any]) -> str:
+    """The wire tag of a request type: its class variable `TAG`, which must never change once released.
+
+    Raises `AttributeError` if the class has none.
+    """
+    tag: str = request_type.TAG
+    return tag
 
 
 def ask_for(request: Any, wait_ms: int = WAIT_MS) -> Ask:
-    """The request in its byte form."""
-    return Ask(type(request).__name__, encode(request), wait_ms)
+    """Encode a request for the wire."""
+    return Ask(tag_of(type(request)), encode(request), wait_ms)
 
 
 def relay_info(asker: OrgId, source: OrgId, ask: Ask, count: int) -> bytes:
-    """What a relayed message is sealed for besides its receiver: this source, request, and place in the answer."""
+    """The encryption context of a relayed message: it binds requester, source, request and sequence number."""
     return digest(
         "lepton/relayed", asker.encode(), source.encode(), ask.kind.encode(), ask.body, count.to_bytes(8, "big")
     )

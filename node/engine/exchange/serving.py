@@ -1,7 +1,7 @@
-"""Answers what peers ask for, and relays between members that have no direct link.
+"""Serves peers' requests, and relays between members that have no direct link.
 
-The rule of each type of request is asked before every chunk, so that an answer ends as soon as the right to it does. A
-request that is refused may have come early, so it is held and tried again after each block.
+Access is checked before every chunk, so a response ends as soon as access is revoked. A refused request may just be
+early, so it is held and retried after each block.
 """
 
 import asyncio
@@ -16,48 +16,49 @@ from node.base.ports import BulkRefused, LinkError, Transport
 from node.base.types import OrgId, PublicKey
 from node.core.transfer import TransferProgress
 from node.engine.exchange.reading import arriving
-from node.engine.exchange.requests import EARLY_WAIT_MS, PIECE_BYTES, Ask, Chunks, Served, relay_info
+from node.engine.exchange.requests import EARLY_WAIT_MS, PIECE_BYTES, Ask, Chunks, Served, relay_info, tag_of
 
 RELAYS_MAX = 7
-"""Limit of answers relayed for others, below that of the transport, so that this member's own ones have room."""
+"""The maximum number of relayed responses. It is below the transport's limit, leaving room for local requests."""
 RELAYS_FOR_ONE_MAX = 4
-"""Limit for one asker, which may read slowly on purpose."""
+"""The maximum per requester, which may read slowly on purpose."""
 RELAY_IDLE_S = EARLY_WAIT_MS / 1000
-"""The asker knows best when an answer is too slow, and cancels it. A relay only keeps no answer that has stopped."""
+"""The requester cancels slow responses itself, so a relay drops only those that have stalled."""
 
 DataKeyOf = Callable[[OrgId], PublicKey | None]
 
 
 class Server:
-    """Answers the requests of one member's peers."""
+    """Serves the requests of one member's peers."""
 
     def __init__(self, org: OrgId, transport: Transport, data_key_of: DataKeyOf) -> None:
-        """`data_key_of` gives the key to which answers are sealed; None for who is no member now."""
+        """`data_key_of` returns the key to seal a member's relayed responses to, or None for a non-member."""
         self._org = org
         self._transport = transport
         self._data_key_of = data_key_of
         self._served: dict[str, Served[Any]] = {}
         self._relayed = Counter[OrgId]()
-        """Open answers by asker."""
+        """The number of open relayed responses per requester."""
         self._changed = asyncio.Event()
 
     def register(self, served: Iterable[Served[Any]]) -> None:
-        """Answer these types of requests from now on."""
-        for one in served:
-            assert one.request.__name__ not in self._served, "each type of request has a name of its own"
-            self._served[one.request.__name__] = one
+        """Start serving these request types."""
+        for handler in served:
+            tag = tag_of(handler.request)
+            assert tag not in self._served, f"the request tag {tag} is already registered"
+            self._served[tag] = handler
 
     def changed(self) -> None:
-        """Try held requests again, after a block or a finished work."""
+        """Retry held requests. Call it after a block is committed or a result becomes available."""
         self._changed.set()
         self._changed = asyncio.Event()
 
     async def serve(self, peer: OrgId, request: bytes) -> AsyncIterator[bytes | memoryview]:
-        """The port `BulkServer`. Raises `BulkRefused`."""
+        """Implements `BulkServer`. Raises `BulkRefused`."""
         try:
             ask = decode(Ask, request)
         except DecodeError as error:
-            raise BulkRefused(f"not a request: {error}") from error
+            raise BulkRefused(f"malformed request: {error}") from error
         if ask.source is not None:
             messages = self._relay(peer, ask.source, ask)
         elif ask.asker is not None:
@@ -71,34 +72,34 @@ class Server:
     async def _answer(self, asker: OrgId, ask: Ask) -> Chunks:
         served = self._served.get(ask.kind)
         if served is None:
-            raise BulkRefused(f"this member answers no {ask.kind}")
+            raise BulkRefused(f"this member does not serve {ask.kind}")
         try:
             request = decode(served.request, ask.body)
         except DecodeError as error:
-            raise BulkRefused(f"not a request: {error}") from error
+            raise BulkRefused(f"malformed request: {error}") from error
         wait_until_s = asyncio.get_running_loop().time() + min(max(0, ask.wait_ms), EARLY_WAIT_MS) / 1000
-        begun = False
+        has_started = False
         while True:
             changed = self._changed
             try:
-                async with aclosing(_allowed(served, asker, request)) as chunks:
+                async with aclosing(_checked_chunks(served, asker, request)) as chunks:
                     async for chunk in chunks:
-                        begun = True
+                        has_started = True
                         for start in range(0, len(chunk), PIECE_BYTES):
                             yield chunk if len(chunk) <= PIECE_BYTES else chunk[start : start + PIECE_BYTES]
                 return
             except BulkRefused:
-                if begun or not await _happens(changed, wait_until_s):
+                if has_started or not await _wait_for(changed, wait_until_s):
                     raise
 
     async def _relay(self, asker: OrgId, source: OrgId, ask: Ask) -> Chunks:
-        """Pass on an answer that is sealed to the asker."""
+        """Forward a response that is sealed to the requester."""
         if len({asker, source, self._org}) < 3:
-            raise BulkRefused("this member relays between two others")
+            raise BulkRefused("the requester, relay and source must be three different members")
         if self._relayed[asker] >= RELAYS_FOR_ONE_MAX:
-            raise BulkRefused(f"this member relays {RELAYS_FOR_ONE_MAX} answers to {asker} already")
+            raise BulkRefused(f"this member is already relaying {RELAYS_FOR_ONE_MAX} responses to {asker}")
         if self._relayed.total() >= RELAYS_MAX:
-            raise BulkRefused(f"this member relays {RELAYS_MAX} answers already")
+            raise BulkRefused(f"this member is already relaying {RELAYS_MAX} responses")
         request = encode(Ask(ask.kind, ask.body, ask.wait_ms, asker=asker))
         self._relayed[asker] += 1
         try:
@@ -107,41 +108,41 @@ class Server:
                 async for message in answer:
                     yield message
         except LinkError as error:
-            raise BulkRefused(f"{source} did not answer {self._org} either: {error}") from error
+            raise BulkRefused(f"the relay {self._org} got no response from {source}: {error}") from error
         finally:
             self._relayed[asker] -= 1
 
     async def _sealed(self, asker: OrgId, ask: Ask) -> Chunks:
-        """Answer through a relay, which can read nothing of it."""
+        """Respond through a relay, encrypting each message so that the relay cannot read it."""
         key = self._data_key_of(asker)
         if key is None or asker == self._org:
-            raise BulkRefused(f"nothing is relayed to {asker}")
+            raise BulkRefused(f"{asker} cannot receive relayed responses")
         count = 0
         async with aclosing(self._answer(asker, ask)) as messages:
             async for message in messages:
                 try:
                     yield await asyncio.to_thread(seal, key, bytes(message), relay_info(asker, self._org, ask, count))
                 except SealError as error:
-                    raise BulkRefused(f"nothing can be sealed to {asker}: {error}") from error
+                    raise BulkRefused(f"cannot encrypt the response for {asker}: {error}") from error
                 count += 1
 
 
-async def _allowed(served: Served[Any], asker: OrgId, request: Any) -> Chunks:
-    """The chunks for as long as the rule allows them. Raises `BulkRefused`."""
-    _require(served, asker, request)
+async def _checked_chunks(served: Served[Any], asker: OrgId, request: Any) -> Chunks:
+    """Yield chunks for as long as the access check passes. Raises `BulkRefused`."""
+    _check_access(served, asker, request)
     async with aclosing(served.answer(asker, request)) as chunks:
         async for chunk in chunks:
-            _require(served, asker, request)
+            _check_access(served, asker, request)
             yield chunk
 
 
-def _require(served: Served[Any], asker: OrgId, request: Any) -> None:
+def _check_access(served: Served[Any], asker: OrgId, request: Any) -> None:
     if (why := served.why_not(asker, request)) is not None:
         raise BulkRefused(why)
 
 
-async def _happens(event: asyncio.Event, until_s: float) -> bool:
-    """Whether the event comes before this time of the loop."""
+async def _wait_for(event: asyncio.Event, until_s: float) -> bool:
+    """Wait for the event until the loop time `until_s`, and return whether it was set."""
     try:
         async with asyncio.timeout_at(until_s):
             await event.wait()

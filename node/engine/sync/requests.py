@@ -1,6 +1,7 @@
 """Snapshot requests and responses. Any member may send these requests."""
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from node.base.types import Height
 from node.core.sync import SnapshotOffer
@@ -12,11 +13,14 @@ OFFERS_BYTES_MAX = 4 << 10
 class SnapshotsRequest:
     """Requests the list of a member's snapshots. The response is `Offers`."""
 
+    TAG: ClassVar[str] = "SnapshotsRequest"
+
 
 @dataclass(frozen=True, slots=True)
 class SnapshotHeadRequest:
     """Requests the head of a snapshot."""
 
+    TAG: ClassVar[str] = "SnapshotHeadRequest"
     height: Height
 
 
@@ -24,6 +28,7 @@ class SnapshotHeadRequest:
 class SnapshotChunkRequest:
     """Requests one chunk of a snapshot."""
 
+    TAG: ClassVar[str] = "SnapshotChunkRequest"
     height: Height
     index: int
 

@@ -1,10 +1,10 @@
-"""What members ask of each other for tasks: inputs from the owner, results from the runner."""
+"""Task requests between members: runners fetch inputs from the owner, and the owner fetches their results."""
 
 import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId, data_owner
@@ -17,24 +17,27 @@ from node.ledger.contracts.tasks import RangeId
 
 @dataclass(frozen=True, slots=True)
 class TaskInput:
-    """A document or file that a task's runners need."""
+    """Requests a task's inputs document or one of its files."""
 
+    TAG: ClassVar[str] = "TaskInput"
     task: Digest
     content: Digest
 
 
 @dataclass(frozen=True, slots=True)
 class TaskResult:
-    """What a range gave."""
+    """Requests the results document of a range."""
 
+    TAG: ClassVar[str] = "TaskResult"
     task: Digest
     start: int
 
 
 @dataclass(frozen=True, slots=True)
 class TaskResultFile:
-    """A file that an item wrote; `index` counts within the range."""
+    """Requests a file that an item wrote. `index` is relative to the range."""
 
+    TAG: ClassVar[str] = "TaskResultFile"
     task: Digest
     start: int
     index: int
@@ -42,55 +45,58 @@ class TaskResultFile:
 
 
 class Serving:
-    """Answers these requests for one member."""
+    """Serves these requests for one member."""
 
     def __init__(
         self, org: OrgId, state: StateReader, task_store: TaskStore, inputs_of: Callable[[Digest], frozenset[str]]
     ) -> None:
-        """`inputs_of` gives the digests of all that runners of an own task need."""
+        """`inputs_of` returns the digests of all inputs of one of this member's tasks."""
         self._org = org
         self._state = state
         self._task_store = task_store
         self._inputs_of = inputs_of
 
     def served(self) -> Iterable[Served[Any]]:
-        """See `Capability`."""
         return [
             Served(TaskInput, self._why_no_input, self._input),
             Served(TaskResult, self._why_no_result, self._result),
             Served(TaskResultFile, self._why_no_result, self._result_file),
         ]
 
-    def _why_no_input(self, asker: OrgId, asked: TaskInput) -> str | None:
+    def _why_no_input(self, asker: OrgId, request: TaskInput) -> str | None:
         book = view(self._state, tasks.NAME)
-        found = tasks.task(book, asked.task)
-        if found is None or found.owner != self._org or not tasks.is_active(book, asked.task):
-            return "this member has no such task now"
-        if found.terms.sources and all(data_owner(source.data) != asker for source in found.terms.sources):
-            return "only the owners of the task's data sets get its inputs"
-        # An operator reads the program, which is in the document, before the member takes any items.
-        runner = tasks.runner(book, asked.task, asker)
-        if asked.content != found.terms.inputs and (not runner.taken or runner.refused):
-            return "only members that run the task's items get its files"
-        return None if asked.content.hex() in self._inputs_of(asked.task) else "the task has no such input"
+        task = tasks.task(book, request.task)
+        if task is None or task.owner != self._org or not tasks.is_active(book, request.task):
+            return "this member has no active task with this id"
+        if task.terms.sources and all(data_owner(source.data) != asker for source in task.terms.sources):
+            return "only the owners of the task's datasets may fetch its inputs"
+        # The document is available before a member takes items, because its operator must review the program.
+        runner = tasks.runner(book, request.task, asker)
+        if request.content != task.terms.inputs and (not runner.taken or runner.refused):
+            return "only members that run the task's items may fetch its files"
+        return None if request.content.hex() in self._inputs_of(request.task) else "the task has no such input"
 
-    def _why_no_result(self, asker: OrgId, asked: TaskResult | TaskResultFile) -> str | None:
+    def _why_no_result(self, asker: OrgId, request: TaskResult | TaskResultFile) -> str | None:
         book = view(self._state, tasks.NAME)
-        found = tasks.task(book, asked.task)
-        if found is None or found.owner != asker:
-            return "only a task's owner gets its results"
-        place = tasks.item_range(book, RangeId(asked.task, asked.start))
-        is_reported = place is not None and any(run.org == self._org and run.result is not None for run in place.runs)
+        task = tasks.task(book, request.task)
+        if task is None or task.owner != asker:
+            return "only a task's owner may fetch its results"
+        item_range = tasks.item_range(book, RangeId(request.task, request.start))
+        is_reported = item_range is not None and any(
+            run.org == self._org and run.result is not None for run in item_range.runs
+        )
         return None if is_reported else "this member has reported no such result"
 
-    def _input(self, asker: OrgId, asked: TaskInput) -> Chunks:
-        return _file(self._task_store.input(asked.content.hex()))
+    def _input(self, asker: OrgId, request: TaskInput) -> Chunks:
+        return _file(self._task_store.input(request.content.hex()))
 
-    def _result(self, asker: OrgId, asked: TaskResult) -> Chunks:
-        return _file(self._task_store.run_result(RangeId(asked.task, asked.start)))
+    def _result(self, asker: OrgId, request: TaskResult) -> Chunks:
+        return _file(self._task_store.run_result(RangeId(request.task, request.start)))
 
-    def _result_file(self, asker: OrgId, asked: TaskResultFile) -> Chunks:
-        return _file(self._task_store.run_file(RangeId(asked.task, asked.start), asked.index, Path(asked.name).name))
+    def _result_file(self, asker: OrgId, request: TaskResultFile) -> Chunks:
+        return _file(
+            self._task_store.run_file(RangeId(request.task, request.start), request.index, Path(request.name).name)
+        )
 
 
 async def _file(path: Path) -> Chunks:
@@ -98,5 +104,5 @@ async def _file(path: Path) -> Chunks:
     try:
         content = await asyncio.to_thread(path.read_bytes)
     except OSError as error:
-        raise BulkRefused("this member no longer has it") from error
+        raise BulkRefused("this member no longer has the file") from error
     yield content

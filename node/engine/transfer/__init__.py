@@ -1,8 +1,8 @@
-"""Transfers data sets between the members' vaults, as far as the ledger allows it.
+"""Transfers datasets between members' vaults, as permitted by the ledger.
 
-Start with `engine`, the event loop. `fetching` fetches another member's data set; `copies` keeps encrypted copies for
-others and restores data sets from theirs. Both download a `goal`. `serving` says who gets what; `sealing` and
-`keys` hand over the encryption keys.
+Start with `engine`, the event loop. `fetching` downloads another member's dataset. `copies` stores encrypted copies for
+other members, and restores datasets from their copies. Both download into a `target`. `serving` enforces access
+control, and `sealing` and `keys` distribute the encryption keys.
 """
 
 from node.engine.transfer.copies import NoCopy

@@ -1,6 +1,6 @@
-"""Keeps encrypted copies of others' data sets, as the ledger asks, and restores own data sets from others' copies.
+"""Stores encrypted copies of other members' datasets, and restores this member's datasets from their copies.
 
-After each block the ledger is compared with the disk, and missing copies are fetched.
+After each block, the copies on disk are reconciled with those that the ledger requests.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from node.engine.transfer.library import Library
 from node.engine.transfer.requests import Keeping, RecordRequest
 from node.engine.transfer.sealing import Submit
 from node.engine.transfer.serving import record_info
-from node.engine.transfer.target import Goal, to_the_end
+from node.engine.transfer.target import Goal, run_to_completion
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import replicas, resources, sharing
 from node.ledger.contracts.contract import view
@@ -32,11 +32,11 @@ from node.ledger.contracts.sharing import DataSet
 
 
 class NoCopy(Exception):
-    """A version cannot be restored; the text says why."""
+    """A version cannot be copied or restored."""
 
 
 class CopyKeeper:
-    """One member's copies of others' versions."""
+    """Manages the copies that this member stores for others."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class CopyKeeper:
         return list(replicas.kept_at(view(self._state, replicas.NAME), self._org))
 
     async def look(self, under_way: Container[tuple[str, int]]) -> list[tuple[str, int]]:
-        """Delete released copies that are not `under_way`, and report copies that were declined or completed.
+        """Delete released copies that are not `under_way`, and report declined and completed copies on the ledger.
 
         Returns the copies to fetch. Raises `OSError`.
         """
@@ -77,38 +77,40 @@ class CopyKeeper:
                     await self._forget(*key)
                     self._undeletable.remove(key)
         taken = Counter[OrgId]()
-        # What an owner has leased comes on top of its part.
+        # Leased storage is in addition to the owner's share.
         for _, lease in resources.lent(view(self._state, resources.NAME), self._org):
             taken[lease.holder] -= lease.amount.storage_mb * 1_000_000
         # Count existing copies first, so that none is deleted for a later request.
         for key in held.intersection(wanted):
             taken[_owner(key[0])] += self._bytes_held(*key)
-        lacking = []
+        missing = []
         for key in wanted:
             if key in held:
-                await self._say_held(*key)
+                await self._report_held(*key)
             elif why := self._why_not_kept(key, taken):
                 await self.decline(*key, why)
             else:
                 taken[_owner(key[0])] += self._bytes_of(*key)
-                lacking.append(key)
-        return lacking
+                missing.append(key)
+        return missing
 
     async def decline(self, data: str, number: int, why: str) -> None:
-        """Tell the owner that this member keeps no copy. The owner may ask again."""
+        """Decline to store a copy. The owner may ask again."""
         await self._submit(replicas.NAME, "drop", encode(Drop(data, number, why)))
 
     def _why_not_kept(self, key: tuple[str, int], taken: Mapping[OrgId, int]) -> str:
-        """Why there is no room for one more; empty where there is. `taken` is what each owner has.
+        """The reason to decline a copy, or an empty string. `taken` is the space that each owner uses.
 
-        Half of the room is kept for the other members, an equal part for each, so that no owner takes it all.
+        Half of the space is reserved in equal shares for the other members, so that no owner can take all of it.
         """
         owner, size = _owner(key[0]), self._bytes_of(*key)
         if not size:
             return "this member keeps nothing of which no description says how large it is"
         others = {*members_at_head(self._state).orgs} - {self._org}
-        kept = dict.fromkeys(others, self._bytes_max // (2 * max(1, len(others))))
-        room = self._bytes_max - sum(max(taken.get(org, 0), kept.get(org, 0)) for org in {*kept, *taken} - {owner})
+        reserved = dict.fromkeys(others, self._bytes_max // (2 * max(1, len(others))))
+        room = self._bytes_max - sum(
+            max(taken.get(org, 0), reserved.get(org, 0)) for org in {*reserved, *taken} - {owner}
+        )
         if taken.get(owner, 0) + size <= room:
             return ""
         limit = f"this member keeps {self._bytes_max} bytes for others at most"
@@ -123,37 +125,38 @@ class CopyKeeper:
         )
         record = await self._record(data, number)
         goal = Goal(claim, digests, place, lambda: self._holders(data, number))
-        # Do not interrupt this: a list of chunks would stay without the chunks. A release is handled afterwards.
-        await to_the_end(self._copies.begin, data, number, digests)
+        # Uninterruptible, or a chunk list could outlive its chunks. A release is handled afterwards.
+        await run_to_completion(self._copies.begin, data, number, digests)
         await goal.look()
         await self._fetcher.fetch(goal.search)
         await asyncio.to_thread(place.settle, digests)
-        await to_the_end(self._copies.keep, Copy(data, number, digests, record))
-        await self._say_held(data, number)
+        await run_to_completion(self._copies.keep, Copy(data, number, digests, record))
+        await self._report_held(data, number)
         return goal
 
     async def _record(self, data: str, number: int) -> bytes:
-        """The owner's sealed record: nobody else can tell whether it is one, and without it no copy is of any use.
+        """Fetch the owner's sealed record, without which a copy is useless.
 
-        So it counts as its owner gives it, or as more relays bring it than may lie.
+        Only the owner can verify it. It is accepted if it comes directly from the owner, or identically from enough
+        relays: one more than may be malicious, up to `RELAYS_MAX`.
         """
         owner = _owner(data)
-        enough = min(members_at_head(self._state).faults_max + 1, RELAYS_MAX)
-        carried = Counter[bytes]()
-        asked = RecordRequest(data, number)
-        async with aclosing(self._fetcher.answers([owner], asked, RECORD_BYTES_MAX)) as answers:
+        threshold = min(members_at_head(self._state).faults_max + 1, RELAYS_MAX)
+        votes = Counter[bytes]()
+        request = RecordRequest(data, number)
+        async with aclosing(self._fetcher.answers([owner], request, RECORD_BYTES_MAX)) as answers:
             async for source, answer in answers:
-                carried[answer] += 1
-                if source.via is None or carried[answer] >= enough:
+                votes[answer] += 1
+                if source.via is None or votes[answer] >= threshold:
                     return answer
-        raise NoCopy(f"{owner} gives no record of version {number} of {data} now, or relays do not agree on it")
+        raise NoCopy(f"cannot get the record of version {number} of {data} from {owner}, directly or via relays")
 
     def _holders(self, data: str, number: int) -> list[OrgId]:
         return holders(self._state, data, number)
 
-    async def _say_held(self, data: str, number: int) -> None:
-        found = replicas.replica(view(self._state, replicas.NAME), data, number, self._org)
-        if found is not None and found.held_ms is None:
+    async def _report_held(self, data: str, number: int) -> None:
+        replica = replicas.replica(view(self._state, replicas.NAME), data, number, self._org)
+        if replica is not None and replica.held_ms is None:
             await self._submit(replicas.NAME, "hold", encode(Hold(data, number)))
 
     async def _forget(self, data: str, number: int) -> None:
@@ -161,13 +164,13 @@ class CopyKeeper:
         await asyncio.to_thread(self._copies.let_go, data, number, ChunkPlace(self._copies.place).sweep)
 
     def _bytes_held(self, data: str, number: int) -> int:
-        """What the copy takes at most, its list of files as it came: that may be larger than any other chunk."""
+        """An upper bound on a stored copy's size, counting its actual manifest, which may exceed the other chunks."""
         return self._bytes_of(data, number) + max(0, self._copies.files_bytes(data, number) - SEALED_BYTES_MAX)
 
     def _bytes_of(self, data: str, number: int) -> int:
-        """What the copy takes at most, as far as its description tells."""
-        found = sharing.version(view(self._state, sharing.NAME), data, number)
-        return 0 if found is None else _chunks(found) * SEALED_BYTES_MAX
+        """An upper bound on a copy's size, according to its description on the ledger."""
+        registered = sharing.version(view(self._state, sharing.NAME), data, number)
+        return 0 if registered is None else _chunks(registered) * SEALED_BYTES_MAX
 
 
 class Restorer:
@@ -189,13 +192,13 @@ class Restorer:
         self._vault = vault
         self._data_private_keys = data_private_keys
 
-    async def restore(self, name: str, number: int, begun: Callable[[Goal], None]) -> Version:
+    async def restore(self, name: str, number: int, on_start: Callable[[Goal], None]) -> Version:
         """Restore the record and the chunks. Raises `NoCopy`, `Busy`, `OSError`."""
-        # While a data set is added, chunks without a record would be deleted.
+        # Lock the vault: adding a dataset deletes chunks that have no record yet.
         with self._vault().alone():
-            return await self._restore(name, number, begun)
+            return await self._restore(name, number, on_start)
 
-    async def _restore(self, name: str, number: int, begun: Callable[[Goal], None]) -> Version:
+    async def _restore(self, name: str, number: int, on_start: Callable[[Goal], None]) -> Version:
         data = f"{self._org}/{name}"
         registered = _registered(self._state, data, number)
         version = await asyncio.to_thread(self._library.own, data, registered)
@@ -205,8 +208,8 @@ class Restorer:
         goal = Goal(Keeping(data, number), version.digests, place, lambda: holders(self._state, data, number))
         missing = await goal.look()
         if missing and not any(holder != self._org for holder in goal.search.holders()):
-            raise NoCopy(f"{missing} chunks of version {number} of {data} are missing, and nobody keeps a copy")
-        begun(goal)
+            raise NoCopy(f"{missing} chunks of version {number} of {data} are missing, and no member has a copy")
+        on_start(goal)
         try:
             await self._fetcher.fetch(goal.search)
         except CorruptSources as error:
@@ -229,26 +232,28 @@ class Restorer:
                 try:
                     return await self._open_record(name, number, answer, digests)
                 except (SealError, ValueError, VersionDamaged, CorruptSources) as error:
-                    # A member that keeps or relays a copy may send false data: then ask the next one.
+                    # A holder or relay may send corrupt data, so try the next source.
                     faults.append(f"{source.org}'s copy of the record: {error}")
-        faults += [f"{keeper} does not answer" for keeper in silent]
-        raise NoCopy(f"nobody gives a record of version {number} of {data}: {'; '.join(faults) or 'no copy is kept'}")
+        faults += [f"{keeper} did not respond" for keeper in silent]
+        raise NoCopy(
+            f"cannot get the record of version {number} of {data}: {'; '.join(faults) or 'no member has a copy'}"
+        )
 
     async def _open_record(self, name: str, number: int, sealed: bytes, digests: Sequence[Digest]) -> Version:
-        """Raises `SealError`, `ValueError`, `VersionDamaged` and `CorruptSources` for anything but the true record."""
+        """Raises `SealError`, `ValueError`, `VersionDamaged` or `CorruptSources` unless the record is authentic."""
         record = open_sealed_with_any(self._data_private_keys(), sealed, record_info(f"{self._org}/{name}", number))
         version = from_bytes(self._org, name, number, record, b"".join(digests))
         vault = self._vault()
         # The vault may use this number for another version.
         free = await asyncio.to_thread(vault.records.free_number, name, number)
-        found = replace(version, number=free, place=vault.default_place)
-        await self._require_key(found, number)
-        return found
+        restored = replace(version, number=free, place=vault.default_place)
+        await self._require_key(restored, number)
+        return restored
 
     async def _require_key(self, version: Version, number: int) -> None:
-        """Raises `VersionDamaged` unless the record has the key that opens the chunks, `CorruptSources`, `OSError`.
+        """Check that the record's key decrypts the chunks. Raises `VersionDamaged`, `CorruptSources`, `OSError`.
 
-        Anybody can seal a record of his own making to the owner. Only the true one opens the list of files.
+        Anyone can seal a forged record to the owner, but only the authentic one decrypts the manifest.
         """
         place = ChunkPlace(version.place)
         goal = Goal(
@@ -264,15 +269,15 @@ class Restorer:
 
 def _owner(data: str) -> OrgId:
     owner = data_owner(data)
-    assert owner is not None, "the ledger knows no other names"
+    assert owner is not None, "dataset names on the ledger have an owner"
     return owner
 
 
 def _registered(state: StateReader, data: str, number: int) -> DataSet:
-    found = sharing.version(view(state, sharing.NAME), data, number)
-    if found is None:
+    registered = sharing.version(view(state, sharing.NAME), data, number)
+    if registered is None:
         raise NoCopy(f"the ledger has no version {number} of {data}")
-    return found
+    return registered
 
 
 def _chunks(registered: DataSet) -> int:

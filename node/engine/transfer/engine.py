@@ -1,7 +1,7 @@
-"""The event loop of transfers: after each block it compares the ledger with the disk, and starts missing transfers.
+"""The event loop of transfers: after each block it reconciles the disk with the ledger.
 
-One task runs `TransferEngine.run`, and each transfer has a task of its own. So nothing else is needed after a restart.
-An unexpected error fails only the transfer in which it occurs.
+One task runs `TransferEngine.run`, and each transfer has its own task. A restart needs no other recovery. An unexpected
+error fails only the transfer in which it occurs.
 """
 
 import asyncio
@@ -31,14 +31,16 @@ from node.ledger.contracts.contract import touches
 CONTRACTS_FOLLOWED = (access.NAME, agreements.NAME, membership.NAME, replicas.NAME, sharing.NAME)
 """Contracts whose changes may start or end a transfer."""
 AT_ONCE_MAX = 4
-"""Transfers of each kind at a time of one owner's data; the others wait their turn. So an owner that is away, or that
-gives nothing on purpose, holds up its own alone. What is asked of one member at a time, the transport bounds."""
+"""The maximum number of concurrent transfers of each kind per data owner; further ones wait.
+
+An offline or malicious owner therefore delays only its own data. The transport limits the requests per peer.
+"""
 LOOK_S = 1.0
 """How often to check without new blocks, because rights can expire."""
 PAUSE_S = 0.1
 """Pause after a check, so that many quick blocks cause only one: checks delay votes."""
 DISK_PAUSE_S = 5.0
-"""Pause after the disk refused a transfer."""
+"""Pause after a transfer fails with a disk error."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,12 +67,12 @@ class TransferDependencies:
 
 
 class TransferEngine(Capability):
-    """One member's transfers, and its answers to other members."""
+    """Runs one member's transfers, and serves those of other members."""
 
     def __init__(self, parts: TransferDependencies) -> None:
         self._log = parts.log
         self._vault = parts.vault
-        self._arrivals = Downloads(parts.folder, parts.write)
+        self._downloads = Downloads(parts.folder, parts.write)
         copies = Copies(parts.folder, parts.write)
         library = Library(parts.org, parts.vault, copies)
         self._sealing = Sealing(
@@ -103,7 +105,7 @@ class TransferEngine(Capability):
             parts.state,
             parts.clock,
             parts.fetcher,
-            self._arrivals,
+            self._downloads,
             self._keys,
             parts.vault,
             parts.data_private_keys,
@@ -122,17 +124,17 @@ class TransferEngine(Capability):
         self._fetches: dict[Digest, FetchStatus] = {}
         self._copying: set[tuple[str, int]] = set()
         self._getting: dict[tuple[Digest, int], str] = {}
-        """The data sets whose keys are being fetched."""
+        """The datasets whose keys are being fetched."""
         self._block = asyncio.Event()
         self._begun = asyncio.Event()
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
-        """Look again if the block may start or end a transfer."""
+        """Wake the loop if the block may start or end a transfer."""
         if touches(writes, *CONTRACTS_FOLLOWED):
             self._wake()
 
     def served(self) -> Iterable[Served[Any]]:
-        """Data sets, their keys and their copies."""
+        """Requests for datasets, their keys and their copies."""
         return self._server.served()
 
     async def run(self) -> None:
@@ -141,36 +143,36 @@ class TransferEngine(Capability):
         async with asyncio.TaskGroup() as group:
             while True:
                 # Take the event now, to notice a block that comes during the check.
-                coming = self._block
+                next_block = self._block
                 self._begun.clear()
                 await self._sealing.look()
-                await self._look(group)
+                await self._reconcile(group)
                 # A new fetch does not wait for the next block.
-                await _seen(self._begun, PAUSE_S)
-                await _seen(coming)
+                await _wait_for(self._begun, PAUSE_S)
+                await _wait_for(next_block)
 
-    async def begin(self, arrival: Download) -> None:
+    async def begin(self, download: Download) -> None:
         """Start a fetch that is on the ledger. Raises `OSError`, `VaultError`."""
-        for known in self._arrivals.all():
-            if known.stopped and (known.data, known.version) == (arrival.data, arrival.version):
-                await asyncio.to_thread(self._arrivals.forget, known.fetch)
-        await asyncio.to_thread(self._arrivals.keep, arrival)
+        for known in self._downloads.all():
+            if known.stopped and (known.data, known.version) == (download.data, download.version):
+                await asyncio.to_thread(self._downloads.forget, known.fetch)
+        await asyncio.to_thread(self._downloads.keep, download)
         self._begun.set()
         self._wake()
 
     async def arrivals(self) -> list[dict[str, Any]]:
-        """Others' data sets that are being fetched, stopped or complete, as `lepton data fetch --json` prints them."""
-        under_way = [self._shown(arrival) for arrival in self._arrivals.all()]
-        # Read these last: a data set that arrives meanwhile is then in both lists, and never in none.
-        here = await asyncio.to_thread(self._received)
-        come = {found["fetch"] for found in here}
-        return [*(found for found in under_way if found["fetch"] not in come), *here]
+        """The running, stopped and completed downloads, as `lepton data fetch --json` prints them."""
+        under_way = [self._describe(download) for download in self._downloads.all()]
+        # Read these last, so that a download that completes meanwhile appears in both lists rather than in neither.
+        completed = await asyncio.to_thread(self._received)
+        completed_ids = {entry["fetch"] for entry in completed}
+        return [*(entry for entry in under_way if entry["fetch"] not in completed_ids), *completed]
 
     def _received(self) -> list[dict[str, Any]]:
         try:
             versions = self._vault().all_received()
         except VaultError as error:
-            self._log(f"what was received cannot be listed: {error}")
+            self._log(f"cannot list the downloaded datasets: {error}")
             return []
         return [
             {
@@ -191,47 +193,50 @@ class TransferEngine(Capability):
         ]
 
     async def restore(self, name: str, number: int, begun: Callable[[Goal], None]) -> Version:
-        """Restore an own version from copies. `begun` is given its progress. Raises `NoCopy`, `Busy`, `OSError`."""
+        """Restore one of this member's versions from copies. Raises `NoCopy`, `Busy`, `OSError`.
+
+        `begun` is called with the download, for progress reports.
+        """
         return await self._restorer.restore(name, number, begun)
 
     def _wake(self) -> None:
         self._block.set()
         self._block = asyncio.Event()
 
-    async def _look(self, group: asyncio.TaskGroup) -> None:
-        for arrival in self._arrivals.all():
-            under_way = (progress.arrival.data for progress in self._fetches.values())
-            if not arrival.stopped and arrival.fetch not in self._fetches and _has_place(arrival.data, under_way):
-                self._fetches[arrival.fetch] = FetchStatus(arrival)
-                group.create_task(self._fetch(self._fetches[arrival.fetch]))
+    async def _reconcile(self, group: asyncio.TaskGroup) -> None:
+        for download in self._downloads.all():
+            under_way = (progress.download.data for progress in self._fetches.values())
+            if not download.stopped and download.fetch not in self._fetches and _has_slot(download.data, under_way):
+                self._fetches[download.fetch] = FetchStatus(download)
+                group.create_task(self._fetch(self._fetches[download.fetch]))
         for key in await self._keeper.look(self._copying):
-            if key not in self._copying and _has_place(key[0], (data for data, _ in self._copying)):
+            if key not in self._copying and _has_slot(key[0], (data for data, _ in self._copying)):
                 self._copying.add(key)
                 group.create_task(self._copy(*key))
-        for sealed, data in self._keys.lacking():
-            if sealed not in self._getting and _has_place(data, self._getting.values()):
+        for sealed, data in self._keys.missing():
+            if sealed not in self._getting and _has_slot(data, self._getting.values()):
                 self._getting[sealed] = data
                 group.create_task(self._key(*sealed))
 
     async def _fetch(self, progress: FetchStatus) -> None:
-        arrival = progress.arrival
-        what = f"version {arrival.version} of {arrival.data}"
+        download = progress.download
+        name = f"version {download.version} of {download.data}"
         try:
-            why = await self._why_stopped(progress, what)
+            why = await self._why_stopped(progress, name)
             if why is None:
-                self._log(f"{what} is in the vault")
+                self._log(f"downloaded {name} into the vault")
                 return
-            self._log(f"the transfer of {what} is stopped: {why}")
-            with isolated(f"deleting {what}"):
-                await asyncio.to_thread(self._fetcher.discard, arrival, why)
+            self._log(f"stopped downloading {name}: {why}")
+            with isolated(f"deleting {name}"):
+                await asyncio.to_thread(self._fetcher.discard, download, why)
         except OSError as error:
-            self._log(f"the transfer of {what} waits for the disk: {error}")
-            progress.state, progress.doing = "waiting", f"the disk refuses: {error}"
+            self._log(f"retrying the download of {name} after a disk error: {error}")
+            progress.state, progress.doing = "waiting", f"disk error: {error}"
             await asyncio.sleep(DISK_PAUSE_S)
         finally:
-            del self._fetches[arrival.fetch]
+            del self._fetches[download.fetch]
 
-    async def _why_stopped(self, progress: FetchStatus, what: str) -> str | None:
+    async def _why_stopped(self, progress: FetchStatus, name: str) -> str | None:
         """Run a fetch. Returns why it failed, or None if it is complete. Raises `OSError`."""
         try:
             await self._fetcher.run(progress)
@@ -240,15 +245,15 @@ class TransferEngine(Capability):
         except OSError:
             raise
         except Exception as error:
-            return log_failure(f"fetching {what}", error)
+            return log_failure(f"fetching {name}", error)
         return None
 
     async def _key(self, basis: Digest, number: int) -> None:
-        """Fetch a sealed key before the data set is needed."""
+        """Prefetch a sealed key."""
         try:
             await self._keys.get(basis, number)
         except OSError as error:
-            self._log(f"a key that was sealed to this member is not kept yet: {error}")
+            self._log(f"cannot store a dataset key, will retry: {error}")
         except Exception as error:
             log_failure(f"the key of version {number} for grant {basis.hex()}", error)
             self._keys.skip(basis, number)
@@ -265,9 +270,9 @@ class TransferEngine(Capability):
                 change.cancel()
             if work.done():
                 await work
-                self._log(f"a copy of version {number} of {data} is kept here")
+                self._log(f"stored a copy of version {number} of {data}")
         except (CorruptSources, NoCopy, VaultError, OSError) as error:
-            self._log(f"no copy of version {number} of {data} yet: {error}")
+            self._log(f"cannot copy version {number} of {data}, will retry: {error}")
             await asyncio.sleep(DISK_PAUSE_S)
         except Exception as error:
             await self._keeper.decline(data, number, log_failure(f"copying version {number} of {data}", error))
@@ -279,32 +284,32 @@ class TransferEngine(Capability):
             self._copying.discard((data, number))
 
     async def _changed(self) -> None:
-        """Wait for the next block, or a little while."""
-        await _seen(self._block)
+        """Wait for the next block, for at most `LOOK_S`."""
+        await _wait_for(self._block)
 
-    def _shown(self, arrival: Download) -> dict[str, Any]:
-        progress = self._fetches.get(arrival.fetch)
+    def _describe(self, download: Download) -> dict[str, Any]:
+        progress = self._fetches.get(download.fetch)
         goal = None if progress is None else progress.goal
-        state = "stopped" if arrival.stopped else "waiting" if progress is None else progress.state
+        state = "stopped" if download.stopped else "waiting" if progress is None else progress.state
         return {
-            "fetch": arrival.fetch.hex(),
-            "basis": arrival.basis.hex(),
-            "data": arrival.data,
-            "version": arrival.version,
-            "operation": arrival.operation,
+            "fetch": download.fetch.hex(),
+            "basis": download.basis.hex(),
+            "data": download.data,
+            "version": download.version,
+            "operation": download.operation,
             "state": state,
             "doing": "" if progress is None else progress.doing,
-            "why": arrival.stopped,
+            "why": download.stopped,
             **shown_goal(goal),
         }
 
 
-def _has_place(data: str, under_way: Iterable[str]) -> bool:
-    """Whether another transfer of this owner's data may start beside those under way."""
+def _has_slot(data: str, under_way: Iterable[str]) -> bool:
+    """Whether another transfer of this owner's data may start."""
     return sum(data_owner(other) == data_owner(data) for other in under_way) < AT_ONCE_MAX
 
 
-async def _seen(event: asyncio.Event, seconds_max: float = LOOK_S) -> None:
+async def _wait_for(event: asyncio.Event, seconds_max: float = LOOK_S) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds_max):
             await event.wait()

@@ -1,4 +1,4 @@
-"""Confines an unexpected error to the transfer in which it occurred."""
+"""Contains an unexpected error within the transfer in which it occurred."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,7 @@
-"""Fetches a data set from other members into the vault's `received` area.
+"""Downloads a dataset from other members into the vault's `received` area.
 
-After a restart it continues at the missing chunks. If the right to the data ends, or the owner's key is invalid, the
-fetch stops and its files are deleted.
+After a restart, it resumes at the missing chunks. If access ends or the owner's key is invalid, the download stops and
+its files are deleted.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ from node.engine.transfer.failures import isolated
 from node.engine.transfer.keys import Keys, ask_envelope
 from node.engine.transfer.requests import Claim, DigestsRequest, EnvelopeRequest, Fetching
 from node.engine.transfer.sealing import binding_of
-from node.engine.transfer.target import Goal, to_the_end
+from node.engine.transfer.target import Goal, run_to_completion
 from node.ledger.contracts import access, replicas, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.contract import view
@@ -43,29 +43,29 @@ from node.ledger.contracts.sharing import DataSet
 from node.ledger.system import later_ms
 
 CHUNKS_MAX = 1 << 20
-"""Limit for one version: two terabytes."""
+"""The maximum for one version: two terabytes."""
 CHUNK_BYTES_MIN = 256 << 10
-"""All released programs made larger chunks, except the last one and the manifest."""
+"""All releases write larger chunks, except for the last chunk and the manifest."""
 PAUSE_S = 0.5
 """Pause before sources are asked again."""
 
 
 class Stopped(Exception):
-    """The fetch can never succeed; the text says why."""
+    """The download has failed permanently."""
 
 
 @dataclass(slots=True)
 class FetchStatus:
     """The state of one fetch, for the operator."""
 
-    arrival: Download
+    download: Download
     state: str = "waiting"
     doing: str = ""
     goal: Goal | None = None
 
 
 class VersionFetcher:
-    """Fetches for one member."""
+    """Downloads dataset versions for one member."""
 
     def __init__(
         self,
@@ -74,19 +74,19 @@ class VersionFetcher:
         state: StateReader,
         clock: Clock,
         fetcher: Fetcher,
-        arrivals: Downloads,
+        downloads: Downloads,
         keys: Keys,
         vault: Callable[[], Vault],
         data_private_keys: Callable[[], Sequence[bytes]],
         changed: Callable[[], Awaitable[None]],
     ) -> None:
-        """`changed()` returns after the next block, or a little later."""
+        """`changed()` returns after the next block or a short timeout."""
         self._org = org
         self._chain = chain
         self._state = state
         self._clock = clock
         self._fetcher = fetcher
-        self._arrivals = arrivals
+        self._downloads = downloads
         self._keys = keys
         self._vault = vault
         self._data_private_keys = data_private_keys
@@ -102,7 +102,7 @@ class VersionFetcher:
         work = asyncio.ensure_future(self._fetch(progress))
         try:
             while not work.done():
-                if (why := self.why_not(progress.arrival.fetch)) is not None:
+                if (why := self.why_not(progress.download.fetch)) is not None:
                     raise Stopped(why)
                 change = asyncio.ensure_future(self._changed())
                 await asyncio.wait((work, change), return_when=asyncio.FIRST_COMPLETED)
@@ -114,108 +114,111 @@ class VersionFetcher:
             work.cancel()
             await asyncio.gather(work, return_exceptions=True)
 
-    def discard(self, arrival: Download, why: str) -> None:
-        """Delete everything but the reason. Blocking. Raises `OSError`."""
-        self._arrivals.keep(replace(arrival, stopped=why, envelope=b""))
-        # If another version's record is damaged, nobody knows which chunks it needs. `tidy` tries again later.
+    def discard(self, download: Download, why: str) -> None:
+        """Delete a download's data, keeping only the reason why it stopped. Blocking. Raises `OSError`."""
+        self._downloads.keep(replace(download, stopped=why, envelope=b""))
+        # If another version's record is damaged, its chunks cannot be identified. `tidy` retries later.
         with suppress(VersionDamaged):
-            self._vault().delete_received(self._arrivals.digests(arrival.fetch))
-            self._arrivals.forget_digests(arrival.fetch)
-        self._keys.forget(arrival.basis, arrival.version)
+            self._vault().delete_received(self._downloads.digests(download.fetch))
+            self._downloads.forget_digests(download.fetch)
+        self._keys.forget(download.basis, download.version)
 
     def tidy(self) -> None:
         """Finish deletions that were interrupted. Blocking. Raises `OSError`."""
-        for arrival in self._arrivals.all():
-            if arrival.stopped:
-                with isolated(f"deleting version {arrival.version} of {arrival.data}"):
-                    self.discard(arrival, arrival.stopped)
+        for download in self._downloads.all():
+            if download.stopped:
+                with isolated(f"deleting version {download.version} of {download.data}"):
+                    self.discard(download, download.stopped)
 
     async def _fetch(self, progress: FetchStatus) -> None:
-        arrival = progress.arrival
-        registered = sharing.version(view(self._state, sharing.NAME), arrival.data, arrival.version)
+        download = progress.download
+        registered = sharing.version(view(self._state, sharing.NAME), download.data, download.version)
         if registered is None or registered.description is None:
-            raise Stopped(f"the ledger does not describe version {arrival.version} of {arrival.data}: nothing to fetch")
-        content = await self._key(progress)
-        if not 0 < content.chunks <= CHUNKS_MAX:
-            raise Stopped(f"the version has {content.chunks} chunks, {CHUNKS_MAX} at most are fetched")
+            raise Stopped(f"version {download.version} of {download.data} has no description on the ledger")
+        version_key = await self._key(progress)
+        if not 0 < version_key.chunks <= CHUNKS_MAX:
+            raise Stopped(f"the version has {version_key.chunks} chunks; it must have 1 to {CHUNKS_MAX}")
         size = registered.description.plain_bytes
         # The operator agreed to this size. Without a limit, chunks could fill the disk that the ledger needs.
-        if content.chunks > 2 + size // CHUNK_BYTES_MIN:
-            raise Stopped(f"{registered.owner} describes {size} bytes, and sealed the key of {content.chunks} chunks")
-        digests = await asyncio.to_thread(self._arrivals.digests, arrival.fetch)
+        if version_key.chunks > 2 + size // CHUNK_BYTES_MIN:
+            raise Stopped(
+                f"{registered.owner} sent a key for {version_key.chunks} chunks, "
+                f"too many for the registered size in bytes ({size})"
+            )
+        digests = await asyncio.to_thread(self._downloads.digests, download.fetch)
         if not digests:
-            progress.doing = "asking for the list of chunks"
-            digests = await self._digests(arrival, registered, content)
-            await asyncio.to_thread(self._arrivals.keep_digests, arrival.fetch, digests)
+            progress.doing = "requesting the chunk list"
+            digests = await self._digests(download, registered, version_key)
+            await asyncio.to_thread(self._downloads.keep_digests, download.fetch, digests)
         place = ChunkPlace(self._vault().received_place)
-        progress.doing = "looking for what is here"
-        goal = Goal(Fetching(arrival.fetch), digests, place, lambda: self._holders(arrival))
+        progress.doing = "checking for existing chunks"
+        goal = Goal(Fetching(download.fetch), digests, place, lambda: self._holders(download))
         await goal.look()
         progress.state, progress.doing, progress.goal = "fetching", "", goal
         await self._fetcher.fetch(goal.search)
-        progress.doing = "waiting for the disk"
-        # Do not interrupt this: a record would stay without its chunks. A revocation is handled afterwards.
-        await to_the_end(self._keep, arrival, registered, content, digests, place)
+        progress.doing = "writing to disk"
+        # Uninterruptible, or a record could outlive its chunks. A revocation is handled afterwards.
+        await run_to_completion(self._keep, download, registered, version_key, digests, place)
 
-    def _holders(self, arrival: Download) -> list[OrgId]:
-        return holders(self._state, arrival.data, arrival.version)
+    def _holders(self, download: Download) -> list[OrgId]:
+        return holders(self._state, download.data, download.version)
 
     async def _key(self, progress: FetchStatus) -> VersionKey:
         """The encryption key, from the envelope whose digest is on the ledger."""
         while True:
-            arrival = progress.arrival
-            found = access.basis(self._state, arrival.basis)
-            assert found is not None, "a fetch stands on a basis"
-            sealed = store.sealed(view(self._state, access.NAME), arrival.basis, arrival.version)
-            owner = data_owner(arrival.data)
-            assert owner is not None, "the ledger knows no other names"
+            download = progress.download
+            basis = access.basis(self._state, download.basis)
+            assert basis is not None, "every fetch has a basis"
+            sealed = store.sealed(view(self._state, access.NAME), download.basis, download.version)
+            owner = data_owner(download.data)
+            assert owner is not None, "dataset names on the ledger have an owner"
             if sealed is None:
                 progress.doing = f"waiting for {owner} to seal the key"
                 await self._changed()
                 continue
-            kept = await asyncio.to_thread(self._keys.kept, arrival.basis, arrival.version, sealed.envelope)
-            raw = arrival.envelope or kept or await self._envelope(progress, owner, sealed.envelope)
+            kept = await asyncio.to_thread(self._keys.kept, download.basis, download.version, sealed.envelope)
+            raw = download.envelope or kept or await self._envelope(progress, owner, sealed.envelope)
             if raw is None:
                 await asyncio.sleep(PAUSE_S)
                 continue
             try:
                 envelope = read_envelope(raw)
                 if envelope_digest(envelope) != sealed.envelope:
-                    progress.arrival = replace(arrival, envelope=b"")
+                    progress.download = replace(download, envelope=b"")
                     await asyncio.sleep(PAUSE_S)
                     continue
-                wanted = binding_of(self._chain, found, arrival.version)
-                content = open_version_key(self._data_private_keys(), envelope, wanted)
+                binding = binding_of(self._chain, basis, download.version)
+                version_key = open_version_key(self._data_private_keys(), envelope, binding)
             except EnvelopeRefused as error:
-                raise Stopped(f"{owner} sealed a key that cannot be used: {error}") from error
-            if not arrival.envelope:
-                progress.arrival = replace(arrival, envelope=raw)
-                await asyncio.to_thread(self._arrivals.keep, progress.arrival)
-            return content
+                raise Stopped(f"{owner} sent an invalid key: {error}") from error
+            if not download.envelope:
+                progress.download = replace(download, envelope=raw)
+                await asyncio.to_thread(self._downloads.keep, progress.download)
+            return version_key
 
     async def _envelope(self, progress: FetchStatus, owner: OrgId, wanted: Digest) -> bytes | None:
-        progress.doing = f"asking {owner} for the key"
-        return await ask_envelope(self._fetcher, owner, EnvelopeRequest(progress.arrival.fetch), wanted)
+        progress.doing = f"requesting the key from {owner}"
+        return await ask_envelope(self._fetcher, owner, EnvelopeRequest(progress.download.fetch), wanted)
 
-    async def _digests(self, arrival: Download, registered: DataSet, content: VersionKey) -> tuple[Digest, ...]:
+    async def _digests(self, download: Download, registered: DataSet, version_key: VersionKey) -> tuple[Digest, ...]:
         """The digests of the chunks, checked against the ledger."""
-        if content.digests:
-            if chunks_root(list(content.digests)) != registered.commitment:
-                raise Stopped(f"{registered.owner} sealed a list of chunks that its fingerprint on the ledger denies")
-            return content.digests
+        if version_key.digests:
+            if chunks_root(list(version_key.digests)) != registered.commitment:
+                raise Stopped(f"{registered.owner} sent a chunk list that does not match the ledger's fingerprint")
+            return version_key.digests
         return await ask_digests(
             self._fetcher,
-            lambda: self._holders(arrival),
-            Fetching(arrival.fetch),
+            lambda: self._holders(download),
+            Fetching(download.fetch),
             registered.commitment,
-            content.chunks,
+            version_key.chunks,
         )
 
     def _keep(
         self,
-        arrival: Download,
+        download: Download,
         registered: DataSet,
-        content: VersionKey,
+        version_key: VersionKey,
         digests: tuple[Digest, ...],
         place: ChunkPlace,
     ) -> None:
@@ -224,9 +227,9 @@ class VersionFetcher:
         assert described is not None, "it was there when the fetch began"
         version = Version(
             owner=registered.owner,
-            name=arrival.data.partition("/")[2],
-            number=arrival.version,
-            id=content.id,
+            name=download.data.partition("/")[2],
+            number=download.version,
+            id=version_key.id,
             kind=described.kind,
             label=described.label,
             purpose=described.purpose,
@@ -235,36 +238,36 @@ class VersionFetcher:
             sealed_bytes=place.size(digests),
             root=registered.commitment,
             digests=digests,
-            sealed_key=vault.sealed_to_self(content.key, arrival.data, content.id),
+            sealed_key=vault.sealed_to_self(version_key.key, download.data, version_key.id),
             place=place.url,
             fingerprint=b"",
             added_ms=self._clock.now().wall_ms,
-            transaction=arrival.fetch,
-            received=Received(arrival.fetch, arrival.basis, arrival.operation),
+            transaction=download.fetch,
+            received=Received(download.fetch, download.basis, download.operation),
         )
         vault.received(registered.owner).keep(version)
-        self._arrivals.forget(arrival.fetch)
+        self._downloads.forget(download.fetch)
 
 
 def holders(state: StateReader, data: str, number: int) -> list[OrgId]:
     """The owner and the members with a complete copy, as listed on the ledger."""
     owner = data_owner(data)
-    assert owner is not None, "the ledger knows no other names"
-    found = replicas.copies(view(state, replicas.NAME), data, number)
-    return [owner, *(holder for holder, copy in found if copy.held_ms is not None)]
+    assert owner is not None, "dataset names on the ledger have an owner"
+    copies = replicas.copies(view(state, replicas.NAME), data, number)
+    return [owner, *(holder for holder, copy in copies if copy.held_ms is not None)]
 
 
 async def ask_digests(
-    fetcher: Fetcher, asked: Callable[[], Sequence[OrgId]], claim: Claim, root: Digest, count: int
+    fetcher: Fetcher, sources: Callable[[], Sequence[OrgId]], claim: Claim, root: Digest, count: int
 ) -> tuple[Digest, ...]:
     """The digests of all chunks, from the first source whose answer matches the root."""
     while True:
-        async with aclosing(fetcher.answers(asked(), DigestsRequest(claim), 32 * count)) as answers:
+        async with aclosing(fetcher.answers(sources(), DigestsRequest(claim), 32 * count)) as answers:
             async for source, answer in answers:
                 if len(answer) != 32 * count:
                     continue
                 digests = split_digests(answer)
                 if await asyncio.to_thread(chunks_root, list(digests)) == root:
                     return digests
-                fetcher.blame(source, "a list of chunks that the fingerprint on the ledger denies")
+                fetcher.blame(source, "a chunk list that does not match the ledger's fingerprint")
         await asyncio.sleep(PAUSE_S)

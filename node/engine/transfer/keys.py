@@ -1,7 +1,7 @@
-"""Fetches the encryption keys of data sets that others sealed to this member, as soon as they are on the ledger.
+"""Prefetches the dataset keys that other members have sealed to this one, as soon as they are on the ledger.
 
-A later fetch then works without the owner, if others keep copies. The keys stay sealed to this member's data key on
-disk.
+A later download then works without the owner, provided that other members store copies. On disk, the keys stay sealed
+to this member's data key.
 """
 
 import asyncio
@@ -20,11 +20,11 @@ from node.ledger.contracts.contract import view
 from node.ledger.system import later_ms
 
 RETRY_MS = 10_000
-"""An owner that did not give a key is asked again after this."""
+"""The delay before retrying an owner that did not deliver a key."""
 
 
 class Keys:
-    """What was sealed to one member."""
+    """The keys sealed to one member."""
 
     def __init__(self, org: OrgId, state: StateReader, clock: Clock, fetcher: Fetcher, envelopes: Envelopes) -> None:
         self._org = org
@@ -33,29 +33,29 @@ class Keys:
         self._fetcher = fetcher
         self._envelopes = envelopes
         self._here: set[tuple[Digest, int]] = set()
-        """Of those that the ledger names; bounded by them, as the next."""
+        """The keys that need no further request. Like `_tried`, it is bounded by the keys listed on the ledger."""
         self._tried: dict[tuple[Digest, int], int] = {}
 
-    def lacking(self) -> list[tuple[tuple[Digest, int], str]]:
-        """Bases with versions whose keys are to be got now, and the data set of each."""
+    def missing(self) -> list[tuple[tuple[Digest, int], str]]:
+        """The (basis, version) pairs whose keys should be fetched now, each with its dataset."""
         now_ms = self._clock.now().mono_ms
         self._tried = {key: until for key, until in self._tried.items() if until > now_ms}
-        named = list(store.unfetched(view(self._state, access.NAME), self._org))
-        self._here.intersection_update(named)
-        lacking = [key for key in named if key not in self._here and key not in self._tried]
-        bases = [access.basis(self._state, basis_id) for basis_id, _ in lacking]
-        return [(key, found.data) for key, found in zip(lacking, bases, strict=True) if found is not None]
+        listed = list(store.unfetched(view(self._state, access.NAME), self._org))
+        self._here.intersection_update(listed)
+        missing = [key for key in listed if key not in self._here and key not in self._tried]
+        bases = [access.basis(self._state, basis_id) for basis_id, _ in missing]
+        return [(key, basis.data) for key, basis in zip(missing, bases, strict=True) if basis is not None]
 
     async def get(self, basis_id: Digest, number: int) -> None:
-        """Get one from its owner, where that gives it now. Raises `OSError`."""
+        """Try once to fetch a key from its owner. Raises `OSError`."""
         self._tried[basis_id, number] = self._clock.now().mono_ms + RETRY_MS
         sealed = store.sealed(view(self._state, access.NAME), basis_id, number)
-        found = access.basis(self._state, basis_id)
-        if sealed is None or found is None or not self._may_have(found, number):
+        basis = access.basis(self._state, basis_id)
+        if sealed is None or basis is None or not self._may_have(basis, number):
             return
         if await asyncio.to_thread(self.kept, basis_id, number, sealed.envelope) is None:
             raw = await ask_envelope(
-                self._fetcher, access.owner_of(found), KeyRequest(basis_id, number), sealed.envelope
+                self._fetcher, access.owner_of(basis), KeyRequest(basis_id, number), sealed.envelope
             )
             if raw is None:
                 return
@@ -63,30 +63,30 @@ class Keys:
         self._here.add((basis_id, number))
 
     def skip(self, basis_id: Digest, number: int) -> None:
-        """Stop getting this key in advance; a fetch still asks for it."""
+        """Stop prefetching this key. A download still requests it."""
         self._here.add((basis_id, number))
 
     def kept(self, basis_id: Digest, number: int, envelope: Digest) -> bytes | None:
-        """The envelope of this digest, if it is here. Blocking. Raises `OSError`."""
+        """The stored envelope with this digest, or None. Blocking. Raises `OSError`."""
         raw = self._envelopes.get(basis_id, number)
         return raw if raw is not None and is_envelope(raw, envelope) else None
 
     def forget(self, basis_id: Digest, number: int) -> None:
-        """It is not needed any more. Blocking. Raises `OSError`."""
+        """Delete a stored envelope. Blocking. Raises `OSError`."""
         self._envelopes.forget(basis_id, number)
 
-    def _may_have(self, found: access.Basis, number: int) -> bool:
-        """Whether the owner would give it: a basis stands, and who may have the chunks gets the key when it fetches."""
+    def _may_have(self, basis: access.Basis, number: int) -> bool:
+        """Whether the owner would serve the key now. A holder of the chunks gets it only with a fetch on the ledger."""
         time_ms = later_ms(self._state, self._clock.now().wall_ms)
-        if access.refusal_of_release(self._state, found, time_ms=time_ms) is not None:
+        if access.refusal_of_release(self._state, basis, time_ms=time_ms) is not None:
             return False
-        return not replicas.may_have_chunks(self._state, found.data, number, self._org)
+        return not replicas.may_have_chunks(self._state, basis.data, number, self._org)
 
 
 async def ask_envelope(
     fetcher: Fetcher, owner: OrgId, request: EnvelopeRequest | KeyRequest, wanted: Digest
 ) -> bytes | None:
-    """The envelope of this digest, if its owner gives it now. A relay may send false data."""
+    """Fetch the envelope with this digest from its owner, or return None. Relayed responses may be corrupt."""
     async with aclosing(fetcher.answers([owner], request, ENVELOPE_BYTES_MAX)) as answers:
         async for _, answer in answers:
             if is_envelope(answer, wanted):

@@ -1,6 +1,6 @@
-"""Finds the data sets that this member can serve: its own, by their digest on the ledger, and copies kept for others.
+"""Finds the datasets that this member can serve: its own, by their fingerprint, and copies stored for others.
 
-All methods block, so call them on worker threads. The last few data sets stay open.
+All methods block, so call them on worker threads. Recently opened versions are cached.
 """
 
 from collections import OrderedDict
@@ -24,10 +24,10 @@ class StoredVersion:
 
 
 class Library:
-    """What one member has."""
+    """The versions stored at one member."""
 
     def __init__(self, org: OrgId, vault: Callable[[], Vault], copies: Copies) -> None:
-        """`vault()` is the member's, with the data keys of now."""
+        """`vault()` returns the member's vault with its current data keys."""
         self._org = org
         self._vault = vault
         self._copies = copies
@@ -35,29 +35,29 @@ class Library:
         self._lock = Lock()
 
     def kept(self, data: str, registered: DataSet) -> StoredVersion | None:
-        """The chunks of a version, where this member has it. Raises `OSError`."""
-        at = (data, registered.number)
+        """The chunks of a version, or None if this member doesn't have it. Raises `OSError`."""
+        key = (data, registered.number)
         with self._lock:
-            known = self._open.get(at)
-        if known is not None:
-            return known
-        found = self._find(data, registered)
-        if found is not None:
+            cached = self._open.get(key)
+        if cached is not None:
+            return cached
+        stored = self._find(data, registered)
+        if stored is not None:
             with self._lock:
-                self._open[at] = found
+                self._open[key] = stored
                 while len(self._open) > OPEN_MAX:
                     self._open.popitem(last=False)
-        return found
+        return stored
 
     def forget(self, data: str, number: int) -> None:
-        """It is not kept any more."""
+        """Evict a version from the cache."""
         with self._lock:
             self._open.pop((data, number), None)
 
     def own(self, data: str, registered: DataSet) -> Version | None:
-        """The vault's record of an own version, found by its fingerprint. Raises `OSError`.
+        """The vault's record of one of this member's versions, found by its fingerprint. Raises `OSError`.
 
-        The numbers may differ: an adding that never reached the ledger has taken one of the vault's all the same.
+        The version numbers may differ: an import that never reached the ledger still uses up a number in the vault.
         """
         return self._vault().records.find(data.partition("/")[2], registered.commitment)
 

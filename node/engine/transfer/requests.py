@@ -1,20 +1,21 @@
-"""What members ask each other for to pass on data sets. `serving` has the rules."""
+"""Requests for dataset transfers. `serving` has the access rules."""
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from node.base.types import Digest
 
 
 @dataclass(frozen=True, slots=True)
 class Fetching:
-    """The asker fetches on this transaction of the contract `access`."""
+    """A claim based on a `fetch` transaction of the `access` contract."""
 
     fetch: Digest
 
 
 @dataclass(frozen=True, slots=True)
 class Keeping:
-    """The asker keeps a copy for the owner, or is the owner and gets its own back."""
+    """A claim to store a copy for the owner, or to be the owner restoring its data."""
 
     data: str
     """`owner/name`."""
@@ -26,38 +27,43 @@ Claim = Fetching | Keeping
 
 @dataclass(frozen=True, slots=True)
 class EnvelopeRequest:
-    """The version's key, sealed to the asker: an `Envelope`."""
+    """Requests the version's key, sealed to the requester. The response is an `Envelope`."""
 
+    TAG: ClassVar[str] = "EnvelopeRequest"
     fetch: Digest
 
 
 @dataclass(frozen=True, slots=True)
 class KeyRequest:
-    """The version's key, sealed to the asker, before a fetch: the owner may be away then. An `Envelope`."""
+    """Requests the `Envelope` before a fetch, because the owner may be offline later."""
 
+    TAG: ClassVar[str] = "KeyRequest"
     basis: Digest
     version: int
 
 
 @dataclass(frozen=True, slots=True)
 class RecordRequest:
-    """The owner's record of a version, sealed to the owner."""
+    """Requests the owner's record of a version, sealed to the owner."""
 
+    TAG: ClassVar[str] = "RecordRequest"
     data: str
     version: int
 
 
 @dataclass(frozen=True, slots=True)
 class DigestsRequest:
-    """The digests of all chunks."""
+    """Requests the digests of all chunks."""
 
+    TAG: ClassVar[str] = "DigestsRequest"
     claim: Claim
 
 
 @dataclass(frozen=True, slots=True)
 class ChunksRequest:
-    """The sealed chunks [start, stop)."""
+    """Requests the encrypted chunks [start, stop)."""
 
+    TAG: ClassVar[str] = "ChunksRequest"
     claim: Claim
     start: int
     stop: int

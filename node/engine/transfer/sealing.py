@@ -1,7 +1,7 @@
-"""The owner's daemon seals version keys to whom the ledger lets have them. Nobody waits for a person here.
+"""Seals version keys to the recipients that the ledger authorizes, without involving the operator.
 
-Level-triggered: what is due stands on the ledger, so a daemon that was away does it when it is back. The envelope is on
-disk before its digest is on the ledger; one that is lost is sealed anew.
+Sealing is level-triggered: the pending keys are on the ledger, so a daemon catches up after downtime. An envelope is
+written to disk before its digest is submitted, and a lost one is sealed again.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.system import head
 
 AT_ONCE_MAX = 64
-"""Keys to seal after one block; the others follow after the next."""
+"""The maximum number of keys to seal per block."""
 
 DataKeyOf = Callable[[OrgId], PublicKey | None]
 Submit = Callable[[str, str, bytes], Awaitable[object]]
@@ -64,16 +64,16 @@ class Sealing:
         self._data_key_of = data_key_of
         self._submit = submit
         self._log = log
-        self._told: dict[tuple[Digest, int], int] = {}
+        self._pending_until: dict[tuple[Digest, int], int] = {}
 
     async def look(self) -> None:
         """Seal the keys that the ledger asks for. Raises `OSError`."""
         now_ms = self._clock.now().mono_ms
-        self._told = {key: until for key, until in self._told.items() if until > now_ms}
-        due = [key for key in store.due(view(self._state, access.NAME), self._org) if key not in self._told]
+        self._pending_until = {key: until for key, until in self._pending_until.items() if until > now_ms}
+        due = [key for key in store.due(view(self._state, access.NAME), self._org) if key not in self._pending_until]
         for basis_id, number in due[:AT_ONCE_MAX]:
             # Wait until the transaction has expired: after that, it can no longer be included.
-            self._told[basis_id, number] = now_ms + VALID_MS
+            self._pending_until[basis_id, number] = now_ms + VALID_MS
             with isolated(f"the key of version {number} for grant {basis_id.hex()}"):
                 await self._seal(basis_id, number)
 
@@ -85,36 +85,36 @@ class Sealing:
         raw = await asyncio.to_thread(self._envelopes.get, basis_id, number)
         if raw is not None and is_envelope(raw, sealed.envelope):
             return raw
-        if (basis_id, number) not in self._told:
-            self._told[basis_id, number] = self._clock.now().mono_ms + VALID_MS
+        if (basis_id, number) not in self._pending_until:
+            self._pending_until[basis_id, number] = self._clock.now().mono_ms + VALID_MS
             await self._seal(basis_id, number)
         return None
 
     async def _seal(self, basis_id: Digest, number: int) -> None:
         time_ms = head(self._state).time_ms
-        found = access.basis(self._state, basis_id)
-        if found is None or access.refusal_of_release(self._state, found, time_ms=time_ms) is not None:
+        basis = access.basis(self._state, basis_id)
+        if basis is None or access.refusal_of_release(self._state, basis, time_ms=time_ms) is not None:
             return
-        key = self._data_key_of(found.recipient)
-        registered = sharing.version(view(self._state, sharing.NAME), found.data, number)
+        key = self._data_key_of(basis.recipient)
+        registered = sharing.version(view(self._state, sharing.NAME), basis.data, number)
         if key is None or registered is None:
             return
-        version = await asyncio.to_thread(self._library.own, found.data, registered)
+        version = await asyncio.to_thread(self._library.own, basis.data, registered)
         if version is None:
-            self._log(f"version {number} of {found.data} is not in the vault, so {found.recipient} cannot have its key")
+            self._log(f"version {number} of {basis.data} is not in the vault, so {basis.recipient} cannot have its key")
             return
         try:
-            envelope = await asyncio.to_thread(self._make, key, found, number, version)
+            envelope = await asyncio.to_thread(self._make_envelope, key, basis, number, version)
             await self._submit(access.NAME, "seal", encode(Seal(basis_id, number, envelope_digest(envelope))))
         except (SealError, VaultError) as error:
-            self._log(f"the key of version {number} of {found.data} is not sealed to {found.recipient}: {error}")
+            self._log(f"cannot seal the key of version {number} of {basis.data} to {basis.recipient}: {error}")
 
-    def _make(self, key: PublicKey, found: Basis, number: int, version: Version) -> Envelope:
+    def _make_envelope(self, key: PublicKey, basis: Basis, number: int, version: Version) -> Envelope:
         digests = version.digests if len(version.digests) <= DIGESTS_MAX else ()
         content = VersionKey(self._vault().key_of(version), version.id, version.kind, len(version.digests), digests)
-        binding = binding_of(self._chain, found, number)
+        binding = binding_of(self._chain, basis, number)
         envelope = seal_version_key(key, content, binding)
-        self._envelopes.keep(found.id, number, encode(envelope))
+        self._envelopes.keep(basis.id, number, encode(envelope))
         return envelope
 
 
@@ -126,6 +126,6 @@ def is_envelope(raw: bytes, digest: Digest) -> bool:
         return False
 
 
-def binding_of(chain: Digest, found: Basis, number: int) -> Binding:
-    """What an envelope for this recipient is bound to."""
-    return Binding(chain, found.agreement, found.data, number, found.id, found.recipient)
+def binding_of(chain: Digest, basis: Basis, number: int) -> Binding:
+    """The context that an envelope for this recipient is bound to."""
+    return Binding(chain, basis.agreement, basis.data, number, basis.id, basis.recipient)

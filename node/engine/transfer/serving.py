@@ -1,7 +1,7 @@
-"""Which members get data sets, keys and copies from this one, by the ledger.
+"""Serves datasets, keys and copies to the members that the ledger authorizes.
 
-The rule holds for every chunk, so that a revocation or expiry ends an answer at once, also at members that keep copies.
-Everything is encrypted: members that keep data learn only its size.
+Access is checked for every chunk, so a revocation or expiry ends a response immediately, also at members that store
+copies. All data is encrypted: those members learn only its size.
 """
 
 import asyncio
@@ -35,12 +35,12 @@ from node.ledger.contracts.sharing import DataSet
 from node.ledger.system import head, later_ms, parameters
 
 RECORDS_MAX = 16
-"""Limit of this member's sealed records in memory."""
+"""The maximum number of cached sealed records."""
 OWN_RECORD_LABEL = b"lepton/record of a copy\x00"
 
 
 class Server:
-    """Answers requests of other members."""
+    """Serves other members' transfer requests."""
 
     def __init__(
         self,
@@ -53,7 +53,7 @@ class Server:
         data_key_of: DataKeyOf,
         is_behind: Callable[[], bool],
     ) -> None:
-        """`is_behind()` tells whether this member's chain is known to be behind."""
+        """`is_behind()` returns whether this member's chain is known to be behind."""
         self._org = org
         self._state = state
         self._clock = clock
@@ -66,20 +66,22 @@ class Server:
         """This member's records, sealed."""
 
     def served(self) -> Iterable[Served[Any]]:
-        """What peers may ask for."""
+        """The request types that this member serves."""
         return (
-            Served(EnvelopeRequest, lambda asker, asked: self._why_not(asker, Fetching(asked.fetch)), self._envelope),
+            Served(
+                EnvelopeRequest, lambda asker, request: self._why_not(asker, Fetching(request.fetch)), self._envelope
+            ),
             Served(KeyRequest, self._why_no_key, self._key),
             Served(
                 RecordRequest,
-                lambda asker, asked: self._why_not(asker, Keeping(asked.data, asked.version)),
+                lambda asker, request: self._why_not(asker, Keeping(request.data, request.version)),
                 self._record,
             ),
-            Served(DigestsRequest, lambda asker, asked: self._why_not(asker, asked.claim), self._digests),
-            Served(ChunksRequest, lambda asker, asked: self._why_not(asker, asked.claim), self._chunks),
+            Served(DigestsRequest, lambda asker, request: self._why_not(asker, request.claim), self._digests),
+            Served(ChunksRequest, lambda asker, request: self._why_not(asker, request.claim), self._chunks),
         )
 
-    # The rules
+    # Access checks
 
     def _why_not(self, asker: OrgId, claim: Claim) -> str | None:
         """Why the ledger does not allow the asker to have this version now."""
@@ -87,41 +89,42 @@ class Server:
             return why
         match claim:
             case Fetching(fetch):
-                found = store.fetch(view(self._state, access.NAME), fetch)
+                fetched = store.fetch(view(self._state, access.NAME), fetch)
                 why = access.why_not_served(self._state, fetch, asker, time_ms=self._time_ms())
-                if why is not None or found is None:
+                if why is not None or fetched is None:
                     return why or "there is no such fetch"
-                owner = data_owner(found.data)
+                owner = data_owner(fetched.data)
                 if owner is None or not self._is_member(owner):
                     # The owner can no longer revoke anything, so its data is not served.
-                    return f"{owner}, whose data it is, is no member of this network now"
+                    return f"the data's owner {owner} is no longer a member of this network"
                 return None
             case Keeping(data, version):
                 return replicas.why_not_copied(self._state, data, version, asker)
             case _:
                 assert_never(claim)
 
-    def _why_no_key(self, asker: OrgId, asked: KeyRequest) -> str | None:
+    def _why_no_key(self, asker: OrgId, request: KeyRequest) -> str | None:
         if (why := self._why_no_member(asker)) is not None:
             return why
-        found = access.basis(self._state, asked.basis)
-        if found is None or found.recipient != asker or data_owner(found.data) != self._org:
-            return f"{self._org} has sealed nothing to {asker} on such a basis"
-        if (refusal := access.refusal_of_release(self._state, found, time_ms=self._time_ms())) is not None:
+        basis = access.basis(self._state, request.basis)
+        if basis is None or basis.recipient != asker or data_owner(basis.data) != self._org:
+            return f"{self._org} has sealed no key to {asker} under this grant"
+        if (refusal := access.refusal_of_release(self._state, basis, time_ms=self._time_ms())) is not None:
             return refusal.reason
-        if replicas.may_have_chunks(self._state, found.data, asked.version, asker):
+        if replicas.may_have_chunks(self._state, basis.data, request.version, asker):
             # With the key it would have the data without a fetch on the ledger.
-            return "who keeps a copy, or did, gets the key when it fetches, not before"
+            return "a member that stores or has stored a copy gets the key only when it fetches the data"
         return None
 
     def _why_no_member(self, asker: OrgId) -> str | None:
-        """No link lets another one in, but a relay may ask for it: its grants stand until somebody revokes them.
+        """Refuse non-members, and everyone while this member is catching up after downtime.
 
-        Of who was removed or revoked while this member was away, its ledger does not know before it has caught up.
+        A removed member cannot connect, but it could ask through a relay, and its grants remain until they are revoked.
+        Until this member has caught up, it doesn't know about removals and revocations that it missed.
         """
         if self._is_behind() and self._was_away():
-            return "this member was away and does not know yet what was revoked meanwhile: ask again"
-        return None if self._is_member(asker) else f"{asker} is no member of this network"
+            return "this member was offline and has not caught up with revocations yet: try again later"
+        return None if self._is_member(asker) else f"{asker} is not a member of this network"
 
     def _was_away(self) -> bool:
         """Whether the last block is so old that a healthy network must have made newer ones."""
@@ -134,17 +137,17 @@ class Server:
     def _time_ms(self) -> int:
         return later_ms(self._state, self._clock.now().wall_ms)
 
-    # The answers
+    # Responses
 
-    async def _envelope(self, asker: OrgId, asked: EnvelopeRequest) -> Chunks:
-        found = store.fetch(view(self._state, access.NAME), asked.fetch)
-        assert found is not None, "what is allowed is on the ledger"
-        if data_owner(found.data) != self._org:
-            raise BulkRefused(f"only {data_owner(found.data)} has the envelope")
-        yield await self._sealed(found.basis, found.version)
+    async def _envelope(self, asker: OrgId, request: EnvelopeRequest) -> Chunks:
+        fetched = store.fetch(view(self._state, access.NAME), request.fetch)
+        assert fetched is not None, "the access check found the fetch"
+        if data_owner(fetched.data) != self._org:
+            raise BulkRefused(f"only {data_owner(fetched.data)} has the envelope")
+        yield await self._sealed(fetched.basis, fetched.version)
 
-    async def _key(self, asker: OrgId, asked: KeyRequest) -> Chunks:
-        yield await self._sealed(asked.basis, asked.version)
+    async def _key(self, asker: OrgId, request: KeyRequest) -> Chunks:
+        yield await self._sealed(request.basis, request.version)
 
     async def _sealed(self, basis: Digest, version: int) -> bytes:
         envelope = await self._sealing.envelope(basis, version)
@@ -152,41 +155,43 @@ class Server:
             raise BulkRefused("the key is not sealed yet")
         return envelope
 
-    async def _record(self, asker: OrgId, asked: RecordRequest) -> Chunks:
-        if data_owner(asked.data) != self._org:
-            copy = await asyncio.to_thread(self._copies.get, asked.data, asked.version)
+    async def _record(self, asker: OrgId, request: RecordRequest) -> Chunks:
+        if data_owner(request.data) != self._org:
+            copy = await asyncio.to_thread(self._copies.get, request.data, request.version)
             if copy is None:
                 raise BulkRefused("this member has no such copy")
             yield copy.record
             return
-        version = await asyncio.to_thread(self._library.own, asked.data, self._registered(asked.data, asked.version))
+        version = await asyncio.to_thread(
+            self._library.own, request.data, self._registered(request.data, request.version)
+        )
         key = self._data_key_of(self._org)
         if version is None or key is None:
             raise BulkRefused("this version is not in the vault of its owner")
-        yield await self._sealed_record(key, to_bytes(version), record_info(asked.data, asked.version))
+        yield await self._sealed_record(key, to_bytes(version), record_info(request.data, request.version))
 
     async def _sealed_record(self, key: PublicKey, record: bytes, info: bytes) -> bytes:
         """Seal each record once and keep the bytes: a receiver compares the answers of several relays."""
-        at = (key, record, info)
-        if at not in self._records:
+        cache_key = (key, record, info)
+        if cache_key not in self._records:
             sealed = await asyncio.to_thread(seal, key, record, info)
-            self._records.setdefault(at, sealed)
-        found = self._records[at]
+            self._records.setdefault(cache_key, sealed)
+        cached = self._records[cache_key]
         while len(self._records) > RECORDS_MAX:
             del self._records[next(iter(self._records))]
-        return found
+        return cached
 
-    async def _digests(self, asker: OrgId, asked: DigestsRequest) -> Chunks:
-        kept = await self._kept(asked.claim)
+    async def _digests(self, asker: OrgId, request: DigestsRequest) -> Chunks:
+        kept = await self._kept(request.claim)
         yield b"".join(kept.digests)
 
-    async def _chunks(self, asker: OrgId, asked: ChunksRequest) -> Chunks:
-        kept = await self._kept(asked.claim)
-        if not 0 <= asked.start < asked.stop <= min(len(kept.digests), asked.start + RUN_CHUNKS_MAX):
+    async def _chunks(self, asker: OrgId, request: ChunksRequest) -> Chunks:
+        kept = await self._kept(request.claim)
+        if not 0 <= request.start < request.stop <= min(len(kept.digests), request.start + RUN_CHUNKS_MAX):
             raise BulkRefused(
-                f"the version has {len(kept.digests)} chunks, of which {RUN_CHUNKS_MAX} at most are given at a time"
+                f"the version has {len(kept.digests)} chunks; request at most {RUN_CHUNKS_MAX} of them at a time"
             )
-        for index in range(asked.start, asked.stop):
+        for index in range(request.start, request.stop):
             try:
                 yield await asyncio.to_thread(kept.place.get, kept.digests[index], sealed_bytes_max(index))
             except FileNotFoundError:
@@ -200,20 +205,20 @@ class Server:
         return kept
 
     def _wanted(self, claim: Claim) -> tuple[str, int]:
-        """The data set and version."""
+        """The dataset and version that a claim refers to."""
         if isinstance(claim, Keeping):
             return claim.data, claim.version
-        found = store.fetch(view(self._state, access.NAME), claim.fetch)
-        assert found is not None, "what is allowed is on the ledger"
-        return found.data, found.version
+        fetched = store.fetch(view(self._state, access.NAME), claim.fetch)
+        assert fetched is not None, "the access check found the fetch"
+        return fetched.data, fetched.version
 
     def _registered(self, data: str, number: int) -> DataSet:
-        found = sharing.version(view(self._state, sharing.NAME), data, number)
-        if found is None:
+        registered = sharing.version(view(self._state, sharing.NAME), data, number)
+        if registered is None:
             raise BulkRefused(f"the ledger has no version {number} of {data}")
-        return found
+        return registered
 
 
 def record_info(data: str, version: int) -> bytes:
-    """What the owner's record of a copy is sealed for."""
+    """The encryption context of the owner's record of a copy."""
     return OWN_RECORD_LABEL + encode(Keeping(data, version))

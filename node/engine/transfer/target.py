@@ -1,4 +1,4 @@
-"""A version of a data set that is fetched chunk by chunk into a place on disk."""
+"""The target of a download: a dataset version that is stored on disk chunk by chunk."""
 
 import asyncio
 import weakref
@@ -17,61 +17,58 @@ T = TypeVar("T")
 
 
 class Goal:
-    """Implements `Piece`. The chunks come from several members at once."""
+    """A `Piece` whose chunks can come from several members at once."""
 
     def __init__(
         self, claim: Claim, digests: Sequence[Digest], place: ChunkPlace, holders: Callable[[], Sequence[OrgId]]
     ) -> None:
-        """`holders` are the members that have it, as listed on the ledger, the owner first."""
+        """`holders` returns the members that have the version according to the ledger, the owner first."""
         self.digests = digests
         self.missing: Sequence[int] = ()
-        """See `Piece`."""
         # A weak reference, because a cycle would keep the digests until a full garbage collection.
         self.search = Search(weakref.proxy(self), holders)
         self._claim = claim
         self._place = place
-        self._came: set[int] = set()
-        self._begun: list[bytes] = []
-        """Of the first chunk, which may be long."""
+        self._received: set[int] = set()
+        self._manifest_parts: list[bytes] = []
+        """The messages received so far of the first chunk, the manifest, which may span several."""
 
     @property
     def done(self) -> int:
         """The number of stored chunks."""
-        return len(self.digests) - len(self.missing) + len(self._came)
+        return len(self.digests) - len(self.missing) + len(self._received)
 
     async def look(self) -> int:
-        """Find the chunks that are not in the place yet, and return their number. Raises `OSError`."""
+        """Find the chunks that are not stored yet, and return their number. Raises `OSError`."""
         self.missing = await asyncio.to_thread(self._place.missing, self.digests, sealed_bytes_max(0))
         return len(self.missing)
 
     def request(self, start: int, stop: int) -> ChunksRequest:
-        """See `Piece`."""
         if start == 0:
-            self._begun.clear()
+            self._manifest_parts.clear()
         return ChunksRequest(self._claim, start, stop)
 
     async def take(self, index: int, message: bytes | memoryview) -> bool:
-        """See `Piece`."""
-        chunk = b"".join((*self._begun, message)) if index == 0 and self._begun else message
+        chunk = b"".join((*self._manifest_parts, message)) if index == 0 and self._manifest_parts else message
         if len(chunk) > sealed_bytes_max(index):
-            raise BadChunk(f"it has more than {sealed_bytes_max(index)} bytes")
-        if await to_the_end(self._place.put_if_valid, self.digests[index], chunk):
-            self._came.add(index)
+            raise BadChunk(f"the chunk is larger than {sealed_bytes_max(index)} bytes")
+        if await run_to_completion(self._place.put_if_valid, self.digests[index], chunk):
+            self._received.add(index)
             return True
         if index or len(message) != PIECE_BYTES:
-            raise BadChunk("it is not the one that the fingerprint on the ledger covers")
-        self._begun.append(bytes(message))
+            raise BadChunk("the chunk does not match the fingerprint on the ledger")
+        self._manifest_parts.append(bytes(message))
         return False
 
 
-async def to_the_end(store: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Run on a thread, and wait for its end even if cancelled, so that nothing is written afterwards."""
+async def run_to_completion(store: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Run a function in a thread, and wait for it even if cancelled, so that nothing is written afterwards."""
     storing = asyncio.ensure_future(asyncio.to_thread(store, *args, **kwargs))
     try:
         return await asyncio.shield(storing)
     except asyncio.CancelledError:
         while not storing.done():
-            # Who was stopped is cancelled again when the whole transfer ends.
+            # A stopped request is cancelled a second time when the whole transfer ends.
             with suppress(asyncio.CancelledError):
                 await asyncio.wait((storing,))
         raise

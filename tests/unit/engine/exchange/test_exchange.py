@@ -175,5 +175,5 @@ async def test_nothing_is_relayed_to_strangers_or_in_a_circle():
         (ADA, replace(ask, source=CID)),
         (CID, replace(ask, asker=OrgId("eve"))),
     ):
-        with pytest.raises(BulkRefused, match=r"two others|nothing is relayed"):
+        with pytest.raises(BulkRefused, match=r"three different members|cannot receive relayed"):
             await anext(links["cid" if wanted.source else "bob"].server.serve(asker, encode(wanted)))

@@ -178,7 +178,7 @@ async def test_a_record_that_one_relay_made_up_is_not_kept_for_the_owners(tmp_pa
     # Nobody but the owner can open it, and that looks only when its vault is lost.
     society, copies = asked_for_a_copy(), Copies(tmp_path, WRITE)
 
-    with pytest.raises(NoCopy, match="relays do not agree"):
+    with pytest.raises(NoCopy, match="directly or via relays"):
         await keeper_of(copies, society, Relays(cid=b"made up", dot=b"sealed")).get("ada/rows", 1)
     assert copies.all() == []
 

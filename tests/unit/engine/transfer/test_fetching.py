@@ -78,7 +78,7 @@ async def test_more_chunks_than_the_described_size_can_have_are_not_fetched(tmp_
     """Whoever asked for one byte would get what fills its disk, with which its daemon ends."""
     granted = Granted(tmp_path, VersionKey(bytes(32), bytes(16), "csv", 3, (chunk_digest(CHUNK),) * 3))
 
-    with pytest.raises(Stopped, match="ada describes 1 bytes, and sealed the key of 3 chunks"):
+    with pytest.raises(Stopped, match=r"ada sent a key for 3 chunks, too many for the registered size in bytes \(1\)"):
         async with asyncio.timeout(10):
             await granted.fetcher.run(FetchStatus(granted.arrival))
 

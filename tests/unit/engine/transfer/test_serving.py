@@ -54,7 +54,7 @@ async def test_who_was_away_serves_nobody_before_it_knows_what_was_revoked_meanw
         return str(refused.value)
 
     day_ms = 24 * 3_600_000
-    assert "was away" in await refusal(day_ms, behind=True)
+    assert "was offline" in await refusal(day_ms, behind=True)
     # Where the network stands still, or somebody a block ahead, all goes on.
     for age_ms, behind in ((day_ms, False), (1_000, True)):
         assert "does not hold version 1" in await refusal(age_ms, behind=behind)

@@ -86,7 +86,7 @@ async def test_nothing_is_stored_after_a_transfer_has_ended(tmp_path):
     digests = [chunk_digest(chunk) for chunk in CHUNKS]
     goal = Goal(Fetching(Digest(bytes(32))), digests, place, lambda: [BOB])
 
-    with pytest.raises(CorruptSources, match="all that have it lied"):
+    with pytest.raises(CorruptSources, match="all sources sent corrupt data"):
         await pull(goal, LiesLater(place), blamed)
 
     assert (faults, place.stored) == ([BOB], 1)
