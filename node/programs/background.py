@@ -1,12 +1,11 @@
-"""Where a child process begins that computes: it steps back before it imports anything.
+"""The entry point of compute processes. It lowers the process's priority before importing anything.
 
     python -m node.programs.background MODULE [ARGUMENT...]
 
-calls the module's `main`. A daemon that votes goes before such work on the same machine. Niceness alone is not enough
-for that: the kernel lets what runs finish its slice, and only the idle class is put aside at once (sched(7)). The
-process stays in the daemon's session, because where the kernel weighs sessions against each other (autogroups) a
-priority counts only within one; in a process group of its own Ctrl-C in a terminal reaches the daemon alone, which ends
-its children in order.
+calls the module's `main`. Consensus must take precedence over computation on the same machine, and niceness is not
+enough: a running process finishes its time slice, and only `SCHED_IDLE` is preempted immediately (sched(7)). The
+process stays in the daemon's session, because with autogroups priorities apply only within a session. It gets its own
+process group, so that Ctrl-C reaches only the daemon, which then stops its children cleanly.
 """
 
 import os
@@ -20,12 +19,12 @@ NICENESS: Final = 10
 
 
 def command(module: str, *arguments: str) -> tuple[str, ...]:
-    """What starts the module so."""
+    """The command line that runs a module's `main` at low priority."""
     return (sys.executable, "-P", "-m", "node.programs.background", module, *arguments)
 
 
-def step_back() -> None:
-    """Give this process the lowest priority that needs no rights, and a group of its own."""
+def lower_priority() -> None:
+    """Give this process the lowest unprivileged priority, and its own process group."""
     if os.getpgrp() != os.getpid():
         os.setpgrp()
     os.nice(NICENESS)
@@ -37,6 +36,6 @@ def step_back() -> None:
 
 
 if __name__ == "__main__":
-    step_back()
+    lower_priority()
     del sys.argv[0]
     import_module(sys.argv[0]).main()

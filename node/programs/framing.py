@@ -1,8 +1,8 @@
-"""How the daemon and a process of its own speak: frames over the process's stdin and stdout.
+"""The protocol between the daemon and its child processes: frames over the child's stdin and stdout.
 
-A frame is a head of 12 bytes (length of the JSON header, u32; length of the body, u64; big-endian), the header, and
-the body: the raw parts one after another, their lengths listed in the header under `parts`.
-A request names what to `do`; it is answered by any number of `progress` frames and then one `done` or `error`.
+A frame has a 12-byte head (the JSON header's length as u32 and the body's length as u64, big-endian), the header, and
+the body. The body is the concatenation of raw parts, whose lengths the header lists under `parts`. A request names its
+action in `do`, and is answered by any number of `progress` frames and then one `done` or `error`.
 """
 
 import json
@@ -14,22 +14,22 @@ from node.base.documents import read_object
 
 HEAD: Final = struct.Struct(">IQ")
 HEADER_BYTES_MAX: Final = 256 * 1024
-"""A recipe may have hundreds of columns, and the rows give a note about each."""
+"""Large enough for a note about each of a recipe's hundreds of columns."""
 BODY_BYTES_MAX: Final = 1024 * 1024 * 1024
 
 
 class FrameError(Exception):
-    """The other side does not speak this protocol, or died in the middle of a frame."""
+    """The other side violated the protocol, or exited in the middle of a frame."""
 
 
 def frame_head(header: Mapping[str, Any], parts: Sequence[bytes]) -> bytes:
-    """Head and header of a frame; the parts follow it as they are, so that nothing large is copied."""
+    """Encode a frame's head and header. The caller writes the parts directly, to avoid copying them."""
     text = json.dumps({**header, "parts": [len(part) for part in parts]}).encode()
     return HEAD.pack(len(text), sum(len(part) for part in parts)) + text
 
 
 def read_head(head: bytes, body_bytes_max: int = BODY_BYTES_MAX) -> tuple[int, int]:
-    """(header bytes, body bytes). Raises `FrameError` beyond the limits."""
+    """Returns the lengths of the header and the body. Raises `FrameError` if either exceeds its limit."""
     header_length, body_length = HEAD.unpack(head)
     if header_length > HEADER_BYTES_MAX or body_length > body_bytes_max:
         raise FrameError("the frame is larger than allowed")
@@ -37,24 +37,24 @@ def read_head(head: bytes, body_bytes_max: int = BODY_BYTES_MAX) -> tuple[int, i
 
 
 def read_header(data: bytes, body_length: int) -> dict[str, Any]:
-    """The header, whose `parts` fill the body exactly. Raises `FrameError`."""
+    """Parse a header, and check that its `parts` add up to the body's length. Raises `FrameError`."""
     try:
         header = read_object(data)
     except ValueError as error:
-        raise FrameError("the header is no JSON object") from error
+        raise FrameError("the header is not a JSON object") from error
     if not isinstance(parts := header.get("parts"), list):
         raise FrameError("the header lists no parts")
     if not all(isinstance(part, int) and part >= 0 for part in parts) or sum(parts) != body_length:
-        raise FrameError("the parts do not fill the body")
+        raise FrameError("the part lengths do not add up to the body's length")
     return header
 
 
 def cut_body(lengths: Sequence[int], body: bytes) -> list[bytes]:
-    """The parts of a frame, which have these lengths."""
+    """Split a body into parts of these lengths."""
     parts = []
     start = 0
     for length in lengths:
-        # A body of one part is handed on as it is: it may be a whole model.
+        # Don't copy a single part: it may be a whole model.
         parts.append(body if length == len(body) else body[start : start + length])
         start += length
     return parts
@@ -66,7 +66,7 @@ def read_request(stream: BinaryIO) -> tuple[dict[str, Any], list[bytes]] | None:
     if not head:
         return None
     if len(head) < HEAD.size:
-        raise FrameError("the stream ended in a frame")
+        raise FrameError("the stream ended in the middle of a frame")
     header_length, body_length = read_head(head)
     header = read_header(_read_exactly(stream, header_length), body_length)
     return header, cut_body(header["parts"], _read_exactly(stream, body_length))
@@ -75,5 +75,5 @@ def read_request(stream: BinaryIO) -> tuple[dict[str, Any], list[bytes]] | None:
 def _read_exactly(stream: BinaryIO, length: int) -> bytes:
     data = stream.read(length)
     if len(data) < length:
-        raise FrameError("the stream ended in a frame")
+        raise FrameError("the stream ended in the middle of a frame")
     return data

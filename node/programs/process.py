@@ -1,4 +1,4 @@
-"""A child process as its parent sees it: frames to its stdin and from its stdout, its end, and the reason in words."""
+"""The parent's handle on a child process: exchanging frames, limiting memory, and stopping it."""
 
 import asyncio
 import contextlib
@@ -12,29 +12,31 @@ from node.programs.framing import BODY_BYTES_MAX, HEAD, frame_head, read_head
 from node.programs.memory import FileId, memory_used, process_tree
 
 STDERR_BYTES_MAX: Final = 4096
-"""The last of what a process wrote on stderr, kept to explain its end."""
+"""How much of the end of stderr is kept to explain an exit."""
 WRITE_BYTES: Final = 256 * 1024
 READ_BYTES_PER_S: Final = 10 << 20
-"""Of what a process prints."""
+"""The rate limit for draining a process's output."""
 END_S: Final = 5.0
-"""How long a process may take to end after its stdin closed, before it is killed."""
+"""How long a process may take to exit after its stdin closes, before it is killed."""
 MEMORY_CHECK_S: Final = 0.25
 """How often memory is measured."""
 MEMORY_FRESH_S: Final = 0.05
-"""An answer is accepted only with a measurement younger than this."""
-_SIGNALS: Final = {one.value: one.name for one in signal.Signals}
-"""Not all: those between the first and the last real-time signal have no name."""
+"""A response is accepted only with a memory measurement newer than this."""
+_SIGNALS: Final = {member.value: member.name for member in signal.Signals}
+"""Most real-time signals have no name, and are missing here."""
 
 GONE: Final = (OSError, RuntimeError, asyncio.IncompleteReadError)
-"""What `send` and `read` raise when the process has ended: uvloop raises RuntimeError on a pipe whose reader is gone,
-where asyncio raises OSError."""
+"""The errors that sending and reading raise once the process has exited.
+
+On a broken pipe, uvloop raises `RuntimeError` where asyncio raises `OSError`.
+"""
 
 
 class ChildProcess:
     """A running child process."""
 
     def __init__(self, name: str, running: asyncio.subprocess.Process, inputs: Collection[FileId] = ()) -> None:
-        """`name` is what messages call it; `inputs` are the files that it inherited."""
+        """`name` is used in messages. `inputs` are the files that the process inherited."""
         assert running.stdin is not None, "the process has a pipe as stdin"
         assert running.stdout is not None, "the process has a pipe as stdout"
         assert running.stderr is not None, "the process has a pipe as stderr"
@@ -63,22 +65,21 @@ class ChildProcess:
         try:
             return cls(name, await asyncio.shield(starting), inputs)
         except asyncio.CancelledError:
-            # Cancelled by itself, asyncio would leave the process and its pipes behind.
+            # Without the shield, asyncio would leak the process and its pipes.
             await cls(name, await starting).kill()
             raise
 
     @property
     def pid(self) -> int:
-        """The number of the process."""
         return self._running.pid
 
     @property
     def lives(self) -> bool:
-        """Whether it has not ended yet."""
+        """Whether the process is still running."""
         return self._running.returncode is None
 
     def watch_memory(self, limit_bytes: int, reason: str) -> None:
-        """Kill it once it and its descendants hold more than this, busy or idle. `why_it_ended` returns `reason`."""
+        """Kill the process once its tree exceeds the limit, busy or idle. `why_it_ended` then returns `reason`."""
         self._memory_limit = limit_bytes, reason
         self._watching = asyncio.create_task(self._watch())
 
@@ -100,18 +101,18 @@ class ChildProcess:
             self.end()
 
     async def send(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
-        """Send a frame. Raises what `GONE` lists."""
+        """Send a frame. Raises one of `GONE`."""
         self._stdin.write(frame_head(header, parts))
         for part in parts:
             view = memoryview(part)
-            # In pieces, each drained: a large vector is not copied into the pipe's buffer whole.
+            # Write and drain in pieces, so that a large vector is not copied into the pipe's buffer.
             for start in range(0, len(view), WRITE_BYTES):
                 self._stdin.write(view[start : start + WRITE_BYTES])
                 await self._stdin.drain()
         await self._stdin.drain()
 
     async def read_header(self, body_bytes_max: int = BODY_BYTES_MAX) -> tuple[bytes, int]:
-        """The next frame's header, and the length of its body. Raises `FrameError`, and what `GONE` lists."""
+        """Read the next frame's header and body length. Raises `FrameError` or one of `GONE`."""
         header_length, body_length = read_head(await self._stdout.readexactly(HEAD.size), body_bytes_max)
         await self._check_memory()
         if self._killed_because is not None:
@@ -119,30 +120,30 @@ class ChildProcess:
         return await self._stdout.readexactly(header_length), body_length
 
     async def read_body(self, length: int) -> bytes:
-        """The frame's body. Raises what `GONE` lists."""
+        """Read the frame's body. Raises one of `GONE`."""
         return await self._stdout.readexactly(length)
 
     async def why_it_ended(self) -> str:
-        """The reason in words, from its exit status and the end of its stderr."""
+        """Describe why the process ended, from its exit status and the last line of its stderr."""
         self._stdin.close()
         if self._killed_because is not None:
             return self._killed_because
         try:
             async with asyncio.timeout(END_S):
                 status = await self._running.wait()
-                said = await self._stderr
+                stderr = await self._stderr
         except TimeoutError:
-            return f"The {self._name} ended its answers but not itself; a new one is started at the next request."
-        lines = said.decode("utf-8", "replace").strip().splitlines()
+            return f"The {self._name} stopped responding but did not exit. The next request starts a new one."
+        lines = stderr.decode("utf-8", "replace").strip().splitlines()
         last = f": {lines[-1][:300]}" if lines else ""
         if status < 0:
             name = _SIGNALS.get(-status, f"signal {-status}")
-            memory = ", as happens when memory runs out" if name == "SIGKILL" else ""
-            return f"The {self._name} was ended by {name}{memory}{last}."
-        return f"The {self._name} ended by itself with status {status}{last}."
+            memory = ", possibly because it ran out of memory" if name == "SIGKILL" else ""
+            return f"The {self._name} was killed by {name}{memory}{last}."
+        return f"The {self._name} exited with status {status}{last}."
 
     async def close(self, end_s: float = END_S) -> None:
-        """Close its stdin, which ends it; kill it if it does not end in this time."""
+        """Close stdin to make the process exit, and kill it after `end_s` seconds."""
         self._stdin.close()
         try:
             async with asyncio.timeout(end_s):
@@ -153,7 +154,7 @@ class ChildProcess:
             await self.kill()
 
     def end(self) -> None:
-        """Kill it and what it started, as workers that load data: its group, once it has one of its own."""
+        """Kill the process and, once it has its own process group, its children, such as data loader workers."""
         pid = self._running.pid
         with contextlib.suppress(ProcessLookupError):
             if self.lives and os.getpgid(pid) == pid:
@@ -162,7 +163,7 @@ class ChildProcess:
                 self._running.kill()
 
     async def kill(self) -> None:
-        """Leave no process, pipe or task behind, also when cancelled."""
+        """Kill the process and clean up its pipes and tasks, even if cancelled."""
         self.end()
         cleaning = asyncio.ensure_future(self._clean_up())
         try:
@@ -177,7 +178,7 @@ class ChildProcess:
             await asyncio.wait([self._watching])
         await self._running.wait()
         self._stdin.close()
-        # Read to their ends, the pipes close by themselves. A helper in a group of its own may hold them open.
+        # The pipes close once they are drained, unless a descendant in another process group holds them open.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(END_S):
                 await _last_bytes(self._stdout)
@@ -185,10 +186,10 @@ class ChildProcess:
 
 
 async def _last_bytes(stream: asyncio.StreamReader) -> bytes:
-    """The end of a stream, read until it closes so that its writer never blocks."""
+    """Drain a stream until it closes, so that its writer never blocks, and return its tail."""
     last = b""
     while chunk := await stream.read(WRITE_BYTES):
         last = (last + chunk)[-STDERR_BYTES_MAX:]
-        # A program that prints without end waits, and not the daemon.
+        # Throttle a program that prints endlessly, so that it cannot keep the daemon busy.
         await asyncio.sleep(len(chunk) / READ_BYTES_PER_S)
     return last

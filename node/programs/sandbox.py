@@ -1,7 +1,7 @@
-"""Runs a process that a stranger's program may take over: without network, keys and other data, with bubblewrap.
+"""A bubblewrap sandbox for untrusted programs, with no access to the network, keys or other data.
 
-What a confined process sees of the machine is the system's and Python's libraries, Lepton's own code, and the files
-that it is given. It can still hide what it read in what it answers: answers are checked, but no check finds that.
+A sandboxed process sees only the system and Python libraries, Lepton's code, and the files that it is given. It can
+still encode its input in its responses; validating them does not detect that.
 """
 
 import os
@@ -20,11 +20,11 @@ import node
 from node.base.errors import ExplainedError
 
 SCRATCH_BYTES_MAX: Final = 256 << 20
-"""What a process may keep in each of its temporary folders, which are in memory."""
+"""The size limit of each temporary folder, which is a tmpfs."""
 DATA: Final = "/data"
 FILES: Final = "/files"
 ADVICE: Final = (
-    "install bubblewrap (the package has this name), or let programs run without a sandbox: `unconfined = true` in "
+    "install the bubblewrap package, or let programs run without a sandbox by setting `unconfined = true` in "
     "[learning] of node.toml"
 )
 _SYSTEM: Final = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/etc/ld.so.cache", "/etc/alternatives")
@@ -33,21 +33,21 @@ _TRIAL_S: Final = 20
 
 
 class SandboxError(ExplainedError):
-    """The machine can't put walls around a process; the message says why and what to do."""
+    """The sandbox is unavailable on this machine."""
 
 
 @dataclass(slots=True)
 class SandboxCommand:
-    """A command that starts a confined process, and what it inherits."""
+    """A command that starts a sandboxed process, and the file descriptors that it inherits."""
 
     command: list[str] = field(default_factory=list)
     descriptors: list[int] = field(default_factory=list)
     """Open until `close`."""
     data: str = ""
-    """Where the process finds its rows."""
+    """The dataset's path inside the sandbox."""
 
     def close(self) -> None:
-        """The process has its own now."""
+        """Close the parent's descriptors. Call it once the process has started."""
         for descriptor in self.descriptors:
             os.close(descriptor)
         self.descriptors.clear()
@@ -56,29 +56,27 @@ class SandboxCommand:
 def confine(
     command: Sequence[str], data: Path | None, files: Mapping[str, Path], gpus: Sequence[Path] = ()
 ) -> SandboxCommand:
-    """The command that runs `command` so; `gpus` are the device files that it may use.
+    """Wrap `command` in the sandbox. `gpus` are the device files that it may use.
 
-    Raises `SandboxError` where the machine can't, `OSError`.
+    Raises `SandboxError` if the sandbox is unavailable, and `OSError`.
     """
     if (why := why_not()) is not None:
-        raise SandboxError(
-            f"This member runs only the programs that come with Lepton: {why}. To change that, {ADVICE}."
-        )
-    found = SandboxCommand()
-    options = [*_walls(gpus), "--dir", DATA, "--dir", FILES]
+        raise SandboxError(f"This member can run only built-in programs: {why}. To run others, {ADVICE}.")
+    sandboxed = SandboxCommand()
+    options = [*_isolation_options(gpus), "--dir", DATA, "--dir", FILES]
     for name, path in files.items():
         options += ["--ro-bind", str(path.resolve()), f"{FILES}/{name}"]
     if data is not None:
-        found.data = f"{DATA}/{data.name}"
+        sandboxed.data = f"{DATA}/{data.name}"
         if data.stat().st_nlink:
-            options += ["--ro-bind", str(data.resolve()), found.data]
+            options += ["--ro-bind", str(data.resolve()), sandboxed.data]
         else:
-            # Rows from the vault lie in memory, sealed, and have no place that could be mounted.
+            # Data from the vault is in a sealed memfd, which has no path to mount.
             descriptor = os.open(data, os.O_RDONLY | os.O_CLOEXEC)
-            found.descriptors.append(descriptor)
-            options += ["--symlink", f"/proc/self/fd/{descriptor}", found.data]
-    found.command = [str(shutil.which("bwrap")), *options, "--remount-ro", "/", "--", *command]
-    return found
+            sandboxed.descriptors.append(descriptor)
+            options += ["--symlink", f"/proc/self/fd/{descriptor}", sandboxed.data]
+    sandboxed.command = [str(shutil.which("bwrap")), *options, "--remount-ro", "/", "--", *command]
+    return sandboxed
 
 
 def uses_sandbox(*, unconfined: bool) -> bool:
@@ -108,42 +106,42 @@ def describe_sandbox(*, unconfined: bool) -> str:
 
 
 def why_not() -> str | None:
-    """Why programs can't be confined on this machine; None if they can."""
+    """Why the sandbox is unavailable on this machine, or None if it works."""
     try:
         _require_bubblewrap()
     except SandboxError as error:
         return str(error)
     except subprocess.TimeoutExpired:
-        return f"bubblewrap does not end within {_TRIAL_S} s"
+        return f"bubblewrap did not finish within {_TRIAL_S} s"
     return None
 
 
 def _require_bubblewrap() -> None:
     """Raises `SandboxError`, `subprocess.TimeoutExpired`."""
     if sys.platform != "linux" or (bwrap := shutil.which("bwrap")) is None:
-        raise SandboxError("there is no bubblewrap")
+        raise SandboxError("bubblewrap is not installed")
     _try_bubblewrap(bwrap)
 
 
 @cache
 def _try_bubblewrap(bwrap: str) -> None:
     """Only success is cached: a sandbox that has worked stays mandatory, even if a program exhausts namespaces."""
-    trial = [bwrap, *_walls(), "--remount-ro", "/", "--", sys.executable, "-c", ""]
-    done = subprocess.run(trial, capture_output=True, timeout=_TRIAL_S, check=False)
-    if done.returncode != 0:
-        said = done.stderr.decode("utf-8", "replace").strip().splitlines()
-        raise SandboxError(f"bubblewrap does not work ({said[-1][:200] if said else done.returncode})")
+    trial = [bwrap, *_isolation_options(), "--remount-ro", "/", "--", sys.executable, "-c", ""]
+    result = subprocess.run(trial, capture_output=True, timeout=_TRIAL_S, check=False)
+    if result.returncode != 0:
+        lines = result.stderr.decode("utf-8", "replace").strip().splitlines()
+        raise SandboxError(f"bubblewrap does not work ({lines[-1][:200] if lines else result.returncode})")
 
 
-def _walls(gpus: Sequence[Path] = ()) -> list[str]:
-    """The options that leave nothing of the machine but libraries to read."""
+def _isolation_options(gpus: Sequence[Path] = ()) -> list[str]:
+    """The bubblewrap options that isolate a process, leaving it only read access to libraries."""
     size = str(SCRATCH_BYTES_MAX)
     options = ["--unshare-user", "--unshare-all", "--disable-userns", "--new-session", "--die-with-parent"]
     options += ["--cap-drop", "ALL", "--tmpfs", "/", "--proc", "/proc", "--dev", "/dev"]
     for path in (*map(str, gpus), *_GPU_DRIVER) if gpus else ():
         options += ["--dev-bind-try" if path.startswith("/dev/") else "--ro-bind-try", path, path]
     options += ["--size", size, "--tmpfs", "/dev/shm", "--remount-ro", "/dev"]
-    # Before the libraries, which may lie below it.
+    # Mount /tmp first, because libraries may be below it.
     options += ["--size", size, "--tmpfs", "/tmp"]
     for path in _libraries():
         if os.path.islink(path):
@@ -154,13 +152,13 @@ def _walls(gpus: Sequence[Path] = ()) -> list[str]:
 
 
 def _libraries() -> Iterator[str]:
-    """The folders that Python and Lepton are in: never a whole checkout, in which members' folders may lie."""
+    """The folders of Python and Lepton. Never a whole checkout, which may contain members' folders."""
     yield from _SYSTEM
-    places = {sys.prefix, sys.base_prefix, sysconfig.get_paths()["stdlib"], *site.getsitepackages()}
-    places |= {os.path.realpath(place) for place in places} | {str(Path(node.__file__).parent)}
-    kept: list[str] = []
-    for place in sorted(places):
-        # A folder inside one that is there already needs no mount of its own.
-        if not any(Path(place).is_relative_to(other) for other in (*_SYSTEM, *kept)):
-            kept.append(place)
-    yield from kept
+    folders = {sys.prefix, sys.base_prefix, sysconfig.get_paths()["stdlib"], *site.getsitepackages()}
+    folders |= {os.path.realpath(folder) for folder in folders} | {str(Path(node.__file__).parent)}
+    mounts: list[str] = []
+    for folder in sorted(folders):
+        # A folder inside a mounted one needs no mount of its own.
+        if not any(Path(folder).is_relative_to(other) for other in (*_SYSTEM, *mounts)):
+            mounts.append(folder)
+    yield from mounts

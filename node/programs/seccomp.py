@@ -44,7 +44,7 @@ def limit_shared_memory(size_bytes: int) -> None:
     if sys.platform != "linux" or abi is None or sys.maxsize < 1 << 32:
         return
     instructions = _filter(abi, size_bytes)
-    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *one) for one in instructions))
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *instruction) for instruction in instructions))
     program = struct.pack("HP", len(instructions), ctypes.addressof(code))
     library = ctypes.CDLL(None)
     library.prctl(*map(ctypes.c_ulong, (_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)))

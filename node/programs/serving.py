@@ -1,4 +1,4 @@
-"""The child's side: requests come as frames on stdin, answers leave on stdout, and the process ends with its parent."""
+"""The child's side of the protocol: it reads requests from stdin, responds on stdout, and exits with its parent."""
 
 import os
 import queue
@@ -24,18 +24,18 @@ def limit_memory(size_bytes: int) -> None:
 
 
 def connect(waiting_max: int) -> tuple[Iterator[Request], Answer]:
-    """The parent's requests, without end, and what answers them. At most `waiting_max` requests are read ahead."""
+    """Return an endless iterator of requests and a function to respond. Reads at most `waiting_max` ahead."""
     answer = take_stdout()
     requests: queue.Queue[Request] = queue.Queue(waiting_max)
-    # A stream of its own: sys.stdin, blocked in another thread, would abort the interpreter's end after a crash.
+    # Use a duplicate: a thread blocked on sys.stdin would abort the interpreter's shutdown after a crash.
     stream = os.fdopen(os.dup(0), "rb")
     threading.Thread(target=_listen, args=(stream, requests), daemon=True).start()
     return iter(requests.get, None), answer
 
 
 def take_stdout() -> Answer:
-    """What answers the parent; from now on it alone writes to stdout."""
-    # Whatever a library prints must not fall between the frames: stdout becomes stderr, the frames keep the pipe.
+    """Reserve stdout for frames, and return the function that writes them."""
+    # Redirect stdout to stderr, so that printed text cannot corrupt the frames.
     frames = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
 
@@ -49,7 +49,7 @@ def take_stdout() -> Answer:
 
 
 def _listen(stream: BinaryIO, requests: "queue.Queue[Request]") -> None:
-    """Reads beside the work, so that the process ends at once, also in the middle of it, when its parent is gone."""
+    """Read requests in a thread, so that the process exits as soon as its parent is gone, even during work."""
     status = 2
     try:
         while (request := read_request(stream)) is not None:

@@ -1,22 +1,22 @@
-"""Runs a program's source, and says in words what went wrong in it. Only for processes that are made for programs."""
+"""Executes a program's source and describes its errors. Use it only in a child process meant for programs."""
 
 import traceback
 import types
 from typing import Final
 
 NAME: Final = "program.py"
-"""What the source is called in tracebacks."""
+"""The source's file name in tracebacks."""
 
 
 def run_source(source: str) -> types.ModuleType:
-    """The module that the source makes. Raises whatever the source raises."""
+    """Execute the source as a new module. Its exceptions propagate."""
     module = types.ModuleType("program")
     exec(compile(source, NAME, "exec"), module.__dict__)
     return module
 
 
 def why_it_failed(function: str, error: BaseException) -> str:
-    """One sentence for the program's author: the function, the line in the source, and the error."""
+    """An error message for the program's author, with the function and the line number."""
     lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == NAME]
     if isinstance(error, SyntaxError) and error.filename == NAME:
         lines = [error.lineno]

@@ -1,4 +1,4 @@
-"""Programs that jobs carry: which ones this member runs, and how."""
+"""The allowlist of programs that this member runs, and the learners that enforce it."""
 
 import hashlib
 import os
@@ -19,17 +19,17 @@ from node.learning.worker.learner import ProcessLearner
 
 
 class ProgramRefused(ExplainedError):
-    """A program that this member's operator has not allowed; the text says how."""
+    """The operator has not allowed a job's program."""
 
 
 class Programs:
-    """Those of one member. Methods raise `OSError`."""
+    """One member's allowlist. Methods raise `OSError`."""
 
     def __init__(self, folder: Folder) -> None:
         self._folder = folder.programs
 
     def allow(self, program: Program) -> None:
-        """Let this member run the program from now on, in any job."""
+        """Allow the program in any job or task."""
         make_private_folder(self._folder)
         write_atomically(self._path(program.digest), program.source.encode(), mode=PRIVATE_MODE)
 
@@ -45,7 +45,7 @@ class Programs:
             path.unlink(missing_ok=True)
 
     def is_allowed(self, program: Program) -> bool:
-        """Whether this member runs it: the operator allowed it, or it came with Lepton."""
+        """Whether the program is built in or was allowed by the operator."""
         return is_shipped(program) or self.is_digest_allowed(program.digest)
 
     def is_digest_allowed(self, digest: str) -> bool:
@@ -59,7 +59,7 @@ class Programs:
         if program is None or self.is_allowed(program):
             return
         raise ProgramRefused(
-            f"the job brings a program that this member does not run yet; read it with lepton program show {job}, then "
+            f"the job's program is not allowed at this member yet; review it with lepton program show {job}, then "
             f"allow it with lepton program allow {job}"
         )
 
@@ -84,27 +84,27 @@ def _versions(digest: str) -> Sequence[str]:
 
 
 def learner_of(folder: Folder, settings: Settings, split_key: bytes) -> ProcessLearner:
-    """What trains for a member, as its settings say; it runs only programs that the operator allowed."""
+    """The learner for a member's daemon, configured by its settings. It runs only allowed programs."""
     return _learner(folder, settings, settings.learning.files, split_key=split_key, allows=Programs(folder).is_allowed)
 
 
 def _learner(folder: Folder, settings: Settings, files: str | None, **options: Any) -> ProcessLearner:
-    wanted = settings.learning
+    learning = settings.learning
     return ProcessLearner(
         settings.org_id,
         **options,
-        memory_mb=wanted.memory_mb,
+        memory_mb=learning.memory_mb,
         files=None if files is None else folder.root / files,
-        unconfined=wanted.unconfined,
-        device=wanted.device,
-        threads=wanted.threads or int(os.environ.get("OMP_NUM_THREADS") or usable_cores()),
+        unconfined=learning.unconfined,
+        device=learning.device,
+        threads=learning.threads or int(os.environ.get("OMP_NUM_THREADS") or usable_cores()),
     )
 
 
 def own_learner(root: Path, beside: Path | None = None) -> ProcessLearner:
-    """What runs programs for a command: as the member's settings say, if `root` is a member's folder.
+    """The learner for a command. It uses the member's settings if `root` is a member's folder.
 
-    `beside` is where a program's further files lie if the settings name no folder. Raises `SettingsError`.
+    `beside` is the folder with a program's extra files, unless the settings name one. Raises `SettingsError`.
     """
     folder = Folder(root)
     if not folder.settings.exists():

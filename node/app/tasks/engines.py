@@ -1,4 +1,4 @@
-"""Chooses the engine that runs tasks' items for a member, as its settings say."""
+"""Creates the work engine that a member's settings select."""
 
 from pathlib import Path
 
@@ -12,16 +12,16 @@ from node.edge.compute.usage import whole_machine
 
 
 def engine_of(settings: Settings, root: Path | None = None) -> WorkEngine:
-    """The engine of the member in `root`; without it, this machine, for commands that run a program once.
+    """The engine of the member in `root`. Without `root`, a local engine for commands that run a program once.
 
     Built-in programs run without the sandbox.
     """
 
-    def confines(program: WorkProgram) -> bool:
+    def needs_sandbox(program: WorkProgram) -> bool:
         return not is_shipped(program)
 
     unconfined = settings.learning.unconfined
     if root is not None and (settings.compute.scheduler or settings.compute.cluster):
-        return CurrentBuiltins(DaskEngine(settings.compute, root, confines, unconfined=unconfined))
+        return CurrentBuiltins(DaskEngine(settings.compute, root, needs_sandbox, unconfined=unconfined))
     total = settings.compute.within(whole_machine())
-    return CurrentBuiltins(LocalEngine(total, confines=confines, unconfined=unconfined))
+    return CurrentBuiltins(LocalEngine(total, needs_sandbox=needs_sandbox, unconfined=unconfined))

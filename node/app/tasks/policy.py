@@ -1,4 +1,4 @@
-"""Connects tasks to the member's folder: which programs it runs, and its data sets for them."""
+"""A member's task policy: which programs it runs, and how they access its datasets."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -17,7 +17,7 @@ from node.ledger.contracts.tasks import Task
 
 
 class OwnDataSets:
-    """Implements `DataSets`: the rows are decrypted to memory alone."""
+    """Implements `DataSets`. Rows are decrypted only to memory."""
 
     def __init__(self, rows: ApprovedRows, state: StateReader) -> None:
         self._rows = rows
@@ -25,18 +25,17 @@ class OwnDataSets:
 
     @asynccontextmanager
     async def opened(self, key: Digest, data: str) -> AsyncIterator[Path]:
-        """See `DataSets`."""
-        found = sharing.data_set(view(self._state, sharing.NAME), data)
-        if found is None:
+        dataset = sharing.data_set(view(self._state, sharing.NAME), data)
+        if dataset is None:
             raise LearnerError(f"{data} is not on the ledger")
         try:
-            yield await self._rows.choose(key, Chosen(data, found.number, found.commitment))
+            yield await self._rows.choose(key, Chosen(data, dataset.number, dataset.commitment))
         finally:
             await self._rows.release(key)
 
 
 def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task], str | None]:
-    """Why this member doesn't run a task's program; None if it does."""
+    """Return a function that gives the reason to decline a task's program, or None to run it."""
     programs = Programs(folder)
 
     def why_not(id_: Digest, task: Task) -> str | None:

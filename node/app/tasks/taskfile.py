@@ -1,6 +1,6 @@
-"""The task file that an operator runs, as the ledger's terms and the document that runners get.
+"""Reads a task file, and turns it into a ledger proposal and the inputs document for its runners.
 
-Reading it cuts and keeps the task's files where the daemon serves them from.
+The task's files are split if requested, and stored in the folder from which the daemon serves them.
 """
 
 import asyncio
@@ -41,11 +41,11 @@ ROWS = "rows:"
 
 
 class TaskFileError(ExplainedError):
-    """A task file that cannot be run; the text says what to mend."""
+    """A task file is invalid."""
 
 
 class Needs(BaseModel):
-    """What one item takes."""
+    """The resources that one item needs."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
@@ -60,13 +60,13 @@ class TaskFile(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     program: str
-    """A shipped one's name, a .py file beside the task file, or the SHA-256 of an allowed program, or its beginning."""
+    """A built-in program's name, a .py file next to the task file, or an allowed program's SHA-256 or its prefix."""
     name: str = ""
     data: list[str] = []
     purpose: str = ""
-    """Of using the data, in the words of the grants."""
+    """The purpose of using the data, as stated in the grants."""
     files: list[str] = []
-    """Beside the task file; they go to whoever runs an item."""
+    """Paths relative to the task file. The files are sent to every member that runs an item."""
     split: int | list[Any] | str | None = None
     config: dict[str, JsonValue] = {}
     needs: Needs = Needs()
@@ -84,11 +84,11 @@ def read_task_file(path: Path) -> TaskFile:
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise TaskFileError(f"{path} is not valid TOML in UTF-8: {error}") from error
     except ValidationError as error:
-        raise TaskFileError(f"{path} cannot be used: {describe_errors(error)}") from error
+        raise TaskFileError(f"{path} is not a valid task file: {describe_errors(error)}") from error
 
 
 def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest | None]) -> Propose:
-    """Keep the task's inputs in the member's folder, and return its terms. `bases` are the grants by data set.
+    """Store the task's inputs in the member's folder, and return its proposal. `bases` has each dataset's grant.
 
     Raises `TaskFileError`, `AmountError`, `OSError`.
     """
@@ -98,15 +98,19 @@ def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest
         raise TaskFileError(f"{path}: two of the `files` have the same name")
     with tempfile.TemporaryDirectory(prefix="lepton-task-") as folder:
         parts = list(islice(_parts(path, described, Path(folder)), INPUT_FILES_MAX + 1))
-        files = [file for file in files if not parts or file.name not in _cut(described)] + parts
+        files = [file for file in files if not parts or file.name not in _files_to_split(described)] + parts
         if len(files) > INPUT_FILES_MAX:
-            raise TaskFileError(f"{path}: a task has up to {INPUT_FILES_MAX} files and pieces: make the pieces larger")
-        kept = {file.name: task_store.keep_input(_content(file)) for file in files}
+            raise TaskFileError(
+                f"{path}: more than {INPUT_FILES_MAX} files and pieces: use fewer files or larger pieces"
+            )
+        digests = {file.name: task_store.keep_input(_content(file)) for file in files}
     needs = Amount(described.needs.cpu, size_mb(described.needs.memory), described.needs.gpu)
-    is_cut = isinstance(described.split, str) and (described.split == "files" or described.split.startswith(ROWS))
-    if is_cut and not described.files and not described.data:
-        raise TaskFileError(f"{path}: `split` divides the task's `files`: name them")
-    items = [part.name for part in parts] if is_cut and not described.data else _items(root, path, described, program)
+    splits_files = isinstance(described.split, str) and (described.split == "files" or described.split.startswith(ROWS))
+    if splits_files and not described.files and not described.data:
+        raise TaskFileError(f"{path}: this `split` divides the task's `files`, but none are listed")
+    items = (
+        [part.name for part in parts] if splits_files and not described.data else _items(root, path, described, program)
+    )
     count = items if isinstance(items, int) else len(items)
     if not 0 <= count <= ITEMS_MAX:
         raise TaskFileError(f"{path}: `split` gives {count} items; a task has 0 to {ITEMS_MAX}")
@@ -115,7 +119,7 @@ def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest
         source=program.source,
         items=None if isinstance(items, int) else items,
         config=described.config,
-        files=kept,
+        files=digests,
         parts=[part.name for part in parts],
         tolerance=described.tolerance,
     )
@@ -141,7 +145,7 @@ def shared_files(path: Path, described: TaskFile) -> dict[Path, int]:
 
 
 def _document(path: Path, inputs: Inputs) -> bytes:
-    """The inputs as JSON, if runners will accept them."""
+    """Encode the inputs as JSON, and check that runners will accept them."""
     content, advice = inputs.model_dump_json().encode(), "put large values into `files`"
     if len(content) > DOCUMENT_BYTES_MAX:
         raise TaskFileError(f"{path}: the items and `config` exceed {DOCUMENT_BYTES_MAX >> 20} MiB: {advice}")
@@ -153,18 +157,18 @@ def _document(path: Path, inputs: Inputs) -> bytes:
 
 
 def _program(root: Path, path: Path, named: str) -> WorkProgram:
-    if (known := shipped().get(named)) is not None:
-        return known
-    beside = path.parent / named
-    if beside.suffix == ".py" and beside.is_file():
+    if (builtin := shipped().get(named)) is not None:
+        return builtin
+    local = path.parent / named
+    if local.suffix == ".py" and local.is_file():
         # With universal newlines, as `program allow` reads it: one file has one digest.
-        return WorkProgram(beside.stem, io.TextIOWrapper(io.BytesIO(_content(beside)), "utf-8-sig", "replace").read())
-    allowed = [found for found in Programs(Folder(root)).allowed() if named and found.stem.startswith(named)]
+        return WorkProgram(local.stem, io.TextIOWrapper(io.BytesIO(_content(local)), "utf-8-sig", "replace").read())
+    allowed = [source for source in Programs(Folder(root)).allowed() if named and source.stem.startswith(named)]
     if len(allowed) == 1:
         return WorkProgram(named, allowed[0].read_text("utf-8"))
     raise TaskFileError(
-        f"{path}: there is no program {named!r}: take one of {', '.join(shipped())}, a .py file beside the task file, "
-        "or the digest of an allowed program, as lepton program list shows it"
+        f"{path}: there is no program {named!r}: use one of {', '.join(shipped())}, a .py file next to the task file, "
+        "or the digest of an allowed program (see lepton program list)"
     )
 
 
@@ -174,58 +178,60 @@ def _items(root: Path, path: Path, described: TaskFile, program: WorkProgram) ->
     if described.data:
         if split not in (None, "members"):
             raise TaskFileError(
-                f'{path}: work on `data` has one item for each data set: leave `split` out, or "members"'
+                f'{path}: a task with `data` has one item per dataset: omit `split`, or set it to "members"'
             )
-        if strange := [data for data in described.data if data_owner(data) is None]:
+        if invalid := [data for data in described.data if data_owner(data) is None]:
             raise TaskFileError(
-                f"{path}: {strange[0]!r} names no data set: write owner/name; local files go to `files`"
+                f"{path}: {invalid[0]!r} is not a dataset name: write owner/name, and list local files in `files`"
             )
         return list(described.data)
     if isinstance(split, int | list) and not isinstance(split, bool):
         return split
     if split is not None:
         raise TaskFileError(
-            f'{path}: `split` is a number, a list, "files", "rows:10000", or with `data` "members", not {split!r}'
+            f'{path}: `split` must be a number, a list, "files", "rows:N" or (with `data`) "members", not {split!r}'
         )
     result = asyncio.run(_split(root, path, described, program))
     if result.failure is not None:
-        raise TaskFileError(f"{path}: say by `split` what the items are; the program does not: {result.failure}")
+        raise TaskFileError(
+            f"{path}: set `split`, because the program's split function is missing or failed: {result.failure}"
+        )
     if not isinstance(result.value, list):
-        raise TaskFileError(f"the program's function split returned no list, but {type(result.value).__name__}")
+        raise TaskFileError(f"the program's split function must return a list, not {type(result.value).__name__}")
     return result.value
 
 
 async def _split(root: Path, path: Path, described: TaskFile, program: WorkProgram) -> ItemResult:
-    """What the program's own `split` gives."""
-    found: list[ItemResult] = []
+    """Run the program's `split` function."""
+    results: list[ItemResult] = []
     engine = engine_of(read_settings(root))
     files = {Path(name).name: path.parent / name for name in described.files}
     needs = Resources(1, size_mb(described.needs.memory) << 20)
     work = WorkRange(program, [None], described.config, "split", files=files, needs=needs)
     try:
-        await engine.run(work, found.append)
+        await engine.run(work, results.append)
     except WorkError as error:
-        raise TaskFileError(f"the program can't be run here: {error}") from error
+        raise TaskFileError(f"cannot run the program on this machine: {error}") from error
     finally:
         await engine.close()
-    return found[0]
+    return results[0]
 
 
-def _cut(described: TaskFile) -> list[str]:
-    """The files of which each item gets a part, or one."""
+def _files_to_split(described: TaskFile) -> list[str]:
+    """The names of the files to divide among the items: the tables, or all files if there are none."""
     names = [Path(name).name for name in described.files]
     return [name for name in names if Path(name).suffix.lower() in TABLE_KINDS] or names
 
 
 def _parts(path: Path, described: TaskFile, folder: Path) -> Iterator[Path]:
-    """The files of which each item gets one: those of the task, or pieces of its table. Raises `TaskFileError`."""
+    """The per-item files: the task's own files, or pieces of its table. Raises `TaskFileError`."""
     if described.split == "files":
-        yield from (path.parent / name for name in described.files if Path(name).name in _cut(described))
+        yield from (path.parent / name for name in described.files if Path(name).name in _files_to_split(described))
     if not isinstance(described.split, str) or not described.split.startswith(ROWS):
         return
-    digits, tables = described.split.removeprefix(ROWS), _cut(described)
+    digits, tables = described.split.removeprefix(ROWS), _files_to_split(described)
     if not digits.isdecimal() or int(digits) < 1 or len(tables) != 1:
-        raise TaskFileError(f'{path}: "{ROWS}10000" cuts the one table in `files` into pieces of so many rows')
+        raise TaskFileError(f'{path}: "{ROWS}N" needs a positive integer N and exactly one table in `files`')
     (table,) = (path.parent / name for name in described.files if Path(name).name == tables[0])
     rows = open_rows(file_source(table))
     batches = [batch.cells for batch in rows.batches]
@@ -243,7 +249,7 @@ def _content(path: Path) -> bytes:
         plain_file_name(path.name)
         if path.stat().st_size > INPUT_FILE_BYTES_MAX:
             raise TaskFileError(
-                f'{path} has more than {INPUT_FILE_BYTES_MAX >> 20} MiB: cut it, as by split = "rows:10000"'
+                f'{path} is larger than {INPUT_FILE_BYTES_MAX >> 20} MiB: split it, such as with split = "rows:10000"'
             )
         return path.read_bytes()
     except ValueError as error:

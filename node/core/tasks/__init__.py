@@ -1,7 +1,7 @@
-"""Decides what a member does for tasks: which items it runs, for whom, and what it makes of others' results.
+"""Task scheduling and verification logic, without I/O.
 
-`Worker` is for the member as one that runs items, `Owner` as one whose tasks others run, `Lender` as one that leases
-its machines. All read the ledger and return what the caller is to do.
+A member has three roles: `Worker` runs items, `Owner` verifies the results of its own tasks, and `Lender` grants leases
+on its machines. Each reads the ledger and returns effects for the caller to perform.
 """
 
 from node.core.tasks.lender import Lender

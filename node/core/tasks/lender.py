@@ -1,4 +1,4 @@
-"""When this member lends a part of its machines, and when it takes it back."""
+"""Decides when this member grants and releases leases on its machines."""
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
@@ -11,37 +11,39 @@ from node.ledger.contracts.resources import Lease, Lend, Release, Waiting
 from node.ledger.contracts.resources.types import APPLICATIONS_MAX
 
 IDLE_MS = 15 * 60_000
-"""A lease of machines ends when no items ran in it for so long, as when its holder is gone."""
+"""A compute lease is released after this long without running an item, for example because its holder is gone."""
 
 
 @dataclass(slots=True)
 class Lender:
-    """One member's part as a provider."""
+    """A member in its role as a resource provider."""
 
     org: OrgId
     _used_ms: dict[Digest, int] = field(default_factory=dict)
-    """When items last ran in a lease."""
+    """When each lease last ran an item."""
 
     def look(self, ledger: Readable, busy: Collection[Digest], *, time_ms: int) -> list[Submission]:
-        """What to do now; `busy` are the leases in which items run."""
+        """Return the transactions to submit. `busy` lists the leases that have running items."""
         book = view(ledger, resources.NAME)
         calls = []
         lent = dict(resources.lent(book, self.org))
         self._used_ms = {id_: time_ms if id_ in busy else self._used_ms.get(id_, time_ms) for id_ in lent}
         for id_, lease in lent.items():
-            why = self._why_over(id_, lease, time_ms)
-            if why is not None and id_ not in busy:
-                calls.append(Submission("release", Release(id_, why), resources.NAME))
-        fitting = [
-            Waiting(id_, found.holder, found.asked_ms)
-            for id_, found in resources.waiting(book)
-            if found.until_ms > time_ms and resources.why_not_lent(book, self.org, found, time_ms) is None
+            reason = self._why_over(id_, lease, time_ms)
+            if reason is not None and id_ not in busy:
+                calls.append(Submission("release", Release(id_, reason), resources.NAME))
+        eligible = [
+            Waiting(id_, application.holder, application.asked_ms)
+            for id_, application in resources.waiting(book)
+            if application.until_ms > time_ms and resources.why_not_lent(book, self.org, application, time_ms) is None
         ]
-        if fitting:
-            oldest = resources.next_of(book, fitting, time_ms, by_age=True)
-            richest = sorted(fitting, key=lambda one: resources.rank(book, one, time_ms))
-            named = tuple(dict.fromkeys([oldest.id, *(one.id for one in richest)]))[:APPLICATIONS_MAX]
-            calls.append(Submission("lend", Lend(named), resources.NAME))
+        if eligible:
+            oldest = resources.next_of(book, eligible, time_ms, by_age=True)
+            by_priority = sorted(eligible, key=lambda candidate: resources.rank(book, candidate, time_ms))
+            candidates = tuple(dict.fromkeys([oldest.id, *(candidate.id for candidate in by_priority)]))[
+                :APPLICATIONS_MAX
+            ]
+            calls.append(Submission("lend", Lend(candidates), resources.NAME))
         return calls
 
     def _why_over(self, id_: Digest, lease: Lease, time_ms: int) -> str | None:

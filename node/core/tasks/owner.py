@@ -1,7 +1,8 @@
-"""What an owner makes of the results that others report: collect, check, accept or refuse, and when a task ends.
+"""Decides which results a task's owner collects and verifies, and when its tasks end.
 
-Nothing of a member is accepted before one of its items was run again here. Of its further ranges, one item is run again
-as often as there is room for it, so that a small owner doesn't hold up a large task.
+Results are verified by spot check: the owner reruns one item of a range. No result of a runner is accepted before its
+first check. Later ranges are checked only when there is spare capacity, so that a small owner doesn't slow down a large
+task.
 """
 
 from collections import Counter
@@ -17,119 +18,122 @@ from node.ledger.contracts.tasks import Due, Judge, RangeId, Stop, Verdict
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX, REPORTS_MAX
 
 COLLECTED_MAX = 64
-"""Results that are fetched or checked at the same time."""
+"""The maximum number of results being fetched or verified at once."""
 FAILURES = 3
-"""A task is stopped when so many items have failed here, and none has given a value."""
+"""A task is stopped once this many items have failed locally and none has succeeded."""
 CHECKS_PART = 4
-"""Of the owner's machines, what further checks take at most."""
+"""Optional checks use at most 1/N of the owner's slots."""
 
 
 @dataclass(frozen=True, slots=True)
 class Collect:
-    """Fetch the result of a range from its runner, and judge it."""
+    """Fetch the result of a range from its runner, and verify it."""
 
     due: Due
     result: Digest
     count: int
     is_checked: bool
-    """Whether to run one item again, chosen by chance."""
+    """Whether to rerun a randomly chosen item."""
 
 
 @dataclass(slots=True)
 class Owner:
-    """One member's part as the owner of tasks."""
+    """A member in its role as a task owner."""
 
     org: OrgId
     _collecting: dict[Due, bool] = field(default_factory=dict)
-    """Those under way, and whether an item is run again."""
-    _judgements: dict[Due, Verdict] = field(default_factory=dict)
+    """The collections in progress, and whether each reruns an item."""
+    _verdicts: dict[Due, Verdict] = field(default_factory=dict)
     _failures: dict[Digest, list[str]] = field(default_factory=dict)
-    """Why the last items failed here, of tasks of which none has given a value."""
-    _works: set[Digest] = field(default_factory=set)
-    """Tasks of which an item gave a value here."""
-    _known: set[tuple[Digest, OrgId]] = field(default_factory=set)
-    """Tasks with the members of whose results one was checked."""
+    """The latest local failure messages of each task."""
+    _succeeded: set[Digest] = field(default_factory=set)
+    """Tasks with at least one item that succeeded locally."""
+    _checked: set[tuple[Digest, OrgId]] = field(default_factory=set)
+    """(task, runner) pairs that have had their first check."""
     _absent: set[OrgId] = field(default_factory=set)
-    """Runners that didn't give the last result that they were asked for."""
+    """Runners that did not deliver the last result requested from them."""
     _aborted: dict[Digest, str] = field(default_factory=dict)
 
     def abort(self, id_: Digest, why: str) -> None:
-        """Stop an own task that cannot go on."""
+        """Stop one of this member's tasks that cannot continue."""
         self._aborted[id_] = why
 
-    def judged(self, due: Due, judgement: Verdict | None) -> None:
-        """What was found of a result; None if its runner didn't give it, so that it is asked again."""
-        if self._collecting.pop(due) and judgement is not None:
-            self._known.add((due.task, due.runner))
-        if judgement is None:
+    def record_verdict(self, due: Due, verdict: Verdict | None) -> None:
+        """Record the verdict on a result. None means that the runner did not deliver it; it is requested again."""
+        if self._collecting.pop(due) and verdict is not None:
+            self._checked.add((due.task, due.runner))
+        if verdict is None:
             self._absent.add(due.runner)
         else:
             self._absent.discard(due.runner)
-            self._judgements[due] = judgement
+            self._verdicts[due] = verdict
 
     def tried(self, id_: Digest, failure: str | None) -> None:
-        """An item of an own task has run here, and failed for this reason, or gave a value."""
+        """Record the outcome of an item that ran locally: its failure message, or None on success."""
         if failure is None:
-            self._works.add(id_)
+            self._succeeded.add(id_)
         else:
             self._failures[id_] = [*self._failures.get(id_, []), failure][-FAILURES:]
 
     def look(self, ledger: Readable, own: Pool, *, time_ms: int) -> list[Collect | Submission]:
-        """What to do now. The caller looks again when its submissions have ended."""
+        """Return the effects to perform. Call it again once the submissions have completed."""
         book = view(ledger, tasks.NAME)
         due = list(tasks.due(book, self.org))
-        self._judgements = {one: found for one, found in self._judgements.items() if one in due}
+        self._verdicts = {entry: verdict for entry, verdict in self._verdicts.items() if entry in due}
         active = set(tasks.active(book, self.org))
-        self._known = {one for one in self._known if one[0] in active}
-        self._failures = {id_: found for id_, found in self._failures.items() if id_ in active}
-        self._works &= active
+        self._checked = {pair for pair in self._checked if pair[0] in active}
+        self._failures = {id_: failures for id_, failures in self._failures.items() if id_ in active}
+        self._succeeded &= active
         self._aborted = {id_: why for id_, why in self._aborted.items() if id_ in active}
-        ends = self._ends(book, time_ms)
-        ended = {end.payload.task for end in ends}
-        judges = [
-            Submission("judge", Judge(id_, tuple(found)[:REPORTS_MAX]))
-            for id_ in dict.fromkeys(one.task for one in self._judgements)
-            if id_ not in ended and (found := [made for one, made in self._judgements.items() if one.task == id_])
+        stops = self._stops(book, time_ms)
+        ended = {stop.payload.task for stop in stops}
+        verdicts = [
+            Submission("judge", Judge(id_, tuple(batch)[:REPORTS_MAX]))
+            for id_ in dict.fromkeys(entry.task for entry in self._verdicts)
+            if id_ not in ended
+            and (batch := [verdict for entry, verdict in self._verdicts.items() if entry.task == id_])
         ]
-        return [*ends, *judges, *self._collect(book, [one for one in due if one.task not in ended], own)]
+        return [*stops, *verdicts, *self._collect(book, [entry for entry in due if entry.task not in ended], own)]
 
     def _collect(self, book: View, due: list[Due], own: Pool) -> list[Collect]:
-        found = []
-        for one in due:
+        effects = []
+        for entry in due:
             if len(self._collecting) >= COLLECTED_MAX:
                 break
-            if one in self._judgements or one in self._collecting:
+            if entry in self._verdicts or entry in self._collecting:
                 continue
-            task, place = tasks.task(book, one.task), tasks.item_range(book, RangeId(one.task, one.start))
+            task, item_range = tasks.task(book, entry.task), tasks.item_range(book, RangeId(entry.task, entry.start))
             assert task is not None, "a result belongs to a task"
-            assert place is not None, "a result that is due belongs to a range"
-            (result,) = (run.result for run in place.runs if run.org == one.runner)
+            assert item_range is not None, "a result that is due belongs to a range"
+            (result,) = (run.result for run in item_range.runs if run.org == entry.runner)
             assert result is not None, "it was reported"
-            # What runs at the data can't be run here, nor can what this machine is too small for.
+            # Items cannot be rerun here if they need another member's data or exceed this machine's resources.
             slots = 0 if task.terms.sources else own.slots(task.terms.needs)
-            is_new = slots > 0 and (one.task, one.runner) not in self._known
-            # One by one, so that nothing unchecked is accepted, and who is away doesn't hold up the others.
-            if (is_new or one.runner in self._absent) and any(other.runner == one.runner for other in self._collecting):
+            is_new = slots > 0 and (entry.task, entry.runner) not in self._checked
+            # Collect serially from a new runner, so that nothing is accepted before its first check, and from an absent
+            # one, so that it doesn't delay the others.
+            is_serial = is_new or entry.runner in self._absent
+            if is_serial and any(other.runner == entry.runner for other in self._collecting):
                 continue
             has_room = Counter(self._collecting.values())[True] < -(-slots // CHECKS_PART)
-            self._collecting[one] = is_new or has_room
-            found.append(Collect(one, result, place.count, is_new or has_room))
-        return found
+            self._collecting[entry] = is_new or has_room
+            effects.append(Collect(entry, result, item_range.count, is_new or has_room))
+        return effects
 
-    def _ends(self, book: View, time_ms: int) -> list[Submission]:
-        found = []
+    def _stops(self, book: View, time_ms: int) -> list[Submission]:
+        stops = []
         for id_ in tasks.active(book, self.org):
             why = self._aborted.get(id_) or self._why_broken(book, id_) or _why_over(book, id_, time_ms)
             if why is not None:
-                found.append(Submission("stop", Stop(id_, as_reason(why))))
-        return found
+                stops.append(Submission("stop", Stop(id_, as_reason(why))))
+        return stops
 
     def _why_broken(self, book: View, id_: Digest) -> str | None:
-        """Why it is useless to go on; None if it isn't."""
+        """The reason to stop a task whose items all fail, or None."""
         task, failures = tasks.task(book, id_), self._failures.get(id_, [])
         assert task is not None, "it is active"
-        is_broken = id_ not in self._works and len(failures) >= min(FAILURES, task.terms.items)
-        # The ledger keeps this for ever. The owner finds the whole reason among the results.
+        is_broken = id_ not in self._succeeded and len(failures) >= min(FAILURES, task.terms.items)
+        # The ledger is permanent, so omit the details. The full message is in the results.
         return without_details(failures[-1]) if is_broken and not task.terms.sources else None
 
 
@@ -146,14 +150,14 @@ def _why_over(book: View, id_: Digest, time_ms: int) -> str | None:
 
 
 def as_reason(text: str) -> str:
-    """The text as one short line, as the contract wants reasons."""
-    return "".join(one if one.isprintable() else " " for one in text)[:REASON_CHARACTERS_MAX]
+    """Convert text to a single short line, as the contract requires of reasons."""
+    return "".join(char if char.isprintable() else " " for char in text)[:REASON_CHARACTERS_MAX]
 
 
 def refusals(book: View, id_: Digest) -> list[tuple[OrgId, str]]:
-    """Who doesn't take part in a task, or no longer does, and why."""
+    """The members that declined a task or were excluded from it, with the reasons."""
     return [
-        (org, found.refused or found.declined)
-        for org, found in tasks.runners(book, id_)
-        if found.refused or found.declined
+        (org, runner.refused or runner.declined)
+        for org, runner in tasks.runners(book, id_)
+        if runner.refused or runner.declined
     ]

@@ -1,4 +1,4 @@
-"""Divides a member's machines between its own tasks, those who leased a part, and everybody else."""
+"""Partitions a member's resources into pools: for its own tasks, for each lease, and for its open offer."""
 
 from dataclasses import dataclass, fields
 
@@ -10,22 +10,22 @@ from node.ledger.contracts.resources import Amount, Offer
 
 @dataclass(frozen=True, slots=True)
 class Pool:
-    """A part of the machines, and whose items run there."""
+    """A share of a member's resources, and whose items may run in it."""
 
     amount: Amount
     holder: OrgId | None
-    """None: everybody's for whom the offer is."""
+    """None for the pool of the open offer."""
     lease: Digest | None = None
     offer: Offer | None = None
 
     def slots(self, needs: Amount) -> int:
-        """How many items run side by side."""
-        parts: list[int] = [
-            getattr(self.amount, one.name) // getattr(needs, one.name)
-            for one in fields(needs)
-            if getattr(needs, one.name)
+        """The number of items that can run concurrently."""
+        counts: list[int] = [
+            getattr(self.amount, resource.name) // getattr(needs, resource.name)
+            for resource in fields(needs)
+            if getattr(needs, resource.name)
         ]
-        return max(0, min(parts))
+        return max(0, min(counts))
 
     def is_for(self, owner: OrgId) -> bool:
         """Whether this organisation's items may run here."""
@@ -35,12 +35,12 @@ class Pool:
 
 
 def pools(ledger: Readable, org: OrgId, capacity: Amount, *, time_ms: int) -> list[Pool]:
-    """The member's machines in parts: first its own, then what it has leased out, then what is open to others."""
+    """The member's pools, in this order: its own, one for each lease, and the open offer."""
     book = view(ledger, resources.NAME)
     leases = [
-        Pool(found.amount, found.holder, id_)
-        for id_, found in resources.lent(book, org)
-        if found.until_ms > time_ms and found.amount.cpu
+        Pool(lease.amount, lease.holder, id_)
+        for id_, lease in resources.lent(book, org)
+        if lease.until_ms > time_ms and lease.amount.cpu
     ]
     own = capacity
     for lease in leases:

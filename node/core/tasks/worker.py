@@ -1,6 +1,6 @@
-"""Which ranges of items this member takes, runs and reports.
+"""Decides which ranges of items this member takes, runs and reports.
 
-The member takes items some seconds before its cores run out of them. Its own tasks come first.
+The member prefetches items a few seconds before its cores would go idle. Its own tasks have priority.
 """
 
 from collections.abc import Callable, Sequence
@@ -20,31 +20,31 @@ from node.ledger.contracts.tasks.types import ITEMS_MAX, REPORTS_MAX, WILLING_MA
 MINUTE_MS = 60_000
 REPEATS_PART = 3
 TAKES_MAX = 8
-"""In one block: the first ranges have an item each, and a large machine runs many."""
+"""The maximum per block. The first ranges have one item each, so a large machine needs several."""
 
 WhyNot = Callable[[Digest, Task], str | None]
-"""Why this member doesn't run a task, in words for its owner; None if it does."""
+"""Returns the reason to decline a task, which its owner sees, or None to run it."""
 
 
 @dataclass(frozen=True, slots=True)
 class RunRange:
-    """Run these items on this part of the machines."""
+    """Run a range of items in a pool."""
 
     place: RangeId
     count: int
     task: Task
-    part: Pool
+    pool: Pool
 
 
 @dataclass(frozen=True, slots=True)
 class EndRange:
-    """Stop running these items, and delete what they gave."""
+    """Stop a range and delete its results."""
 
     place: RangeId
 
 
 class Submission(NamedTuple):
-    """A call of a contract."""
+    """A contract call to submit."""
 
     method: str
     payload: Any
@@ -61,15 +61,15 @@ class _Work:
     task: Task
     leased: bool
     left: int
-    """Items that have not ended."""
+    """The number of unfinished items."""
     result: Digest | None = None
     is_over: bool = False
-    """Whether the result is on the ledger, or the lease has ended in which the range ran."""
+    """Whether the result is on the ledger or the range's lease has ended."""
 
 
 @dataclass(slots=True)
-class _Pace:
-    """How long the items of a task take here."""
+class _Timing:
+    """The measured running time of a task's items on this member."""
 
     items: int = 0
     spent_ms: int = 0
@@ -81,22 +81,22 @@ class _Pace:
 
 @dataclass(slots=True)
 class Worker:
-    """One member's part in tasks. The caller runs one `look` at a time, and the next after its submissions ended."""
+    """A member in its role as a runner. Call `look` again only once its submissions have completed."""
 
     org: OrgId
     _works: dict[RangeId, _Work] = field(default_factory=dict)
-    _paces: dict[Digest, _Pace] = field(default_factory=dict)
+    _timings: dict[Digest, _Timing] = field(default_factory=dict)
     _declined: dict[Digest, str] = field(default_factory=dict)
 
     def item_ended(self, place: RangeId, spent_ms: int) -> None:
-        """An item has run, for so long."""
+        """Record the running time of a finished item."""
         if (work := self._works.get(place)) is not None:
             work.left -= 1
-            pace = self._paces.setdefault(place.task, _Pace())
-            pace.items, pace.spent_ms = pace.items + 1, pace.spent_ms + spent_ms
+            timing = self._timings.setdefault(place.task, _Timing())
+            timing.items, timing.spent_ms = timing.items + 1, timing.spent_ms + spent_ms
 
     def range_ended(self, place: RangeId, result: Digest) -> None:
-        """All items of a range have run, and this is their result."""
+        """Record the result of a finished range."""
         if (work := self._works.get(place)) is not None:
             work.left, work.result = 0, result
 
@@ -105,18 +105,18 @@ class Worker:
         if (work := self._works.get(place)) is not None:
             work.left = 0
 
-    def look(self, ledger: Readable, parts: Sequence[Pool], why_not: WhyNot, *, time_ms: int) -> list[Effect]:
-        """What to do now."""
+    def look(self, ledger: Readable, pools: Sequence[Pool], why_not: WhyNot, *, time_ms: int) -> list[Effect]:
+        """Return the effects to perform."""
         book = view(ledger, tasks.NAME)
-        effects = self._follow(book, parts)
-        waiting = self._waiting(book, parts, time_ms)
+        effects = self._reconcile(book, pools)
+        waiting = self._waiting(book, pools, time_ms)
         declines = self._decline(ledger, waiting, why_not, time_ms)
         has_own = any(task.owner == self.org for task in waiting.values())
         takes = [
             take
-            for part in parts
-            if not (has_own and part.holder is None)
-            for take in self._takes(ledger, part, waiting, time_ms)
+            for pool in pools
+            if not (has_own and pool.holder is None)
+            for take in self._takes(ledger, pool, waiting, time_ms)
         ]
         reports = self._reports(book)
         if reports:
@@ -124,33 +124,35 @@ class Worker:
             takes[:1] = [Take(tuple(reports), first.willing, first.items_max, first.lease)]
         return [*effects, *declines, *(Submission("take", take) for take in takes)]
 
-    def _follow(self, book: View, parts: Sequence[Pool]) -> list[Effect]:
-        """Begin what the ledger gave to this member, also before a restart, and end what it no longer waits for."""
+    def _reconcile(self, book: View, pools: Sequence[Pool]) -> list[Effect]:
+        """Start the ranges assigned to this member, including those from before a restart, and end unassigned ones."""
         held = set(tasks.held(book, self.org))
         effects: list[Effect] = [EndRange(place) for place in self._works if place not in held]
         self._works = {place: work for place, work in self._works.items() if place in held}
         for place in sorted(held - self._works.keys()):
-            found, task = tasks.item_range(book, place), tasks.task(book, place.task)
-            assert found is not None, "a member holds ranges that are not done"
+            item_range, task = tasks.item_range(book, place), tasks.task(book, place.task)
+            assert item_range is not None, "a member holds ranges that are not done"
             assert task is not None, "a range belongs to a task"
-            (leased,) = (run.leased for run in found.runs if run.org == self.org)
-            work = self._works[place] = _Work(task, leased, found.count)
-            # Others' items go on where the offer has ended meanwhile.
-            part = next((part for part in parts if self._is_in(part, work)), parts[0])
-            if not leased or part.lease is not None:
-                effects.append(RunRange(place, found.count, task, part))
+            (leased,) = (run.leased for run in item_range.runs if run.org == self.org)
+            work = self._works[place] = _Work(task, leased, item_range.count)
+            # If the offer has ended meanwhile, other members' items continue in the member's own pool.
+            pool = next((pool for pool in pools if self._is_in(pool, work)), pools[0])
+            if not leased or pool.lease is not None:
+                effects.append(RunRange(place, item_range.count, task, pool))
         for place, work in self._works.items():
-            if work.leased and not work.is_over and not any(self._is_in(part, work) for part in parts):
+            if work.leased and not work.is_over and not any(self._is_in(pool, work) for pool in pools):
                 work.left, work.is_over = 0, True
                 effects.append(EndRange(place))
         running = {place.task for place in self._works}
-        self._paces = {id_: pace for id_, pace in self._paces.items() if id_ in running or tasks.is_active(book, id_)}
+        self._timings = {
+            id_: timing for id_, timing in self._timings.items() if id_ in running or tasks.is_active(book, id_)
+        }
         self._declined = {id_: why for id_, why in self._declined.items() if tasks.is_active(book, id_)}
         return effects
 
     def _reports(self, book: View) -> list[Report]:
-        """What has ended and is not on the ledger yet."""
-        found = []
+        """Reports for the finished ranges whose results are not on the ledger yet."""
+        reports = []
         for place, work in self._works.items():
             if work.result is None or work.is_over:
                 continue
@@ -158,22 +160,22 @@ class Worker:
             assert on_ledger is not None, "a member holds ranges that are not done"
             work.is_over = any(run.org == self.org and run.result is not None for run in on_ledger.runs)
             if not work.is_over:
-                found.append(Report(place.task, place.start, work.result))
-        return found[:REPORTS_MAX]
+                reports.append(Report(place.task, place.start, work.result))
+        return reports[:REPORTS_MAX]
 
-    def _waiting(self, book: View, parts: Sequence[Pool], time_ms: int) -> dict[Digest, Task]:
-        """The tasks that have items for this member, and would run on some part of its machines."""
-        found = {}
+    def _waiting(self, book: View, pools: Sequence[Pool], time_ms: int) -> dict[Digest, Task]:
+        """The tasks that have items available for this member and may use one of its pools."""
+        waiting = {}
         for id_ in tasks.active(book):
             task = tasks.task(book, id_)
             assert task is not None, "it is active"
-            is_here = bool(task.terms.sources) or any(part.is_for(task.owner) for part in parts)
+            is_here = bool(task.terms.sources) or any(pool.is_for(task.owner) for pool in pools)
             if is_here and tasks.next_range(book, self.org, id_, task, 1, time_ms=time_ms) is not None:
-                found[id_] = task
-        return found
+                waiting[id_] = task
+        return waiting
 
     def _decline(self, ledger: Readable, waiting: dict[Digest, Task], why_not: WhyNot, time_ms: int) -> list[Effect]:
-        """Take out of `waiting` what this member doesn't run, and tell each owner once why."""
+        """Remove declined tasks from `waiting`, and report each reason to the owner once."""
         effects: list[Effect] = []
         for id_, task in list(waiting.items()):
             if (why := why_not(id_, task) or self._why_unpayable(ledger, id_, task, time_ms)) is not None:
@@ -191,45 +193,47 @@ class Worker:
         is_payable = task.owner == self.org or used + price <= CORE_MS_MAX
         return None if is_payable else "The task's price exceeds what its owner's account can record."
 
-    def _takes(self, ledger: Readable, part: Pool, waiting: dict[Digest, Task], time_ms: int) -> list[Take]:
-        """The calls that bring more work for this part of the machines, if it needs any."""
-        fitting = [
+    def _takes(self, ledger: Readable, pool: Pool, waiting: dict[Digest, Task], time_ms: int) -> list[Take]:
+        """The `take` calls that refill this pool, if it needs work."""
+        eligible = [
             Waiting(id_, task.owner, tasks.progress(view(ledger, tasks.NAME), id_).served_ms or task.proposed_ms)
             for id_, task in waiting.items()
-            if self._is_for(part, task) and part.slots(task.terms.needs)
+            if self._is_for(pool, task) and pool.slots(task.terms.needs)
         ]
-        if not fitting:
+        if not eligible:
             return []
         book = view(ledger, resources.NAME)
-        oldest = resources.next_of(book, fitting, time_ms, by_age=True)
-        richest = sorted(fitting, key=lambda one: resources.rank(book, one, time_ms))
-        willing = tuple(dict.fromkeys([richest[0].id, oldest.id, *(one.id for one in richest)]))[:WILLING_MAX]
+        oldest = resources.next_of(book, eligible, time_ms, by_age=True)
+        by_priority = sorted(eligible, key=lambda candidate: resources.rank(book, candidate, time_ms))
+        willing = tuple(dict.fromkeys([by_priority[0].id, oldest.id, *(candidate.id for candidate in by_priority)]))[
+            :WILLING_MAX
+        ]
         terms = waiting[willing[0]].terms
-        slots, pace = part.slots(terms.needs), self._paces.get(willing[0], _Pace())
-        left = sum(work.left for work in self._works.values() if self._is_in(part, work))
-        ahead = _ahead(slots, pace.item_ms)
+        slots, timing = pool.slots(terms.needs), self._timings.get(willing[0], _Timing())
+        left = sum(work.left for work in self._works.values() if self._is_in(pool, work))
+        prefetch = _prefetch_count(slots, timing.item_ms)
         if all(tasks.progress(view(ledger, tasks.NAME), id_).given == waiting[id_].terms.items for id_ in willing):
-            # Only ranges that others work on are left, and most of these will have ended before there is room here.
-            ahead //= REPEATS_PART
-        if left >= slots + ahead:
+            # Only duplicates of others' ranges are left, and most will finish before a slot is free here.
+            prefetch //= REPEATS_PART
+        if left >= slots + prefetch:
             return []
-        items_max = min(ITEMS_MAX, max(1, slots * MINUTE_MS // max(1, pace.item_ms)))
+        items_max = min(ITEMS_MAX, max(1, slots * MINUTE_MS // max(1, timing.item_ms)))
         accepted = tasks.runner(view(ledger, tasks.NAME), willing[0], self.org).accepted
         count = min(TAKES_MAX, max(1, (slots - left) // max(1, 2 * accepted)))
-        return [Take((), willing, items_max, part.lease)] * count
+        return [Take((), willing, items_max, pool.lease)] * count
 
-    def _is_for(self, part: Pool, task: Task) -> bool:
+    def _is_for(self, pool: Pool, task: Task) -> bool:
         if task.terms.sources or task.owner == self.org:
-            return part.holder == self.org
-        return part.holder != self.org and part.is_for(task.owner)
+            return pool.holder == self.org
+        return pool.holder != self.org and pool.is_for(task.owner)
 
-    def _is_in(self, part: Pool, work: _Work) -> bool:
-        return self._is_for(part, work.task) and (work.leased == (part.lease is not None))
+    def _is_in(self, pool: Pool, work: _Work) -> bool:
+        return self._is_for(pool, work.task) and (work.leased == (pool.lease is not None))
 
 
-def _ahead(slots: int, item_ms: int) -> int:
-    """How many items should wait here, because the cores end so many before others can be taken."""
+def _prefetch_count(slots: int, item_ms: int) -> int:
+    """The number of items to prefetch: as many as finish in the time needed to take more."""
     if item_ms >= MINUTE_MS:
-        # An item that waits for long might run elsewhere, and a core without work for a moment costs little.
+        # Round down for long items: a queued one could run elsewhere, and a briefly idle core costs little.
         return slots * AHEAD_MS // item_ms
     return -(-slots * AHEAD_MS // max(1, item_ms))

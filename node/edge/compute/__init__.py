@@ -1,1 +1,1 @@
-"""Runs ranges of a task's items on this organisation's machines: the port `WorkEngine`, see `node/base/work.py`."""
+"""Implementations of `node.base.work.WorkEngine`, which run task items on this organisation's machines."""

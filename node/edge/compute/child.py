@@ -1,7 +1,6 @@
-"""The process that runs a program's function for one item after another; the program may have taken it over.
+"""The child process that runs a program's items. The program may take control of it.
 
-The first request brings the program and says what it may use. Each later one is an item, or asks for `split` or
-`combine`. Responsible for calling the program and for saying in words what goes wrong in it.
+The first request carries the program and its limits. Each later request runs an item, `split` or `combine`.
 """
 
 import json
@@ -23,15 +22,15 @@ REQUESTS_WAITING_MAX: Final = 1
 FAILURE_CHARACTERS_MAX: Final = 1000
 
 
-class Unusable(Exception):
-    """The program can't be run, or gave something that is no result; the message says why."""
+class ProgramFailure(Exception):
+    """The program cannot be loaded, failed, or returned an invalid result."""
 
 
 class Child:
     """A program, ready to run."""
 
     def __init__(self, header: Mapping[str, Any], source: str, config: bytes) -> None:
-        """Raises `Unusable`."""
+        """Raises `ProgramFailure`."""
         limit_memory(header["memory_bytes"])
         self._data: str | None = header["data"]
         self._out = Path(tempfile.mkdtemp(prefix="out-"))
@@ -41,13 +40,13 @@ class Child:
         try:
             self._module = run_source(source)
         except (Exception, SystemExit) as error:
-            # A stranger's code may raise anything, and its author needs to hear what and where.
-            raise Unusable(why_it_failed("the file", error)) from error
+            # Untrusted code may raise anything, and its author needs the error and the line.
+            raise ProgramFailure(why_it_failed("the file", error)) from error
         if header["function"] == "run":
             self._function("run")
 
     def run(self, function: str, item: Any, seed: int | None) -> tuple[bytes, dict[str, bytes]]:
-        """The function's value as JSON, and the files that it wrote. Raises `Unusable`."""
+        """The function's value as JSON, and the files that it wrote. Raises `ProgramFailure`."""
         self._seeding.seed(seed)
         try:
             return self._value(function, item), self._files()
@@ -60,16 +59,16 @@ class Child:
     def _value(self, function: str, item: Any) -> bytes:
         try:
             value = self._call(function, item)
-        except Unusable:
+        except ProgramFailure:
             raise
         except (Exception, SystemExit) as error:
-            raise Unusable(why_it_failed(function, error)) from error
+            raise ProgramFailure(why_it_failed(function, error)) from error
         try:
             text = to_json(value)
         except (TypeError, ValueError, RecursionError) as error:
-            raise Unusable(f"{function} returned what is no JSON: {error}") from error
+            raise ProgramFailure(f"{function} returned a value that is not JSON serializable: {error}") from error
         if len(text) > VALUE_BYTES_MAX and function == "run":
-            raise Unusable(f"run returned {len(text)} bytes of JSON, and {VALUE_BYTES_MAX} are allowed: use files")
+            raise ProgramFailure(f"run returned {len(text)} bytes of JSON; the limit is {VALUE_BYTES_MAX}: use files")
         return text
 
     def _call(self, function: str, item: Any) -> Any:
@@ -88,22 +87,22 @@ class Child:
                 return self._function("combine")(item, config)
 
     def _function(self, name: str) -> Callable[..., Any]:
-        found = getattr(self._module, name, None)
-        if not callable(found):
+        function = getattr(self._module, name, None)
+        if not callable(function):
             arguments = {"run": "item, data, config", "split": "config"}.get(name, "results, config")
-            raise Unusable(f"The program has no function {name}({arguments}).")
-        return found  # type: ignore[no-any-return]
+            raise ProgramFailure(f"The program has no function {name}({arguments}).")
+        return function  # type: ignore[no-any-return]
 
     def _files(self) -> dict[str, bytes]:
-        """The files in `out`. Raises `Unusable`."""
+        """The files in `out`. Raises `ProgramFailure`."""
         paths = sorted(self._out.glob("*"))
         if any(not path.is_file() for path in paths):
-            raise Unusable("The program made a folder in `out`: only files can be results.")
+            raise ProgramFailure("The program created a folder in `out`: only files can be results.")
         size = sum(path.stat().st_size for path in paths)
         if len(paths) > FILES_MAX or size > FILES_BYTES_MAX:
-            raise Unusable(
-                f"The program wrote {len(paths)} files with {size} bytes to `out`; "
-                f"{FILES_MAX} with {FILES_BYTES_MAX} are allowed."
+            raise ProgramFailure(
+                f"The program wrote too much to `out` (files {len(paths)}, bytes {size}); "
+                f"the limits are {FILES_MAX} files and {FILES_BYTES_MAX} bytes."
             )
         return {path.name: path.read_bytes() for path in paths}
 
@@ -120,7 +119,7 @@ def main() -> None:
                 child = Child(header, parts[0].decode(), parts[1])
             else:
                 value, files = child.run(header["function"], json.loads(parts[0]), header["seed"])
-        except Unusable as error:
+        except ProgramFailure as error:
             answer({"failure": str(error)[:FAILURE_CHARACTERS_MAX], "files": []}, [])
         else:
             answer({"failure": None, "files": list(files)}, [value, *files.values()])

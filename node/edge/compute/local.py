@@ -8,21 +8,21 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from node.base.work import ItemResult, Resources, WorkProgram, WorkRange
-from node.edge.compute.slots import Left, Room, fits
+from node.edge.compute.slots import PendingItems, Room, fits
 from node.edge.compute.usage import whole_machine
 from node.edge.compute.worker import Worker
 from node.programs.memory import process_tree
 from node.programs.sandbox import uses_sandbox
 
 IDLE_S: Final = 30.0
-"""How long a process stays without work."""
+"""How long an idle process is kept."""
 WATCH_S: Final = 0.5
 PROCESSES_MAX: Final = 200
-"""That one item may start."""
+"""The maximum number of processes that one item may start."""
 
 
 @dataclass(slots=True, eq=False)
-class _Warm:
+class _WarmProcess:
     """A process that may run further items of the same kind."""
 
     key: tuple[Any, ...]
@@ -39,47 +39,44 @@ class LocalEngine:
         self,
         total: Resources | None = None,
         *,
-        confines: Callable[[WorkProgram], bool] = lambda _program: True,
+        needs_sandbox: Callable[[WorkProgram], bool] = lambda _program: True,
         unconfined: bool = False,
     ) -> None:
-        """`total` is what it may use, by default the whole machine.
+        """`total` limits the resources to use; the default is the whole machine.
 
-        `confines` selects the programs that need the sandbox; `unconfined` lets them run where there is none.
+        `needs_sandbox` selects the programs to sandbox. `unconfined` lets them run where no sandbox is available.
         """
         self._unconfined = unconfined
         self._room = Room(total or whole_machine())
-        self._confines = confines
-        self._warm: list[_Warm] = []
+        self._needs_sandbox = needs_sandbox
+        self._warm: list[_WarmProcess] = []
         self._starting: list[Resources] = []
-        """What the processes need that are being started."""
+        """The resources of the processes that are starting."""
         self._watching: asyncio.Task[None] | None = None
 
     async def capacity(self) -> Resources:
-        """See `WorkEngine`."""
         return self._room.total
 
     async def run(self, work: WorkRange, on_result: Callable[[ItemResult], None]) -> None:
-        """See `WorkEngine`."""
-        await self.run_as(work, on_result, needs_sandbox=self._confines(work.program), unconfined=self._unconfined)
+        await self.run_as(work, on_result, needs_sandbox=self._needs_sandbox(work.program), unconfined=self._unconfined)
 
     async def run_as(
         self, work: WorkRange, on_result: Callable[[ItemResult], None], *, needs_sandbox: bool, unconfined: bool
     ) -> None:
         """Like `run`, with the caller's sandbox policy: several members may share a Dask worker."""
-        is_confined = needs_sandbox and (not unconfined or await asyncio.to_thread(uses_sandbox, unconfined=True))
-        await self._room.fill(work, lambda left, gpus: self._run_in_turn(work, left, gpus, is_confined, on_result))
+        is_sandboxed = needs_sandbox and (not unconfined or await asyncio.to_thread(uses_sandbox, unconfined=True))
+        await self._room.fill(
+            work, lambda pending, gpus: self._run_in_turn(work, pending, gpus, is_sandboxed, on_result)
+        )
 
     def processes(self) -> list[tuple[str, int]]:
-        """See `WorkEngine`."""
         return [(warm.pool, warm.worker.pid) for warm in self._warm]
 
     async def vacate(self, pool: str) -> None:
-        """See `WorkEngine`."""
         for warm in [warm for warm in self._idle() if warm.pool == pool]:
             await self._end(warm)
 
     async def close(self) -> None:
-        """See `WorkEngine`."""
         if self._watching is not None:
             self._watching.cancel()
         while self._warm:
@@ -88,63 +85,63 @@ class LocalEngine:
     async def _run_in_turn(
         self,
         work: WorkRange,
-        left: Left,
+        pending: PendingItems,
         gpus: tuple[int, ...],
-        is_confined: bool,
+        is_sandboxed: bool,
         on_result: Callable[[ItemResult], None],
     ) -> None:
-        """Run one item after another in one place, until none is left."""
-        while left:
-            warm = await self._process_for(work, gpus, is_confined)
+        """Run items sequentially in one slot until none are left."""
+        while pending:
+            warm = await self._process_for(work, gpus, is_sandboxed)
             try:
-                while left and warm.worker.lives:
-                    on_result(await warm.worker.run(*left.popleft(), work))
+                while pending and warm.worker.lives:
+                    on_result(await warm.worker.run(*pending.popleft(), work))
             finally:
                 warm.idle_since = time.monotonic()
                 if not warm.worker.lives:
                     await self._end(warm)
 
-    async def _process_for(self, work: WorkRange, gpus: tuple[int, ...], is_confined: bool) -> _Warm:
+    async def _process_for(self, work: WorkRange, gpus: tuple[int, ...], is_sandboxed: bool) -> _WarmProcess:
         """A process with the range's program: an idle one, or a new one."""
-        key = (*_key(work, gpus), is_confined)
+        key = (*_key(work, gpus), is_sandboxed)
         for warm in self._idle():
             if warm.key == key and warm.worker.lives:
                 warm.idle_since = None
                 return warm
         self._starting.append(work.needs)
         try:
-            # Looked up anew each time: while one process ends, other ranges take or end idle ones, too.
+            # Recompute the list each time: while one process exits, other ranges may take or stop idle ones.
             while (idle := self._idle()) and not self._all_fit():
                 await self._end(idle[0])
-            worker = await Worker.start(work, gpus, is_confined=is_confined)
+            worker = await Worker.start(work, gpus, is_sandboxed=is_sandboxed)
         finally:
             self._starting.remove(work.needs)
-        warm = _Warm(key, worker, work.needs, work.pool)
+        warm = _WarmProcess(key, worker, work.needs, work.pool)
         self._warm.append(warm)
         if self._watching is None or self._watching.done():
             self._watching = asyncio.create_task(self._watch())
         return warm
 
-    def _idle(self) -> list[_Warm]:
+    def _idle(self) -> list[_WarmProcess]:
         return [warm for warm in self._warm if warm.idle_since is not None]
 
     def _all_fit(self) -> bool:
         return fits([*self._starting, *(warm.needs for warm in self._warm)], self._room.total)
 
-    async def _end(self, warm: _Warm) -> None:
+    async def _end(self, warm: _WarmProcess) -> None:
         if warm in self._warm:
             self._warm.remove(warm)
             await warm.worker.close()
 
     async def _watch(self) -> None:
-        """End processes that start too many others, or have nothing to do. Each worker limits its own memory."""
+        """Stop processes that are idle or start too many children. Each worker enforces its own memory limit."""
         while self._warm:
             await asyncio.sleep(WATCH_S)
             for warm in tuple(self._warm):
                 if warm.idle_since is not None and warm.idle_since < time.monotonic() - IDLE_S:
                     await self._end(warm)
                 elif len(await asyncio.to_thread(process_tree, warm.worker.pid)) > PROCESSES_MAX:
-                    warm.worker.stop(f"It started more than {PROCESSES_MAX} processes.")
+                    warm.worker.stop(f"The item started more than {PROCESSES_MAX} processes.")
 
 
 def _key(work: WorkRange, gpus: tuple[int, ...]) -> tuple[Any, ...]:
@@ -154,5 +151,5 @@ def _key(work: WorkRange, gpus: tuple[int, ...]) -> tuple[Any, ...]:
         *(work.program.source, work.function, json.dumps(dict(work.config), sort_keys=True), work.data),
         *(sorted(work.files.items()), work.needs, work.pool, gpus),
         object() if work.is_repeat else None,
-        *((facts.st_ino, facts.st_size, facts.st_mtime_ns) for facts in inputs),
+        *((stat.st_ino, stat.st_size, stat.st_mtime_ns) for stat in inputs),
     )

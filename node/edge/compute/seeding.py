@@ -40,7 +40,6 @@ class Seeding:
             self._seed_library(sys.modules[name])
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        """See `importlib.abc.MetaPathFinder`."""
         spec = PathFinder.find_spec(name, path, target) if name in _LIBRARIES else None
         if spec is None or not isinstance(spec.loader, SourceFileLoader):
             return None

@@ -1,4 +1,4 @@
-"""The section `[compute]` of node.toml: where the items of tasks run."""
+"""The `[compute]` section of node.toml, which says where task items run."""
 
 from typing import Annotated, Any, Self
 
@@ -15,42 +15,42 @@ class Compute(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     cpu: Annotated[int, Field(ge=1)] | None = None
-    """The cores that tasks may use. None: all."""
+    """The number of cores that tasks may use. The default is all."""
     memory_mb: Annotated[int, Field(ge=100)] | None = None
     gpu: Annotated[int, Field(ge=0)] | None = None
     scheduler: str | None = None
-    """The address of a running Dask cluster, as `tls://host:8786`."""
+    """The address of a running Dask scheduler, such as `tls://host:8786`."""
     ca_file: str | None = None
-    """For TLS; as the next two relative to the member's folder."""
+    """The CA certificate for TLS. Like `cert_file` and `key_file`, it is relative to the member's folder."""
     cert_file: str | None = None
     key_file: str | None = None
     cluster: str | None = None
-    """The class of a Dask cluster that is started when it is needed, as `distributed.LocalCluster`."""
+    """The class of a Dask cluster to start on demand, such as `distributed.LocalCluster`."""
     arguments: dict[str, Any] = {}
-    """Of the class."""
+    """Keyword arguments for the cluster class."""
     price: Annotated[float, Field(ge=0)] = 0.0
-    """What each machine of the cluster costs in an hour."""
+    """The hourly price of each machine in the cluster."""
     budget: Annotated[float, Field(gt=0)] | None = None
-    """The cluster ends when it has cost so much in a month."""
+    """The monthly spending limit, at which the cluster is shut down."""
     idle_s: Annotated[int, Field(ge=1)] = 600
-    """After so long without work the cluster ends."""
+    """The idle time after which the cluster is shut down."""
     start_s: Annotated[int, Field(ge=1)] = 900
     """How long the cluster may take to start."""
     environment: tuple[str, ...] = ()
-    """Variables of the daemon's environment that the cluster's class needs, as `AWS_PROFILE`."""
+    """Environment variables to pass from the daemon to the cluster class, such as `AWS_PROFILE`."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
         if self.scheduler is not None and self.cluster is not None:
-            raise ValueError("name a `scheduler` that runs, or the class of a `cluster`, not both")
+            raise ValueError("set either `scheduler` or `cluster`, not both")
         if self.cluster is not None and (self.cpu is None or self.memory_mb is None):
-            raise ValueError("say with `cpu` and `memory_mb` what the cluster has when it runs")
+            raise ValueError("with `cluster`, set `cpu` and `memory_mb` to the cluster's total size")
         if (self.cluster or "").startswith(CLOUDS) and not (self.price and self.budget):
-            raise ValueError("say what a machine costs (`price`, each hour) and the most for a month (`budget`)")
+            raise ValueError("a cloud cluster needs `price` (per machine and hour) and `budget` (per month)")
         return self
 
     def within(self, whole: Resources) -> Resources:
-        """What tasks may use of what there is."""
+        """The available resources, capped by these settings."""
         return Resources(
             min(self.cpu or whole.cpu, whole.cpu),
             min((self.memory_mb or whole.memory_bytes >> 20) << 20, whole.memory_bytes),

@@ -1,4 +1,4 @@
-"""Shares out the cores, memory and GPUs of this machine. Urgent ranges go first, then who asked first."""
+"""Allocates this machine's cores, memory and GPUs to items: urgent ranges first, then in FIFO order."""
 
 import asyncio
 from collections import deque
@@ -9,92 +9,92 @@ from typing import Any
 
 from node.base.work import Resources, WorkError, WorkRange
 
-Left = deque[tuple[int, Any]]
-"""Items that nobody has begun, with their places in the range."""
+PendingItems = deque[tuple[int, Any]]
+"""Items that have not started, with their indexes in the range."""
 
 
 def fits(needs: Iterable[Resources], within: Resources) -> bool:
-    """Whether all these fit in together."""
+    """Whether the sum of `needs` fits within the given resources."""
     amounts = zip(*map(astuple, needs), strict=True)
-    return all(sum(wanted) <= most for wanted, most in zip(amounts, astuple(within), strict=True))
+    return all(sum(wanted) <= available for wanted, available in zip(amounts, astuple(within), strict=True))
 
 
 def places(needs: Resources, within: Resources) -> int:
-    """How many items with these needs fit side by side."""
+    """How many items with these needs can run concurrently."""
     pairs: list[tuple[int, int]] = list(zip(astuple(needs), astuple(within), strict=True))
-    return min(most // least for least, most in pairs if least)
+    return min(available // needed for needed, available in pairs if needed)
 
 
 @dataclass(slots=True, eq=False)
-class _Place:
-    """One item's, taken or waited for."""
+class _Slot:
+    """One item's allocation, granted or pending."""
 
     needs: Resources
     pool: str
     pool_size: Resources
     gpus: "asyncio.Future[tuple[int, ...]]" = field(default_factory=asyncio.Future)
-    """Done when the place is taken."""
+    """Resolves when the slot is granted."""
 
 
 class Room:
-    """What is in use, and who waits."""
+    """Tracks the granted slots and the queue of waiting ones."""
 
     def __init__(self, total: Resources) -> None:
         self.total = total
         self._gpus = set(range(total.gpu))
-        self._taken: list[_Place] = []
-        self._waiting: list[_Place] = []
+        self._taken: list[_Slot] = []
+        self._waiting: list[_Slot] = []
 
     @asynccontextmanager
     async def place(self, work: WorkRange) -> AsyncIterator[tuple[int, ...]]:
-        """Wait for a place for one item, and hold it; gives the numbers of its GPUs."""
-        place = _Place(work.needs, work.pool, work.pool_size or self.total)
-        self._waiting.insert(0 if work.is_urgent else len(self._waiting), place)
-        self._serve()
+        """Acquire a slot for one item. Yields the indexes of its GPUs."""
+        slot = _Slot(work.needs, work.pool, work.pool_size or self.total)
+        self._waiting.insert(0 if work.is_urgent else len(self._waiting), slot)
+        self._grant()
         try:
-            yield await place.gpus
+            yield await slot.gpus
         finally:
-            if place in self._taken:
-                self._taken.remove(place)
-                self._gpus.update(place.gpus.result())
+            if slot in self._taken:
+                self._taken.remove(slot)
+                self._gpus.update(slot.gpus.result())
             else:
-                self._waiting.remove(place)
-            self._serve()
+                self._waiting.remove(slot)
+            self._grant()
 
-    async def fill(self, work: WorkRange, run: "Callable[[Left, tuple[int, ...]], Awaitable[None]]") -> None:
-        """Call `run` in as many places as the range can use, until no item is left. Raises `WorkError`."""
+    async def fill(self, work: WorkRange, run: "Callable[[PendingItems, tuple[int, ...]], Awaitable[None]]") -> None:
+        """Call `run` in as many slots as the range can use, until no item is left. Raises `WorkError`."""
         size = work.pool_size or self.total
         if not (fitting := places(work.needs, size)):
-            raise WorkError(f"An item needs {in_words(work.needs)}, and there are {in_words(size)}.")
-        left = deque(enumerate(work.items))
+            raise WorkError(f"An item needs {_describe(work.needs)}, but its pool has {_describe(size)}.")
+        pending = deque(enumerate(work.items))
 
-        async def in_one_place() -> None:
+        async def in_one_slot() -> None:
             async with self.place(work) as gpus:
-                await run(left, gpus)
+                await run(pending, gpus)
 
         try:
             async with asyncio.TaskGroup() as group:
-                for _ in range(min(1 if work.is_repeat else fitting, len(left))):
-                    group.create_task(in_one_place())
+                for _ in range(min(1 if work.is_repeat else fitting, len(pending))):
+                    group.create_task(in_one_slot())
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
 
-    def _serve(self) -> None:
-        for place in tuple(self._waiting):
-            in_pool = [other.needs for other in self._taken if other.pool == place.pool]
-            # A cancelled one leaves the queue only when its task runs again.
-            if place.gpus.cancelled() or not fits([place.needs, *in_pool], place.pool_size):
+    def _grant(self) -> None:
+        for slot in tuple(self._waiting):
+            in_pool = [other.needs for other in self._taken if other.pool == slot.pool]
+            # A cancelled slot leaves the queue only when its task resumes.
+            if slot.gpus.cancelled() or not fits([slot.needs, *in_pool], slot.pool_size):
                 continue
-            if not fits([place.needs, *(other.needs for other in self._taken)], self.total):
-                # Whoever comes later waits, too: small items would keep a large one out for ever.
+            if not fits([slot.needs, *(other.needs for other in self._taken)], self.total):
+                # Later requests wait too, or small items would starve a large one.
                 return
-            self._waiting.remove(place)
-            self._taken.append(place)
-            place.gpus.set_result(tuple(self._gpus.pop() for _ in range(place.needs.gpu)))
+            self._waiting.remove(slot)
+            self._taken.append(slot)
+            slot.gpus.set_result(tuple(self._gpus.pop() for _ in range(slot.needs.gpu)))
 
 
-def in_words(amount: Resources) -> str:
-    """For messages."""
+def _describe(amount: Resources) -> str:
+    """Format resources for a message."""
     cores = "1 core" if amount.cpu == 1 else f"{amount.cpu} cores"
-    gpus = f", {amount.gpu} GPUs" if amount.gpu else ""
+    gpus = "" if not amount.gpu else ", 1 GPU" if amount.gpu == 1 else f", {amount.gpu} GPUs"
     return f"{cores}{gpus} and {amount.memory_bytes >> 20} MiB of memory"

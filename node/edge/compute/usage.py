@@ -1,4 +1,4 @@
-"""Measures what running processes take of the machine, by the pool that they run in."""
+"""Measures the machine's capacity and the resource usage of process trees."""
 
 import sys
 from contextlib import suppress
@@ -14,19 +14,19 @@ from node.programs.memory import memory_used, process_tree
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
-    """What a process and all that it started have taken."""
+class ProcessUsage:
+    """The resource usage of a process and its descendants."""
 
     cpu_s: float = 0.0
-    """Processor time since they began."""
+    """Cumulative CPU time."""
     memory_bytes: int = 0
-    """Held now; what forked processes share counts for each."""
+    """Current memory. Pages shared between forked processes count once for each."""
     disk_bytes: int = 0
-    """Read and written since they began."""
+    """Cumulative bytes read and written."""
 
 
 def whole_machine(proc: Path = cgroups.SELF) -> Resources:
-    """All that this machine has, or the container that this process runs in."""
+    """The resources of this machine, or of the container that this process runs in."""
     return Resources(usable_cores(proc), machine_memory(proc).limit_bytes, len(gpu_devices()))
 
 
@@ -38,8 +38,8 @@ def machine_memory(proc: Path = cgroups.SELF) -> cgroups.MemoryLimit:
     return cgroups.MemoryLimit(host.total, host.total - host.available)
 
 
-def taken_by(pid: int) -> Taken:
-    """What a process and its descendants take; nothing if it has ended."""
+def process_usage(pid: int) -> ProcessUsage:
+    """The usage of a process and its descendants; zero if it has exited."""
     cpu, disk, tree = 0.0, 0, process_tree(pid)
     for process in tree:
         with suppress(psutil.Error):
@@ -49,4 +49,4 @@ def taken_by(pid: int) -> Taken:
             if hasattr(process, "io_counters"):
                 counters = process.io_counters()
                 disk += counters.read_bytes + counters.write_bytes
-    return Taken(cpu, memory_used(tree, exact_above=sys.maxsize), disk)
+    return ProcessUsage(cpu, memory_used(tree, exact_above=sys.maxsize), disk)

@@ -1,6 +1,6 @@
-"""One warm process that runs a program's items, as the engine sees it.
+"""The engine's handle on a warm process that runs a program's items.
 
-What the process answers may be a stranger's word, so it is checked as a peer's message is.
+The process runs untrusted code, so its responses are validated like a peer's messages.
 """
 
 import asyncio
@@ -35,15 +35,15 @@ from node.programs.sandbox import FILES, SandboxCommand, SandboxError, confine
 START_S: Final = 120.0
 """How long a program may take to be imported."""
 COMBINED_BYTES_MAX: Final = 64 << 20
-"""Of the values of `split` and `combine`."""
+"""The maximum size of the values of `split` and `combine`."""
 SMALL_BYTES: Final = 1 << 14
-"""JSON up to this size is read on the daemon's own thread."""
+"""JSON up to this size is parsed on the event loop."""
 
 FileName = Annotated[str, AfterValidator(plain_file_name)]
 
 
-class _Answer(BaseModel):
-    """The header of every answer."""
+class _Response(BaseModel):
+    """The header of every response."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
@@ -53,17 +53,17 @@ class _Answer(BaseModel):
 
 
 class Worker:
-    """A process with one program in it. It runs one item at a time."""
+    """A process with one program loaded. It runs one item at a time."""
 
     def __init__(self, process: ChildProcess, work: WorkRange, scratch: Path | None) -> None:
         self._process = process
         self._work = work
         self._scratch = scratch
         self.stopped_because: str | None = None
-        """Why the engine ended it in the middle of an item."""
+        """Why the engine killed the process during an item."""
 
     @classmethod
-    async def start(cls, work: WorkRange, gpus: Sequence[int], *, is_confined: bool) -> "Worker":
+    async def start(cls, work: WorkRange, gpus: Sequence[int], *, is_sandboxed: bool) -> "Worker":
         """Start the process and let it import the program. Raises `WorkError`."""
         environment = {
             **child_environment(),
@@ -74,41 +74,40 @@ class Worker:
             # The order of a set of strings must be the same wherever an item runs.
             "PYTHONHASHSEED": "0",
         }
-        walls, scratch = SandboxCommand(list(command("node.edge.compute.child"))), None
+        launch, scratch = SandboxCommand(list(command("node.edge.compute.child"))), None
         files = {name: f"{FILES}/{name}" for name in work.files}
         data = None if work.data is None else str(work.data.absolute())
         try:
-            if is_confined:
+            if is_sandboxed:
                 devices = [path for number, path in enumerate(gpu_devices()) if number in gpus]
-                # It finds only its own GPUs, and counts them from zero.
+                # The sandbox contains only the allocated GPUs, numbered from zero.
                 del environment["CUDA_VISIBLE_DEVICES"]
-                walls = await asyncio.to_thread(confine, walls.command, work.data, work.files, devices)
-                data = walls.data or None
+                launch = await asyncio.to_thread(confine, launch.command, work.data, work.files, devices)
+                data = launch.data or None
             else:
                 scratch = Path(tempfile.mkdtemp(prefix="lepton-work-"))
                 environment["TMPDIR"] = str(scratch)
                 files = await asyncio.to_thread(_link, scratch / "files", work.files)
-            process = await ChildProcess.start("program's process", walls.command, environment, walls.descriptors)
+            process = await ChildProcess.start("program's process", launch.command, environment, launch.descriptors)
         except SandboxError as error:
             raise WorkError(str(error)) from error
         except OSError as error:
             raise WorkError(f"The program's process cannot be started: {error}") from error
         finally:
-            walls.close()
+            launch.close()
         limit = work.needs.memory_bytes
-        process.watch_memory(limit, f"It took more memory than the {limit >> 20} MiB that it may.")
+        process.watch_memory(limit, f"The item exceeded its memory limit of {limit >> 20} MiB.")
         worker = cls(process, work, scratch)
         header = {"function": work.function, "memory_bytes": work.needs.memory_bytes, "data": data, "files": files}
         config = json.dumps(dict(work.config)).encode()
-        begun = await worker._ask(header, [work.program.source.encode(), config], START_S)
-        if begun.failure is not None:
+        loaded = await worker._ask(header, [work.program.source.encode(), config], START_S)
+        if loaded.failure is not None:
             await worker.close()
-            raise WorkError(begun.failure)
+            raise WorkError(loaded.failure)
         return worker
 
     @property
     def pid(self) -> int:
-        """The number of the process."""
         return self._process.pid
 
     @property
@@ -117,17 +116,17 @@ class Worker:
         return self._process.lives
 
     async def run(self, index: int, item: Any, work: WorkRange) -> ItemResult:
-        """Run an item of a range. If it fails by more than an error in the program, the process has ended."""
+        """Run an item. Any failure other than an error in the program also ends the process."""
         header = {"function": work.function, "seed": work.seed_of(index)}
         return await self._ask(header, [json.dumps(item).encode()], work.item_timeout_s, index, work.out)
 
     def stop(self, why: str) -> None:
-        """End it in the middle of its item, which fails for this reason."""
+        """Kill the process. The running item fails with this reason."""
         self.stopped_because = why
         self._process.end()
 
     async def close(self) -> None:
-        """Leave nothing of it behind."""
+        """Kill the process and delete its scratch folder."""
         try:
             await self._process.kill()
         finally:
@@ -142,67 +141,67 @@ class Worker:
         index: int = 0,
         out: Path | None = None,
     ) -> ItemResult:
-        """The answer as a result. Ends the process if it doesn't answer as it must."""
+        """Send a request and return its result. Kills the process unless it responds correctly and in time."""
         began = time.monotonic()
-        answered, value, files, failure = False, b"", dict[str, bytes](), None
+        has_responded, value, files, failure = False, b"", dict[str, bytes](), None
         try:
             async with asyncio.timeout(timeout_s):
                 await self._process.send(header, parts)
-                answer, body = await self._read()
-            answered, failure = True, answer.failure
+                response, body = await self._read()
+            has_responded, failure = True, response.failure
             if failure is None:
                 value, *contents = body
-                files = dict(zip(answer.files, contents, strict=True))
+                files = dict(zip(response.files, contents, strict=True))
         except TimeoutError:
-            failure = f"It took longer than {timeout_s:g} s and was stopped."
+            failure = f"The program took longer than {timeout_s:g} s and was stopped."
         except FrameError as error:
-            failure = f"The program's process gave an answer that cannot be used: {error}."
+            failure = f"The program's process sent an invalid response: {error}."
         except GONE:
             failure = self.stopped_because or await self._process.why_it_ended()
         finally:
-            # Also when cancelled: what it would still say belongs to nobody.
-            if not answered:
+            # Also on cancellation: a late response would be mistaken for that of the next request.
+            if not has_responded:
                 await self.close()
         return await _result(index, time.monotonic() - began, failure, value, files, out)
 
-    async def _read(self) -> tuple[_Answer, list[bytes]]:
-        """Raises `FrameError`, and what `GONE` lists."""
+    async def _read(self) -> tuple[_Response, list[bytes]]:
+        """Read and validate a response. Raises `FrameError` or one of `GONE`."""
         combined = self._work.function != "run"
         value_bytes_max = COMBINED_BYTES_MAX if combined else VALUE_BYTES_MAX
         header, length = await self._process.read_header(value_bytes_max + FILES_BYTES_MAX)
         try:
-            answer = _Answer.model_validate_json(header)
+            response = _Response.model_validate_json(header)
         except ValidationError as error:
             raise FrameError(describe_errors(error)) from error
-        wanted = 0 if answer.failure is not None else 1 + len(answer.files)
-        if len(answer.parts) != wanted or sum(answer.parts) != length or min(answer.parts, default=0) < 0:
-            raise FrameError("its parts don't fit")
-        if len(set(answer.files)) != len(answer.files) or len(answer.files) > FILES_MAX:
-            raise FrameError("it names too many files")
-        if answer.parts and answer.parts[0] > value_bytes_max:
+        expected = 0 if response.failure is not None else 1 + len(response.files)
+        if len(response.parts) != expected or sum(response.parts) != length or min(response.parts, default=0) < 0:
+            raise FrameError("its parts do not match its header")
+        if len(set(response.files)) != len(response.files) or len(response.files) > FILES_MAX:
+            raise FrameError("it lists duplicate or too many files")
+        if response.parts and response.parts[0] > value_bytes_max:
             raise FrameError("the value is too large")
-        return answer, cut_body(answer.parts, await self._process.read_body(length))
+        return response, cut_body(response.parts, await self._process.read_body(length))
 
 
 async def _result(
     index: int, seconds: float, failure: str | None, value: bytes, files: Mapping[str, bytes], out: Path | None
 ) -> ItemResult:
-    """The result, with its files written."""
+    """Parse the value, write the files, and return the result."""
     if failure is None and files and out is None:
-        failure = "It wrote files, and this task takes none."
+        failure = "The program wrote files, which this task does not accept."
     if failure is not None:
         return ItemResult(index, seconds, failure=failure)
     try:
-        found = read_json(value) if len(value) <= SMALL_BYTES else await asyncio.to_thread(read_json, value)
+        parsed = read_json(value) if len(value) <= SMALL_BYTES else await asyncio.to_thread(read_json, value)
     except ValueError as error:
-        return ItemResult(index, seconds, failure=f"Its value is no JSON: {error}.")
+        return ItemResult(index, seconds, failure=f"The item's value is not valid JSON: {error}.")
     if files and out is not None:
         await asyncio.to_thread(_write, out / str(index), files)
-    return ItemResult(index, seconds, found, files=tuple(files))
+    return ItemResult(index, seconds, parsed, files=tuple(files))
 
 
 def _link(folder: Path, files: Mapping[str, Path]) -> dict[str, str]:
-    """Give the files their names, which tell a program their kind."""
+    """Link the files under their original names, from which programs infer the format."""
     folder.mkdir()
     for name, path in files.items():
         (folder / name).symlink_to(path.absolute())

@@ -1,4 +1,4 @@
-"""Has this member's tasks run by others, and runs those of others: see `engine`."""
+"""Distributed task execution. Start with `engine`."""
 
 from node.engine.tasks.documents import Inputs
 from node.engine.tasks.engine import TaskDependencies, TaskEngine

@@ -1,6 +1,6 @@
-"""The two documents that travel between a task's owner and its runners, as JSON: inputs and results.
+"""The JSON documents that a task's owner and its runners exchange: inputs and results.
 
-Both come from peers, so they are validated before anything uses them: value by value, stopping at the first error.
+Both come from peers, so they are validated before use, incrementally and stopping at the first error.
 """
 
 import json
@@ -27,14 +27,14 @@ from node.base.work import FILES_MAX, ItemResult, WorkProgram, plain_file_name
 from node.ledger.contracts.tasks.types import ITEMS_MAX
 
 DOCUMENT_BYTES_MAX = 128 << 20
-"""Of inputs or results."""
+"""The maximum size of an inputs or results document."""
 INPUT_FILE_BYTES_MAX = 256 << 20
 INPUT_FILES_BYTES_MAX = 2 << 30
-"""Of all files that one item reads."""
+"""The maximum total size of the files that one item reads."""
 INPUT_FILES_MAX = 10_000
 FAILURE_CHARACTERS_MAX = 1_000
 TOLERANCE = 1e-6
-"""Numbers of two results that differ by a smaller part of their size are the same."""
+"""The default relative and absolute tolerance for comparing numbers in two results."""
 
 
 def _at_most(count_max: int) -> Callable[[Any], Any]:
@@ -63,18 +63,18 @@ class _Model(BaseModel):
 
 
 class Inputs(_Model):
-    """What a task's runners need."""
+    """The program, items, configuration and file list that a task's runners need."""
 
     name: Annotated[str, StringConstraints(max_length=100)]
-    """The program's, for people."""
+    """The program's display name."""
     source: Annotated[str, StringConstraints(max_length=1 << 20)]
     items: SkipValidation[Sequence[Any]] | None = None
-    """None: the numbers from 0 on. `read_inputs` leaves them unparsed until they are used."""
+    """None means 0, 1, 2, ... `read_inputs` leaves the items unparsed until they are used."""
     config: dict[str, Any] = {}
     files: InputFiles = {}
-    """By the name that the program uses: the SHA-256."""
+    """The SHA-256 of each file, by the name that the program uses."""
     parts: Annotated[list[FileName], BeforeValidator(_at_most(INPUT_FILES_MAX))] = []
-    """If there are any, item i alone gets the i-th of these files, beside those that all get."""
+    """Per-item files: only item i gets the i-th one. All items get the remaining `files`."""
     tolerance: Annotated[float, Field(ge=0, le=1)] = TOLERANCE
 
     @property
@@ -83,7 +83,7 @@ class Inputs(_Model):
         return WorkProgram(self.name, self.source)
 
     def files_of(self, start: int, count: int) -> dict[str, str]:
-        """What these items need."""
+        """The files that these items need."""
         others = {*self.parts[:start], *self.parts[start + count :]}
         return {name: digest for name, digest in self.files.items() if name not in others}
 
@@ -97,7 +97,7 @@ class Inputs(_Model):
 
 
 class Outcome(_Model):
-    """What became of one item."""
+    """The result of one item."""
 
     seconds: Annotated[float, Field(ge=0, allow_inf_nan=False)]
     value: Any = None
@@ -117,9 +117,9 @@ class Results(_Model):
 
 
 def read_inputs(content: bytes, count_max: int = ITEMS_MAX) -> Inputs:
-    """The inputs of a task with at most so many items. Raises `DocumentError`."""
+    """Parse the inputs of a task with at most `count_max` items. Raises `DocumentError`."""
     reader, fields = JsonReader(content), dict[str, Any]()
-    with _explained():
+    with _as_document_error():
         for key in _keys(reader, *Inputs.model_fields):
             is_long = key == "items" and reader.is_at_array()
             fields[key] = reader.array(count_max, lambda item: item) if is_long else reader.value()
@@ -131,16 +131,16 @@ def read_inputs(content: bytes, count_max: int = ITEMS_MAX) -> Inputs:
 
 
 def results_bytes_max(count: int) -> int:
-    """The largest size of the results of so many items."""
+    """The maximum size of the results of `count` items."""
     return min(DOCUMENT_BYTES_MAX, count * DENSE_BYTES_MAX)
 
 
 def read_results(content: bytes, count: int) -> JsonArray[Outcome]:
-    """The outcomes of so many items. Raises `DocumentError`."""
+    """Parse the outcomes of `count` items. Raises `DocumentError`."""
     if len(content) > results_bytes_max(count):
         raise DocumentError(f"it has {len(content)} bytes, and {results_bytes_max(count)} are allowed")
     reader = JsonReader(content)
-    with _explained():
+    with _as_document_error():
         lists = [reader.array(count, Outcome.model_validate) for _ in _keys(reader, "items")]
     if not lists or len(lists[0]) != count:
         raise DocumentError(f"it has {sum(map(len, lists))} results for {count} items")
@@ -155,7 +155,7 @@ def write_collected(runner: str, outcomes: JsonArray[Outcome]) -> bytes:
 def read_collected(content: bytes) -> tuple[str, JsonArray[Outcome]]:
     """The runner and the outcomes that `write_collected` stored. Raises `DocumentError`."""
     reader = JsonReader(content)
-    with _explained():
+    with _as_document_error():
         fields = {
             key: reader.array(ITEMS_MAX, Outcome.model_validate) if key == "items" else reader.value()
             for key in _keys(reader, "items", "runner")
@@ -171,7 +171,7 @@ def _keys(reader: JsonReader, *known: str) -> Iterator[str]:
 
 
 @contextmanager
-def _explained() -> Iterator[None]:
+def _as_document_error() -> Iterator[None]:
     try:
         yield
     except ValidationError as error:
@@ -181,19 +181,19 @@ def _explained() -> Iterator[None]:
 
 
 def outcome(result: ItemResult, files: dict[str, str]) -> Outcome:
-    """An engine's result in the form that travels; `files` are the digests of those that it wrote."""
+    """Convert an engine's result to its wire form. `files` has the digests of the files that the item wrote."""
     failure = None if result.failure is None else result.failure[:FAILURE_CHARACTERS_MAX]
     return Outcome(seconds=round(result.seconds, 3), value=result.value, failure=failure, files=files)
 
 
-def same(one: Any, other: Any, tolerance: float) -> bool:
-    """Whether two JSON values are equal but for rounding."""
-    if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(same(*pair, tolerance) for pair in zip(one, other, strict=True))
-    if isinstance(one, dict) and isinstance(other, dict):
-        return one.keys() == other.keys() and all(same(value, other[key], tolerance) for key, value in one.items())
-    if type(one) in (int, float) and type(other) in (int, float):
-        # Whole numbers may be larger than any float.
+def same(left: Any, right: Any, tolerance: float) -> bool:
+    """Whether two JSON values are equal, comparing numbers within the tolerance."""
+    if isinstance(left, list) and isinstance(right, list):
+        return len(left) == len(right) and all(same(*pair, tolerance) for pair in zip(left, right, strict=True))
+    if isinstance(left, dict) and isinstance(right, dict):
+        return left.keys() == right.keys() and all(same(value, right[key], tolerance) for key, value in left.items())
+    if type(left) in (int, float) and type(right) in (int, float):
+        # An integer may be too large for a float.
         with suppress(OverflowError):
-            return math.isclose(one, other, rel_tol=tolerance, abs_tol=tolerance)
-    return type(one) is type(other) and bool(one == other)
+            return math.isclose(left, right, rel_tol=tolerance, abs_tol=tolerance)
+    return type(left) is type(right) and bool(left == right)

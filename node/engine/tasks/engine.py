@@ -1,8 +1,8 @@
-"""The capability by which this member has its tasks run, and runs those of others.
+"""The capability that runs other members' tasks and manages this member's own.
 
-Two loops compare the ledger with what is under way here: one for the member as a runner, one for it as an owner. What
-they decide is in `node.core.tasks`. Everything follows from the ledger and the shelf, so a restart needs nothing else.
-An unexpected error fails the range or the task in which it occurs.
+Two loops reconcile the local state with the ledger: one as a runner and lender, one as a task owner. Their decisions
+are made in `node.core.tasks`. All state derives from the ledger and the `TaskStore`, so a restart needs no other
+recovery. An unexpected error fails only the range or task in which it occurs.
 """
 
 import asyncio
@@ -36,14 +36,14 @@ from node.ledger.contracts.tasks import RangeId, Task
 from node.ledger.system import later_ms
 
 LOOK_S = 1.0
-"""How often to look without new blocks, because offers and tasks end by time."""
+"""The polling interval without new blocks, because offers and tasks expire."""
 MEASURE_S = 30.0
 SWEEP_S = 3_600.0
 ABSENT_S = 5.0
-"""How long to wait before a runner that gave no result is asked again."""
+"""The delay before retrying a runner that did not deliver a result."""
 
 Submit = Callable[[str, str, bytes], Awaitable[str]]
-"""(contract, method, payload): returns when the transaction is in a block, with the reason if it was refused."""
+"""(contract, method, payload): waits until the transaction is committed, and returns the reason if it was rejected."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,14 +58,14 @@ class TaskDependencies:
     folder: Path
     submit: Submit
     why_not_allowed: Callable[[Digest, Task], str | None]
-    """Why this member doesn't run the task's program; None if it does."""
+    """Returns the reason to decline the task's program, or None to run it."""
     data: DataSets
     leaving: Leaving
     log: Callable[[str], None]
 
 
 class TaskEngine(Capability):
-    """One member's part in tasks and leases."""
+    """Runs one member's tasks and leases."""
 
     def __init__(self, parts: TaskDependencies) -> None:
         self._parts = parts
@@ -79,27 +79,25 @@ class TaskEngine(Capability):
         self._collector = Collector(parts.org, parts.fetcher, self._inputs, self._task_store, self._runner)
         self._reset()
         self._proposed: set[Digest] = set()
-        """Own tasks since the last look. One that is empty, or stopped at once, is never seen among the active."""
+        """Own tasks proposed since the last pass. An empty or immediately stopped one never appears as active."""
         self._capacity = Amount()
         self._changed = asyncio.Event()
 
     def _reset(self) -> None:
-        """Forget what was under way: `run` is called again after an error, and finds it on the ledger."""
+        """Clear the in-memory state. `run` is called again after an error and rebuilds it from the ledger."""
         self._worker, self._owner, self._lender = Worker(self._org), Owner(self._org), Lender(self._org)
         self._running: dict[RangeId, Pool] = {}
-        """The ranges that run, and where."""
+        """The pool of each running range."""
         self._tasks: dict[RangeId, asyncio.Task[None]] = {}
-        self._shown: dict[Digest, asyncio.Task[None]] = {}
+        self._previews: dict[Digest, asyncio.Task[None]] = {}
         """Tasks whose program is fetched so that the operator can read it."""
         self._broken: set[Digest] = set()
         """Tasks that are declined because deciding about them raised an error."""
 
     def served(self) -> Any:
-        """See `Capability`."""
         return Serving(self._org, self._state, self._task_store, self._inputs.digests).served()
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
-        """See `Capability`."""
         if touches(writes, tasks.NAME, resources.NAME, membership.NAME):
             for id_ in () if writes is None else tasks.proposed_in(writes):
                 if (task := self._task(id_)) is not None and task.owner == self._org:
@@ -107,51 +105,50 @@ class TaskEngine(Capability):
             self._wake()
 
     def status(self) -> dict[str, Any]:
-        """See `Capability`."""
         running = [{"task": place.task.hex(), "start": place.start} for place in sorted(self._running)]
         return {"machines": asdict(self._capacity), "task_ranges": running}
 
     async def run(self) -> None:
-        """See `Capability`."""
         self._reset()
         await asyncio.to_thread(self._task_store.clear_stages)
         await self._measure()
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._work(group))
-            group.create_task(self._own(group))
+            group.create_task(self._runner_loop(group))
+            group.create_task(self._owner_loop(group))
             group.create_task(self._clean())
             group.create_task(self._sweep())
             while True:
                 await asyncio.sleep(MEASURE_S)
                 await self._measure()
 
-    async def _work(self, group: asyncio.TaskGroup) -> None:
-        """Take, run and report others' items and own ones; lend machines, and take them back."""
+    async def _runner_loop(self, group: asyncio.TaskGroup) -> None:
+        """The runner loop: take, run and report items, and grant and release leases."""
         while True:
-            coming, now_ms = self._changed, self._now_ms()
-            parts = self._pools(now_ms)
-            busy = {part.lease for part in self._running.values() if part.lease is not None}
+            changed, now_ms = self._changed, self._now_ms()
+            available = self._pools(now_ms)
+            busy = {pool.lease for pool in self._running.values() if pool.lease is not None}
             calls = self._lender.look(self._state, busy, time_ms=now_ms)
             why_not = partial(self._why_not, group, now_ms)
-            for effect in self._worker.look(self._state, parts, why_not, time_ms=now_ms):
+            for effect in self._worker.look(self._state, available, why_not, time_ms=now_ms):
                 match effect:
                     case RunRange():
-                        self._running[effect.place] = effect.part
+                        self._running[effect.place] = effect.pool
                         self._tasks[effect.place] = group.create_task(self._run(effect))
                     case EndRange(place):
                         group.create_task(self._end(place))
                     case Submission():
                         calls.append(effect)
-            for gone in {pool for pool, _ in self._parts.work.processes()} - {_where(part).pool for part in parts}:
+            names = {_place_of(pool).pool for pool in available}
+            for gone in {name for name, _ in self._parts.work.processes()} - names:
                 await self._parts.work.vacate(gone)
             await self._submit(calls)
-            await _happens(coming)
+            await _wait_for(changed)
 
-    async def _own(self, group: asyncio.TaskGroup) -> None:
-        """Collect and judge what others did for this member, and put together what its tasks came to."""
+    async def _owner_loop(self, group: asyncio.TaskGroup) -> None:
+        """The owner loop: collect and verify results, and finalize tasks that have ended."""
         unfinished = await asyncio.to_thread(self._task_store.unfinished)
         while True:
-            coming, now_ms = self._changed, self._now_ms()
+            changed, now_ms = self._changed, self._now_ms()
             book = view(self._state, tasks.NAME)
             active = set(tasks.active(book, self._org))
             proposed, self._proposed = self._proposed, set()
@@ -169,12 +166,12 @@ class TaskEngine(Capability):
                     case Submission():
                         calls.append(effect)
             await self._submit(calls)
-            await _happens(coming)
+            await _wait_for(changed)
 
     async def _clean(self) -> None:
-        """Free the memory and the inputs of tasks that are over, also of those that ended while this daemon was down.
+        """Free the memory and inputs of ended tasks, including those that ended while this daemon was down.
 
-        A task is also over when its time has run out, because its owner may never stop it.
+        An expired task counts as ended, because its owner may never stop it.
         """
         while True:
             stored = await asyncio.to_thread(self._task_store.stored_tasks)
@@ -185,14 +182,14 @@ class TaskEngine(Capability):
             ended = {id_ for id_ in stored if self._task(id_) is not None and not tasks.is_active(book, id_)}
             self._inputs.retain(needed)
             self._broken &= needed
-            for id_ in self._shown.keys() - needed:
-                self._shown.pop(id_).cancel()
+            for id_ in self._previews.keys() - needed:
+                self._previews.pop(id_).cancel()
             for id_ in stored - needed:
                 await asyncio.to_thread(self._task_store.forget_task, id_, runs=id_ in ended)
             await asyncio.sleep(LOOK_S)
 
     async def _sweep(self) -> None:
-        """Delete from time to time the inputs of own tasks that have ended, and ranges that nobody waits for."""
+        """Periodically delete the inputs of this member's ended tasks, and results that are no longer needed."""
         while True:
             unfinished = await asyncio.to_thread(self._task_store.unfinished)
             book = view(self._state, tasks.NAME)
@@ -201,18 +198,18 @@ class TaskEngine(Capability):
             await asyncio.to_thread(self._task_store.sweep, needed, set(tasks.held(book, self._org)))
             await asyncio.sleep(SWEEP_S)
 
-    async def _run(self, what: RunRange) -> None:
-        place, is_own = what.place, what.task.owner == self._org
+    async def _run(self, effect: RunRange) -> None:
+        place, is_own = effect.place, effect.task.owner == self._org
         try:
-            with contained(place.task, self._parts.log) as attempt:
+            with contained(place.task) as attempt:
                 ended = partial(self._worker.item_ended, place)
-                result = await self._runner.run(place, what.count, what.task, _where(what.part), ended)
+                result = await self._runner.run(place, effect.count, effect.task, _place_of(effect.pool), ended)
                 if is_own:
-                    for failure in await asyncio.to_thread(self._task_store.adopt, place, self._org, what.count):
+                    for failure in await asyncio.to_thread(self._task_store.adopt, place, self._org, effect.count):
                         self._owner.tried(place.task, failure)
                 self._worker.range_ended(place, result)
             if attempt.has_failed:
-                # Not even a failure could be stored. The ledger gives another member's range to somebody else.
+                # Not even a failure could be stored. The ledger reassigns the range if the task is another member's.
                 self._worker.range_lost(place)
                 if is_own:
                     self._owner.abort(place.task, internal_error(self._org))
@@ -221,43 +218,43 @@ class TaskEngine(Capability):
             del self._running[place]
 
     async def _end(self, place: RangeId) -> None:
-        """Stop a range if it still runs, and delete what it gave."""
+        """Stop a range if it is still running, and delete its results."""
         if (running := self._tasks.pop(place, None)) is not None:
             running.cancel()
             await asyncio.wait((running,))
-            # One that was cancelled before it began has not removed itself.
+            # A task that was cancelled before it started has not removed its entry.
             self._running.pop(place, None)
         await asyncio.to_thread(self._task_store.forget_run, place)
         self._wake()
 
-    async def _collect(self, what: Collect, own: Pool) -> None:
-        id_, judgement = what.due.task, None
-        with contained(id_, self._parts.log) as attempt:
+    async def _collect(self, effect: Collect, own: Pool) -> None:
+        id_, verdict = effect.due.task, None
+        with contained(id_) as attempt:
             book = view(self._state, tasks.NAME)
             task, price_ms = tasks.task(book, id_), tasks.progress(book, id_).item_ms
             assert task is not None, "a result belongs to a task"
-            judged = await self._collector.judge(what, task, price_ms, _where(own))
-            if judged.is_tried:
-                self._owner.tried(id_, judged.broken)
-            judgement = judged.judgement
+            verification = await self._collector.verify(effect, task, price_ms, _place_of(own))
+            if verification.was_rerun:
+                self._owner.tried(id_, verification.local_failure)
+            verdict = verification.verdict
         if attempt.has_failed:
             self._owner.abort(id_, internal_error(self._org))
-        elif judgement is None:
+        elif verdict is None:
             await asyncio.sleep(ABSENT_S)
-        self._owner.judged(what.due, judgement)
+        self._owner.record_verdict(effect.due, verdict)
         self._wake()
 
     async def _finish(self, id_: Digest) -> None:
-        """Combine the results of a task that has ended, and write what it came to."""
-        with contained(id_, self._parts.log):
+        """Combine the results of a task that has ended, and write result.json."""
+        with contained(id_):
             task = self._task(id_)
-            # A member that fetches the chain anew does not know its old tasks yet, and then meets them again.
+            # A member that is resyncing the chain doesn't know its old tasks yet, and later replays them.
             if task is None or await asyncio.to_thread(self._task_store.end, id_) is not None:
                 return
             tally, value, failure = await self._combine(id_, task)
             book = view(self._state, tasks.NAME)
             progress = tasks.progress(book, id_)
-            end = {
+            result = {
                 "task": id_.hex(),
                 "name": task.terms.name,
                 "state": progress.state.name.lower(),
@@ -270,19 +267,19 @@ class TaskEngine(Capability):
                 "left_out": dict(refusals(book, id_)),
                 "unreproducible": self._task_store.is_unreproducible(id_),
             }
-            await asyncio.to_thread(self._task_store.keep_end, id_, end)
-            self._parts.log(f"the task {task.terms.name} has ended: {self._task_store.results(id_)}")
+            await asyncio.to_thread(self._task_store.keep_end, id_, result)
+            self._parts.log(f"task {task.terms.name} ended; results are in {self._task_store.results(id_)}")
 
     async def _combine(self, id_: Digest, task: Task) -> tuple[Tally, Any, str | None]:
-        """What became of the items, and the combined value or why there is none."""
+        """Returns the tally of the items, the combined value, and the failure message if combining failed."""
         tally, stage = Tally(), await asyncio.to_thread(self._task_store.new_stage)
-        with contained(id_, self._parts.log):
+        with contained(id_):
             try:
                 values = stage / "values.json"
                 tally = await asyncio.to_thread(tally_results, self._task_store.collected(id_), values)
                 if task.terms.items and not tally.done:
                     return tally, None, None
-                combined = await self._runner.combined(id_, task, values, _where(self._pools(self._now_ms())[0]))
+                combined = await self._runner.combined(id_, task, values, _place_of(self._pools(self._now_ms())[0]))
                 return tally, combined.value, combined.failure
             except WorkError as error:
                 return tally, None, str(error)
@@ -291,20 +288,20 @@ class TaskEngine(Capability):
         return tally, None, internal_error(self._org)
 
     async def _submit(self, calls: Sequence[Submission]) -> None:
-        """Submit at once, so that one block takes all, and wait for it."""
-        refused = await asyncio.gather(
+        """Submit the calls concurrently, so that they land in one block, and wait for it."""
+        reasons = await asyncio.gather(
             *(self._parts.submit(call.contract, call.method, encode(call.payload)) for call in calls)
         )
-        for call, why in zip(calls, refused, strict=True):
-            # What others did in the same block may leave nothing to take or to judge.
-            if why and call.method not in ("take", "lend", "judge"):
-                self._parts.log(f"{call.method} was refused: {why}")
+        for call, reason in zip(calls, reasons, strict=True):
+            # Other transactions in the same block may leave nothing to take, lend or verify.
+            if reason and call.method not in ("take", "lend", "judge"):
+                self._parts.log(f"the {call.method} transaction was rejected: {reason}")
 
     def _why_not(self, group: asyncio.TaskGroup, now_ms: int, id_: Digest, task: Task) -> str | None:
         if task.owner == self._org:
             return None
         if id_ not in self._broken:
-            with contained(id_, self._parts.log):
+            with contained(id_):
                 return self._why_declined(group, now_ms, id_, task)
         self._broken.add(id_)
         return internal_error(self._org)
@@ -316,23 +313,23 @@ class TaskEngine(Capability):
                 if refusal is not None:
                     return refusal.reason
         why = self._parts.why_not_allowed(id_, task)
-        if why is not None and id_ not in self._shown:
-            self._shown[id_] = group.create_task(self._show(id_, task))
+        if why is not None and id_ not in self._previews:
+            self._previews[id_] = group.create_task(self._fetch_for_review(id_, task))
         return why
 
-    async def _show(self, id_: Digest, task: Task) -> None:
-        """Fetch a program so that the operator can read it, and allow it."""
-        with contained(id_, self._parts.log), suppress(DocumentError, CorruptSources):
+    async def _fetch_for_review(self, id_: Digest, task: Task) -> None:
+        """Fetch a program so that the operator can review and approve it."""
+        with contained(id_), suppress(DocumentError, CorruptSources):
             await self._inputs.get(id_, task)
 
     async def _measure(self) -> None:
-        """Ask the engine how large the machines are: a cluster may grow, or be out of reach for a while."""
+        """Refresh the engine's capacity: a cluster may grow or be temporarily unreachable."""
         try:
-            found = await self._parts.work.capacity()
+            capacity = await self._parts.work.capacity()
         except WorkError as error:
-            self._parts.log(f"no items can run now: {error}")
-            found = Resources(0, 0)
-        self._capacity = Amount(found.cpu, found.memory_bytes >> 20, found.gpu)
+            self._parts.log(f"cannot run task items: {error}")
+            capacity = Resources(0, 0)
+        self._capacity = Amount(capacity.cpu, capacity.memory_bytes >> 20, capacity.gpu)
 
     def _pools(self, now_ms: int) -> list[Pool]:
         return pools(self._state, self._org, self._capacity, time_ms=now_ms)
@@ -353,14 +350,14 @@ def _is_over(book: View, id_: Digest, now_ms: int) -> bool:
     return task is None or tasks.why_over(task, tasks.progress(book, id_), now_ms) is not None
 
 
-def _where(part: Pool) -> Place:
-    """The part of the machines, as the engine knows it."""
-    name = part.lease.hex() if part.lease is not None else "others" if part.holder is None else "own"
-    return Place(name, part.amount)
+def _place_of(pool: Pool) -> Place:
+    """The pool's name and size for the work engine."""
+    name = pool.lease.hex() if pool.lease is not None else "others" if pool.holder is None else "own"
+    return Place(name, pool.amount)
 
 
-async def _happens(event: asyncio.Event) -> None:
-    """Wait for the event, or a little while."""
+async def _wait_for(event: asyncio.Event) -> None:
+    """Wait for the event, for at most `LOOK_S`."""
     with suppress(TimeoutError):
         async with asyncio.timeout(LOOK_S):
             await event.wait()

@@ -1,15 +1,18 @@
-"""Keeps an unexpected error within the task or range that caused it."""
+"""Contains an unexpected error within the task or range that caused it."""
 
 import errno
-import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+import structlog
+
 from node.base.types import Digest
 
+log = structlog.get_logger()
+
 DISK_FAILURES = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS))
-"""These concern the whole member, and end the daemon. Other `OSError`s, such as a missing file, concern one task."""
+"""These affect the whole member and stop the daemon. Other `OSError`s, such as a missing file, affect one task."""
 
 
 @dataclass(slots=True)
@@ -20,7 +23,7 @@ class Attempt:
 
 
 @contextmanager
-def contained(id_: Digest, log: Callable[[str], None]) -> Iterator[Attempt]:
+def contained(id_: Digest) -> Iterator[Attempt]:
     """Log an error with its traceback and suppress it, unless the disk has failed."""
     attempt = Attempt()
     try:
@@ -29,9 +32,9 @@ def contained(id_: Digest, log: Callable[[str], None]) -> Iterator[Attempt]:
         if isinstance(error, OSError) and error.errno in DISK_FAILURES:
             raise
         attempt.has_failed = True
-        log(f"unexpected error in the task {id_.hex()[:12]}:\n{traceback.format_exc()}")
+        log.error("unexpected error in a task", task=id_.hex(), exc_info=error)
 
 
 def internal_error(org: str) -> str:
-    """What other members are told. The error itself may quote data, so it stays in the log."""
+    """The message that other members see. The error itself may quote data, so it appears only in the log."""
     return f"An unexpected error occurred at {org}. Its daemon's log has the traceback."

@@ -1,4 +1,4 @@
-"""Gets what a task's runners need: the document with program and items, and the files that it names."""
+"""Loads a task's inputs: the document with its program and items, and the files that it lists."""
 
 import asyncio
 import json
@@ -22,7 +22,7 @@ from node.ledger.contracts.tasks import Task
 
 READ_MAX = 16
 READ_BYTES_MAX = 4 << 20
-"""Number and total size of the documents that are kept in memory. The latest one is kept whatever its size."""
+"""The maximum number and total size of cached documents. The latest one is cached whatever its size."""
 
 
 class InputStore:
@@ -36,33 +36,35 @@ class InputStore:
         self._fetcher = fetcher
         self._task_of = task_of
         self._documents: dict[Digest, tuple[Inputs, int]] = {}
-        """By task, with their sizes."""
+        """Each task's document and its size."""
         self._digests: dict[Digest, frozenset[str]] = {}
         self._reading: defaultdict[OrgId, asyncio.Lock] = defaultdict(asyncio.Lock)
-        """One document of each owner at a time, so that many tasks cannot multiply the memory that one takes."""
+        """Read one document per owner at a time, to bound memory use."""
 
     async def get(self, id_: Digest, task: Task) -> Inputs:
         """The document of a task. Raises `DocumentError`, `OSError`, `CorruptSources`."""
-        found, _ = self._documents.get(id_) or await self._read(id_, task)
+        inputs, _ = self._documents.get(id_) or await self._read(id_, task)
         # Checked at each call: permission is given by the ledger's terms, not by the document.
-        if found.program.digest != task.terms.program.hex():
-            raise DocumentError("its program is another one than on the ledger")
-        if found.items is not None and len(found.items) != task.terms.items:
-            raise DocumentError(f"it has {len(found.items)} items, and the ledger says {task.terms.items}")
-        return found
+        if inputs.program.digest != task.terms.program.hex():
+            raise DocumentError("the task's program does not match the digest on the ledger")
+        if inputs.items is not None and len(inputs.items) != task.terms.items:
+            raise DocumentError(
+                f"the task's inputs have {len(inputs.items)} items, but the ledger says {task.terms.items}"
+            )
+        return inputs
 
     async def files(self, id_: Digest, task: Task, wanted: Mapping[str, str]) -> Mapping[str, Path]:
-        """Files of a task, by name; `wanted` has their SHA-256. Raises `DocumentError`, `OSError`, `CorruptSources`."""
-        found, size = {}, 0
+        """The paths of the `wanted` files (name to SHA-256). Raises `DocumentError`, `OSError`, `CorruptSources`."""
+        paths, size = {}, 0
         for name, digest in wanted.items():
-            found[name] = await self._content(id_, task, Digest(bytes.fromhex(digest)), INPUT_FILE_BYTES_MAX)
-            size += found[name].stat().st_size
+            paths[name] = await self._content(id_, task, Digest(bytes.fromhex(digest)), INPUT_FILE_BYTES_MAX)
+            size += paths[name].stat().st_size
             if size > INPUT_FILES_BYTES_MAX:
-                raise DocumentError(f"an item's files have more than {INPUT_FILES_BYTES_MAX >> 30} GiB together")
-        return found
+                raise DocumentError(f"an item's files exceed {INPUT_FILES_BYTES_MAX >> 30} GiB in total")
+        return paths
 
     def digests(self, id_: Digest) -> frozenset[str]:
-        """The SHA-256 of all inputs of an own task; none if its document is not here."""
+        """The SHA-256 of every input of this member's task. Empty if its document is missing."""
         task = self._task_of(id_)
         if task is None or task.owner != self._org:
             return frozenset()
@@ -77,7 +79,7 @@ class InputStore:
         return self._digests[id_]
 
     def retain(self, tasks: Collection[Digest]) -> None:
-        """Free the memory of all other tasks."""
+        """Evict all other tasks from the cache."""
         self._documents = {id_: entry for id_, entry in self._documents.items() if id_ in tasks}
         self._digests = {id_: digests for id_, digests in self._digests.items() if id_ in tasks}
 
@@ -99,7 +101,7 @@ class InputStore:
         path = self._task_store.input(digest.hex()) if is_own else self._task_store.received(id_, digest.hex())
         if not path.exists():
             if is_own:
-                raise DocumentError(f"{path} is gone: stop the task and run it again")
+                raise DocumentError(f"{path} is missing: stop the task and run it again")
             piece = File(TaskInput(id_, digest), digest, bytes_max)
             await self._fetcher.fetch(Search(piece, lambda: [task.owner]))
             await asyncio.to_thread(lambda: self._task_store.keep_received(id_, digest.hex(), piece.content))

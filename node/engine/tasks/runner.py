@@ -1,4 +1,4 @@
-"""Runs ranges of items on this organisation's engine, and keeps what they gave until it has been collected."""
+"""Runs ranges of items on this member's work engine, and stores their results until they are collected."""
 
 import asyncio
 import hashlib
@@ -36,32 +36,32 @@ HELD_LOOK_S = 1.0
 ITEMS_BYTES_MAX = 4 << 20
 """The items of a range are parsed together up to this size, and otherwise one by one."""
 FAILURES_CHARACTERS_MAX = 1 << 20
-"""Of the reason for which a whole range failed, summed over its items."""
+"""When a whole range fails, the maximum total length of its items' failure messages."""
 
 
 class DataSets(Protocol):
-    """This organisation's data sets, for programs to read."""
+    """Gives programs access to this organisation's datasets."""
 
     def opened(self, key: Digest, data: str) -> AbstractAsyncContextManager[Path]:
-        """The newest version of `owner/name` as a file, as long as the context is open. Raises `LearnerError`.
+        """Open the latest version of `owner/name` as a file for the duration of the context. Raises `LearnerError`.
 
-        `key` is another one for each file that is open at the same time.
+        `key` must be unique among the files that are open at the same time.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Leaving:
-    """What may leave of tasks on this organisation's data."""
+    """The release policy for results computed on this organisation's data."""
 
     bytes_max: int
     is_reviewed: bool
-    """Whether the operator looks at every result first."""
+    """Whether the operator reviews each result before it is released."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a range runs."""
+    """The pool in which a range runs, and its size."""
 
     pool: str
     amount: Amount
@@ -89,26 +89,26 @@ class RangeRunner:
         self._log = log
 
     async def run(
-        self, range_: RangeId, count: int, task: Task, where: Place, on_item: Callable[[int], None]
+        self, range_: RangeId, count: int, task: Task, place: Place, on_item: Callable[[int], None]
     ) -> Digest:
-        """Run a range, or find what it gave before a restart. `on_item` hears how many milliseconds each item took.
+        """Run a range, or reuse its results from before a restart. `on_item` receives each item's milliseconds.
 
-        Returns the digest of the results, which then lie on the shelf. Raises `OSError`.
+        Returns the digest of the stored results. Raises `OSError`.
         """
         result, held = self._task_store.run_result(range_), self._task_store.held_result(range_)
         if not result.exists() and not held.exists():
-            with contained(range_.task, self._log) as attempt:
-                outcomes = await self._outcomes(range_, count, task, where, on_item)
-                await asyncio.to_thread(self._keep, range_, task, outcomes)
+            with contained(range_.task) as attempt:
+                outcomes = await self._outcomes(range_, count, task, place, on_item)
+                await asyncio.to_thread(self._store, range_, task, outcomes)
             if attempt.has_failed:
                 await asyncio.to_thread(self._task_store.drop_files, range_)
-                await asyncio.to_thread(self._keep, range_, task, _all_failed(count, internal_error(self._org)))
+                await asyncio.to_thread(self._store, range_, task, _all_failed(count, internal_error(self._org)))
         while not result.exists():  # noqa: ASYNC110 the operator's command renames it
             await asyncio.sleep(HELD_LOOK_S)
         return Digest(hashlib.sha256(await asyncio.to_thread(result.read_bytes)).digest())
 
-    async def again(self, id_: Digest, task: Task, item: int, where: Place, *, repeats: int = 0) -> list[ItemResult]:
-        """Run one item to compare its result: once, or `repeats` times in a new process. Raises `WorkError`."""
+    async def again(self, id_: Digest, task: Task, item: int, place: Place, *, repeats: int = 0) -> list[ItemResult]:
+        """Rerun one item for verification: once, or `repeats` times in a new process. Raises `WorkError`."""
         try:
             _require_items(task, item, 1)
             inputs = await self._inputs.get(id_, task)
@@ -123,15 +123,15 @@ class RangeRunner:
                 inputs.config,
                 files=files,
                 out=Path(folder),
-                # A whole range waits for the judgement, and would soon be given to somebody else.
+                # A whole range is waiting for the verdict, and would soon be reassigned.
                 is_urgent=True,
                 seed=_seed(id_, task, item),
                 is_repeat=repeats > 0,
             )
-            return await self._work(work, task, where)
+            return await self._work(work, task, place)
 
-    async def combined(self, id_: Digest, task: Task, values: Path, where: Place) -> ItemResult:
-        """What the program makes of the values in this JSON file. Raises `WorkError`, `OSError`."""
+    async def combined(self, id_: Digest, task: Task, values: Path, place: Place) -> ItemResult:
+        """Run the program's `combine` on the values in a JSON file. Raises `WorkError`, `OSError`."""
         try:
             inputs = await self._inputs.get(id_, task)
             files = await self._inputs.files(id_, task, inputs.files_of(0, 0))
@@ -141,33 +141,33 @@ class RangeRunner:
         # A restart may have interrupted an earlier attempt.
         await asyncio.to_thread(shutil.rmtree, out, ignore_errors=True)
         work = WorkRange(inputs.program, [None], inputs.config, "combine", data=values, files=files, out=out)
-        (found,) = await self._work(work, task, where)
-        return found
+        (result,) = await self._work(work, task, place)
+        return result
 
     async def _work(
-        self, work: WorkRange, task: Task, where: Place, on_item: Callable[[int], None] = lambda _ms: None
+        self, work: WorkRange, task: Task, place: Place, on_item: Callable[[int], None] = lambda _ms: None
     ) -> list[ItemResult]:
-        """Run items, in their order. Raises `WorkError`."""
-        found: dict[int, ItemResult] = {}
+        """Run items and return their results in order. Raises `WorkError`."""
+        results: dict[int, ItemResult] = {}
 
         def ended(result: ItemResult) -> None:
-            found[result.index] = result
+            results[result.index] = result
             on_item(round(result.seconds * 1000))
 
         limited = replace(
             work,
             needs=_resources(task.terms.needs),
             item_timeout_s=task.terms.run_at_most_ms / 1000,
-            pool=where.pool,
-            pool_size=_resources(where.amount),
+            pool=place.pool,
+            pool_size=_resources(place.amount),
         )
         await self._engine.run(limited, ended)
-        return [found[index] for index in range(len(work.items))]
+        return [results[index] for index in range(len(work.items))]
 
     async def _outcomes(
-        self, range_: RangeId, count: int, task: Task, where: Place, on_item: Callable[[int], None]
+        self, range_: RangeId, count: int, task: Task, place: Place, on_item: Callable[[int], None]
     ) -> list[Outcome]:
-        """What became of the items. What prevents them from running at all is a failure of each."""
+        """Run a range and return its outcomes. An error that prevents it from running fails every item."""
         out = await asyncio.to_thread(self._task_store.run_folder, range_) / "out"
         numbers = range(range_.start, range_.start + count)
         try:
@@ -175,7 +175,7 @@ class RangeRunner:
                 _require_items(task, range_.start, count)
                 inputs = await self._inputs.get(range_.task, task)
                 if inputs.parts or (count > 1 and inputs.size_of(range_.start, count) > ITEMS_BYTES_MAX):
-                    return await self._one_by_one(range_, numbers, task, inputs, where, on_item)
+                    return await self._one_by_one(range_, numbers, task, inputs, place, on_item)
                 files = await self._inputs.files(range_.task, task, inputs.files)
                 data = None
                 if task.terms.sources:
@@ -185,7 +185,7 @@ class RangeRunner:
                 items = await asyncio.to_thread(lambda: [inputs.item(number) for number in numbers])
                 seed = _seed(range_.task, task, range_.start)
                 work = WorkRange(inputs.program, items, inputs.config, data=data, files=files, out=out, seed=seed)
-                results = await self._work(work, task, where, on_item)
+                results = await self._work(work, task, place, on_item)
         except (DocumentError, LearnerError, CorruptSources, WorkError) as error:
             await asyncio.to_thread(self._task_store.drop_files, range_)
             return _all_failed(count, str(error))
@@ -197,7 +197,7 @@ class RangeRunner:
         numbers: Sequence[int],
         task: Task,
         inputs: Inputs,
-        where: Place,
+        place: Place,
         on_item: Callable[[int], None],
     ) -> list[Outcome]:
         """Run items that are large or have their own files. Raises what `_outcomes` handles, and `OSError`."""
@@ -207,7 +207,7 @@ class RangeRunner:
             with tempfile.TemporaryDirectory(prefix="lepton-item-") as folder:
                 items, seed = [await asyncio.to_thread(inputs.item, number)], _seed(range_.task, task, number)
                 work = WorkRange(inputs.program, items, inputs.config, files=files, out=Path(folder), seed=seed)
-                (result,) = await self._work(work, task, where, on_item)
+                (result,) = await self._work(work, task, place, on_item)
                 if result.files:
                     target = self._task_store.run_file(range_, index, "")
                     await asyncio.to_thread(shutil.copytree, Path(folder, "0"), target)
@@ -221,38 +221,40 @@ class RangeRunner:
                 files[name] = hashlib.file_digest(file, "sha256").hexdigest()
         return outcome(result, files)
 
-    def _keep(self, range_: RangeId, task: Task, outcomes: list[Outcome]) -> None:
-        is_about_data = bool(task.terms.sources) and task.owner != self._org
-        if is_about_data:
-            outcomes = [self._without_rows(range_, one) for one in outcomes]
+    def _store(self, range_: RangeId, task: Task, outcomes: list[Outcome]) -> None:
+        uses_data = bool(task.terms.sources) and task.owner != self._org
+        if uses_data:
+            outcomes = [self._redact(range_, item) for item in outcomes]
         content = Results(items=outcomes).model_dump_json().encode()
         size = len(content) + sum(
             self._task_store.run_file(range_, index, name).stat().st_size
-            for index, one in enumerate(outcomes)
-            for name in one.files
+            for index, item in enumerate(outcomes)
+            for name in item.files
         )
-        most = self._leaving.bytes_max if is_about_data else DOCUMENT_BYTES_MAX + FILES_BYTES_MAX * len(outcomes)
-        why = None
-        if size > most or len(content) > DOCUMENT_BYTES_MAX:
-            why = f"The results have {size} bytes, and {most} may leave {self._org}."
+        limit = self._leaving.bytes_max if uses_data else DOCUMENT_BYTES_MAX + FILES_BYTES_MAX * len(outcomes)
+        failure = None
+        if size > limit or len(content) > DOCUMENT_BYTES_MAX:
+            failure = f"The results are {size} bytes, but {self._org} releases at most {limit}."
         else:
             try:
                 # The owner would exclude this member for a document that it rejects.
                 read_results(content, len(outcomes))
             except DocumentError as error:
-                why = "The results cannot be sent" + ("." if is_about_data else f": {error}")
-        if why is not None:
+                failure = "The results cannot be sent" + ("." if uses_data else f": {error}")
+        if failure is not None:
             self._task_store.drop_files(range_)
-            content = Results(items=_all_failed(len(outcomes), why)).model_dump_json().encode()
-        self._task_store.keep_run(range_, content, is_held=is_about_data and self._leaving.is_reviewed)
+            content = Results(items=_all_failed(len(outcomes), failure)).model_dump_json().encode()
+        self._task_store.keep_run(range_, content, is_held=uses_data and self._leaving.is_reviewed)
 
-    def _without_rows(self, range_: RangeId, one: Outcome) -> Outcome:
-        """The outcome as it may leave. Errors quote cells, and whoever writes the task can bring such errors about."""
-        if one.failure is None or without_details(one.failure) == one.failure:
-            return one
-        self._log(f"the task {range_.task.hex()[:12]} failed on this member's data: {one.failure}")
-        why = f"{without_details(one.failure)}. The reason may quote rows, so it is only in the log of {self._org}."
-        return Outcome(seconds=one.seconds, failure=why[:FAILURE_CHARACTERS_MAX])
+    def _redact(self, range_: RangeId, item: Outcome) -> Outcome:
+        """Redact a failure message. Errors can quote cell values, and a task's author can provoke them on purpose."""
+        if item.failure is None or without_details(item.failure) == item.failure:
+            return item
+        self._log(f"task {range_.task.hex()[:12]} failed on this member's data: {item.failure}")
+        failure = (
+            f"{without_details(item.failure)}. The reason may quote rows, so it is only in the log of {self._org}."
+        )
+        return Outcome(seconds=item.seconds, failure=failure[:FAILURE_CHARACTERS_MAX])
 
 
 def _require_items(task: Task, start: int, count: int) -> None:
@@ -266,7 +268,10 @@ def _all_failed(count: int, why: str) -> list[Outcome]:
 
 
 def _seed(id_: Digest, task: Task, item: int) -> int | None:
-    """Work on data is never run again, and is not seeded: the task's owner could subtract noise that it can predict."""
+    """The item's seed.
+
+    Tasks on datasets are never rerun, and get none: their owner could subtract predictable noise.
+    """
     return None if task.terms.sources else int.from_bytes(id_[:4]) + item
 
 

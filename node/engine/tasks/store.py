@@ -1,17 +1,17 @@
-"""The files of tasks in the member's folder. Everything here survives a restart, and all methods block.
+"""Persistent storage for task inputs and results in the member's folder. All methods block.
 
 ::
 
-    inputs/<sha256>                  documents and files that the runners of own tasks need
-    received/<task>/<sha256>         the same of another member's task, until it ends
-    runs/<task>-<start>/result       what a range of items gave here, until its owner has judged it
-    runs/<task>-<start>/held         the same, before the operator lets it leave
+    inputs/<sha256>                  the input documents and files of this member's tasks
+    received/<task>/<sha256>         the inputs of another member's task, until it ends
+    runs/<task>-<start>/result       the results of a range that ran here, until the task's owner has verified them
+    runs/<task>-<start>/held         the same, while they await the operator's review
     runs/<task>-<start>/out/<i>/     files that an item wrote
     staging/<random>/                results and files that are not verified yet, and the values for `combine`
-    results/<task>/<start>           results of a range of an own task, with who ran it
+    results/<task>/<start>           the results and the runner of a range of this member's task
     results/<task>/files/<item>/     files of an item
     results/<task>/unreproducible    exists if an item gave different results when it was repeated here
-    results/<task>/result.json       what the task came to
+    results/<task>/result.json       the final result
 """
 
 import hashlib
@@ -41,7 +41,7 @@ WITHHELD = "The owner of the data withheld the result."
 
 
 class TaskStore:
-    """One member's files. Methods raise `OSError`."""
+    """One member's task files. Methods raise `OSError`."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -49,11 +49,11 @@ class TaskStore:
         """Two members may have run the same range: its outcomes and its files must come from one of them."""
 
     def input(self, digest: str) -> Path:
-        """The path of an own task's document or file with this SHA-256."""
+        """The path of the input with this SHA-256, for this member's tasks."""
         return self._folder / "inputs" / digest
 
     def keep_input(self, content: bytes) -> str:
-        """Keep a document or file. Returns its SHA-256 in hexadecimal."""
+        """Store an input. Returns its SHA-256 in hexadecimal."""
         digest = hashlib.sha256(content).hexdigest()
         self._write(self.input(digest), content)
         return digest
@@ -63,7 +63,7 @@ class TaskStore:
         return self._folder / "received" / task.hex() / digest
 
     def keep_received(self, task: Digest, digest: str, content: bytes) -> None:
-        """Keep a document or file of another member's task."""
+        """Store an input of another member's task."""
         self._write(self.received(task, digest), content)
 
     def document(self, task: Digest, digest: str) -> bytes:
@@ -76,12 +76,12 @@ class TaskStore:
         return _tasks_of([*self._folder.glob("received/*"), *self._folder.glob("runs/*")])
 
     def forget_task(self, task: Digest, *, runs: bool) -> None:
-        """Delete the inputs received for a task and, with `runs`, what its ranges gave here."""
+        """Delete the inputs received for a task and, with `runs`, the results of its ranges."""
         for folder in [self.received(task, ""), *(self._folder.glob(f"runs/{task.hex()}-*") if runs else ())]:
             shutil.rmtree(folder, ignore_errors=True)
 
     def run_folder(self, place: RangeId) -> Path:
-        """An empty folder for a range that begins here."""
+        """Create an empty folder for a range that is about to run."""
         folder = self._run(place)
         shutil.rmtree(folder, ignore_errors=True)
         make_private_folder(folder / "out")
@@ -93,44 +93,44 @@ class TaskStore:
             shutil.rmtree(self._run(place) / "out")
 
     def keep_run(self, place: RangeId, content: bytes, *, is_held: bool) -> None:
-        """Keep what a range gave; `is_held` until the operator lets it leave."""
+        """Store a range's results. With `is_held`, they await the operator's review."""
         self._write(self.held_result(place) if is_held else self.run_result(place), content)
 
     def run_result(self, place: RangeId) -> Path:
-        """Where the document lies with what a range gave here, if it may leave."""
+        """The path of a range's released results."""
         return self._run(place) / "result"
 
     def held_result(self, place: RangeId) -> Path:
-        """Where it lies as long as it waits for the operator."""
+        """The path of a range's results while they await review."""
         return self._run(place) / "held"
 
     def waiting(self) -> list[RangeId]:
-        """The ranges whose results wait for the operator."""
+        """The ranges whose results await review."""
         names = (path.parent.name.split("-", 1) for path in sorted(self._folder.glob("runs/*/held")))
         return [RangeId(Digest(bytes.fromhex(task)), int(start)) for task, start in names]
 
     def to_review(self, place: RangeId) -> list[dict[str, Any]]:
-        """All that would leave of a result that waits: each item's value or failure, and where its files lie."""
+        """What releasing a held result would disclose: each item's value or failure, and the paths of its files."""
         held = Results.model_validate_json(self.held_result(place).read_bytes())
         return [
             {
-                "value": one.value,
-                "failure": one.failure,
-                "files": [str(self.run_file(place, at, name)) for name in one.files],
+                "value": outcome.value,
+                "failure": outcome.failure,
+                "files": [str(self.run_file(place, index, name)) for name in outcome.files],
             }
-            for at, one in enumerate(held.items)
+            for index, outcome in enumerate(held.items)
         ]
 
     def release(self, place: RangeId) -> None:
-        """Let a result leave that waited for the operator."""
+        """Release a held result to the task's owner."""
         self.held_result(place).replace(self.run_result(place))
 
     def withhold(self, place: RangeId) -> None:
-        """Give nothing in place of a result that waited for the operator."""
+        """Replace a held result with a failure for each item, and delete its files."""
         held = Results.model_validate_json(self.held_result(place).read_bytes())
-        nothing = [Outcome(seconds=one.seconds, failure=WITHHELD) for one in held.items]
+        withheld = [Outcome(seconds=outcome.seconds, failure=WITHHELD) for outcome in held.items]
         self.drop_files(place)
-        self._write(self.run_result(place), Results(items=nothing).model_dump_json().encode())
+        self._write(self.run_result(place), Results(items=withheld).model_dump_json().encode())
         self.held_result(place).unlink()
 
     def run_file(self, place: RangeId, index: int, name: str) -> Path:
@@ -138,7 +138,7 @@ class TaskStore:
         return self._run(place) / "out" / str(index) / name
 
     def forget_run(self, place: RangeId) -> None:
-        """Delete what a range left here."""
+        """Delete a range's results and files."""
         shutil.rmtree(self._run(place), ignore_errors=True)
 
     def new_stage(self) -> Path:
@@ -148,15 +148,15 @@ class TaskStore:
         return stage
 
     def stage_file(self, stage: Path, item: int, name: str, content: bytes) -> None:
-        """Stage a file that an item of an own task wrote."""
+        """Stage a file that an item wrote."""
         self._write(stage / str(item) / name, content)
 
     def stage_results(self, stage: Path, runner: OrgId, outcomes: JsonArray[Outcome]) -> None:
-        """Stage the outcomes of a range of an own task."""
+        """Stage the outcomes of a range."""
         self._write(stage / STAGED, write_collected(runner, outcomes))
 
     def keep_results(self, place: RangeId, count: int, stage: Path) -> None:
-        """Keep a staged range with its files, in place of what another runner made of it."""
+        """Commit a staged range with its files, replacing another runner's results for it."""
         results = self.results(place.task)
         with self._replacing:
             make_private_folder(results)
@@ -172,13 +172,13 @@ class TaskStore:
             OS_FILES.sync_folder(results)
 
     def adopt(self, place: RangeId, org: OrgId, count: int) -> list[str | None]:
-        """Keep what a range of an own task gave at this member itself. Returns each item's failure, or None."""
+        """Commit a range of this member's task that ran locally. Returns each item's failure, or None."""
         outcomes, failures = read_results(self.run_result(place).read_bytes(), count), []
         stage = self.new_stage()
         try:
-            for index, one in enumerate(outcomes):
-                failures.append(one.failure)
-                for name in one.files:
+            for index, outcome in enumerate(outcomes):
+                failures.append(outcome.failure)
+                for name in outcome.files:
                     self.stage_file(stage, place.start + index, name, self.run_file(place, index, name).read_bytes())
             self.stage_results(stage, org, outcomes)
             self.keep_results(place, count, stage)
@@ -187,7 +187,7 @@ class TaskStore:
         return failures
 
     def forget_results(self, task: Digest, runner: OrgId) -> list[tuple[int, int]]:
-        """Delete all that one member did for an own task. Returns the first item and the number of each range."""
+        """Delete all of one runner's results for a task. Returns the (start, count) of each range."""
         with self._replacing:
             spans = [(start, len(outcomes)) for start, org, outcomes in self.collected(task) if org == runner]
             for start, count in spans:
@@ -195,13 +195,13 @@ class TaskStore:
         return spans
 
     def collected(self, task: Digest) -> Iterator[tuple[int, OrgId, JsonArray[Outcome]]]:
-        """The results of an own task so far: first item, who ran the range, outcomes."""
+        """The results collected so far, as (start, runner, outcomes) for each range."""
         for path in sorted(self.results(task).glob("[0-9]" * 7)):
             runner, outcomes = read_collected(path.read_bytes())
             yield int(path.name), OrgId(runner), outcomes
 
     def mark_unreproducible(self, task: Digest) -> None:
-        """Note that an own task's results cannot be verified by running items again."""
+        """Record that a task's results cannot be verified by rerunning items."""
         self._write(self.results(task) / UNREPRODUCIBLE, b"")
 
     def is_unreproducible(self, task: Digest) -> bool:
@@ -209,45 +209,45 @@ class TaskStore:
         return (self.results(task) / UNREPRODUCIBLE).exists()
 
     def sweep(self, inputs: Collection[str], runs: Collection[RangeId]) -> None:
-        """Delete what ended tasks left here. Named are the inputs and ranges that are still needed.
+        """Delete the inputs and runs that are not listed as still needed.
 
-        New files stay for a while: a task's inputs are kept before it is on the ledger.
+        Recent files are kept, because a task's inputs are stored before the task is on the ledger.
         """
         kept = {self.input(digest) for digest in inputs} | {self._run(place) for place in runs}
         old_s = time.time() - SWEPT_AFTER_S
         for path in [*self._folder.glob("inputs/*"), *self._folder.glob("runs/*")]:
-            # The end of its task may delete it at the same time.
+            # The cleanup of an ended task may delete it concurrently.
             with suppress(FileNotFoundError):
                 if path not in kept and path.stat().st_mtime < old_s:
                     shutil.rmtree(path) if path.is_dir() else path.unlink()
 
     def clear_stages(self) -> None:
-        """Delete what a daemon that was killed left staged."""
+        """Delete the staging folders that a killed daemon left behind."""
         shutil.rmtree(self._folder / "staging", ignore_errors=True)
 
     def results(self, task: Digest) -> Path:
-        """The folder with an own task's results."""
+        """The results folder of one of this member's tasks."""
         return self._folder / "results" / task.hex()
 
     def keep_end(self, task: Digest, content: dict[str, Any]) -> None:
-        """Keep what an own task came to, where its user finds it."""
+        """Write a task's result.json."""
         self._write(self.results(task) / RESULT, json.dumps(with_verdict(content), indent=1).encode())
 
     def end(self, task: Digest) -> dict[str, Any] | None:
-        """What an own task came to; None as long as it runs."""
+        """A task's final result, or None while it is running."""
         try:
-            found: dict[str, Any] = json.loads((self.results(task) / RESULT).read_bytes())
+            result: dict[str, Any] = json.loads((self.results(task) / RESULT).read_bytes())
         except FileNotFoundError:
             return None
         # Files of earlier releases lack these keys.
-        return with_verdict({"unreproducible": False, **found})
+        return with_verdict({"unreproducible": False, **result})
 
     def begin(self, task: Digest) -> None:
-        """Make the folder with an own task's results."""
+        """Create a task's results folder."""
         make_private_folder(self.results(task))
 
     def unfinished(self) -> set[Digest]:
-        """The own tasks whose end has not been written."""
+        """This member's tasks that have no result.json yet."""
         return _tasks_of([path for path in self._folder.glob("results/*") if not (path / RESULT).exists()])
 
     def _forget_range(self, place: RangeId, count: int) -> None:

@@ -1,4 +1,4 @@
-"""Sums up an own task that has ended: the values for `combine`, the failed items, and whether it succeeded."""
+"""Summarizes a finished task: the values for `combine`, the failed items, and whether it succeeded."""
 
 import json
 from collections import Counter
@@ -12,7 +12,7 @@ from node.engine.tasks.documents import Outcome
 
 @dataclass(slots=True)
 class Tally:
-    """What became of a task's items."""
+    """The counts and failures of a task's items."""
 
     done: int = 0
     failures: list[dict[str, Any]] = field(default_factory=list)
@@ -25,28 +25,28 @@ def tally_results(ranges: Iterable[tuple[int, str, Iterable[Outcome]]], values: 
     with values.open("w") as file:
         file.write("[")
         for start, runner, outcomes in ranges:
-            for item, one in enumerate(outcomes, start):
+            for item, outcome in enumerate(outcomes, start):
                 tally.runners[runner] += 1
-                if one.failure is not None:
-                    tally.failures.append({"item": item, "runner": runner, "why": one.failure})
+                if outcome.failure is not None:
+                    tally.failures.append({"item": item, "runner": runner, "why": outcome.failure})
                     continue
-                file.write(("," if tally.done else "") + json.dumps(one.value))
+                file.write(("," if tally.done else "") + json.dumps(outcome.value))
                 tally.done += 1
         file.write("]")
     return tally
 
 
-def with_verdict(end: Mapping[str, Any]) -> dict[str, Any]:
+def with_verdict(result: Mapping[str, Any]) -> dict[str, Any]:
     """A task's result with `failed`, the number of failed items, and `error`, which is None only after full success."""
-    total, failed = end["items"]["all"], len(end["failures"])
-    missing = total - end["items"]["done"] - failed
+    total, failed = result["items"]["all"], len(result["failures"])
+    missing = total - result["items"]["done"] - failed
     errors = []
-    if end["state"] != "done":
-        errors.append(f"the task was stopped: {end['why']}")
+    if result["state"] != "done":
+        errors.append(f"the task was stopped: {result['why']}")
     elif missing > 0:
         errors.append(f"{missing} of {total} items have no result")
     if failed:
         errors.append("all items failed" if failed == total else f"{failed} of {total} items failed")
-    if end["combining_failed"]:
+    if result["combining_failed"]:
         errors.append("the results could not be combined")
-    return {**end, "failed": failed, "error": "; ".join(errors) or None}
+    return {**result, "failed": failed, "error": "; ".join(errors) or None}

@@ -1,12 +1,12 @@
-"""Data check and conversion: holds a table against a schema, and brings it into its form where conversions say how.
+"""Validates a table against a schema, optionally converting it first.
 
     program = "check"
     data = ["cleveland/patients"]       # or a table in `files`
     files = ["patients.toml"]           # the schema file
     config = { conversions = "..." }    # the text of a conversions file
 
-With `conversions` the new table is a result, too, if the old one came in `files`. For a dataset, only rounded counts
-are returned and no file is written. A schema can aim the counts at one row, so the owner must approve this program.
+With `conversions` and a table in `files`, the converted table is also a result. For a dataset, only rounded counts
+are returned and no file is written. A schema can target a single row, so the owner must approve this program.
 """
 
 from contextlib import nullcontext
@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import Any
 
 from node.app.formats.schemafile import read_schema_file
-from node.app.tasks.builtin.inputs import file_in, table_in, told
+from node.app.tasks.builtin.inputs import file_in, rounded_count, table_in
 from node.tables import Batch, Converter, Fitting, file_source, open_rows, open_writer, read_conversions
 
 
 def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
-    """What does not fit, by column and rule."""
-    count = told if data is not None else int
+    """Count the schema violations by column and rule."""
+    count = rounded_count if data is not None else int
     table, columns = table_in(data, config), read_schema_file(file_in(config, ".toml")).columns
     conversions = read_conversions(config.get("conversions", ""))
     names = [*conversions.drop, *conversions.column, *(column.name for column in columns)]
@@ -41,7 +41,7 @@ def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
         out.unlink()
     fit = fitting.result()
     misfits = {
-        column.name: {rule: count(found) for rule, found in column.misfits.items()}
+        column.name: {rule: count(total) for rule, total in column.misfits.items()}
         for column in fit.columns
         if column.misfits
     }

@@ -14,21 +14,16 @@ class CurrentBuiltins:
         self._engine = engine
 
     async def run(self, work: WorkRange, on_result: Callable[[ItemResult], None]) -> None:
-        """See `WorkEngine`."""
         await self._engine.run(replace(work, program=program_to_run(work.program)), on_result)
 
     async def capacity(self) -> Resources:
-        """See `WorkEngine`."""
         return await self._engine.capacity()
 
     def processes(self) -> Sequence[tuple[str, int]]:
-        """See `WorkEngine`."""
         return self._engine.processes()
 
     async def vacate(self, pool: str) -> None:
-        """See `WorkEngine`."""
         await self._engine.vacate(pool)
 
     async def close(self) -> None:
-        """See `WorkEngine`."""
         await self._engine.close()

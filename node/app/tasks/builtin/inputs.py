@@ -1,4 +1,4 @@
-"""What the programs of this package are given, tables and training jobs, and how much they may tell of others' rows."""
+"""Helpers for the built-in programs: finding their inputs, and rounding what they disclose about a dataset."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -10,7 +10,7 @@ from node.base.metrics import STEPS, Evaluation
 from node.base.table_formats import TABLE_KINDS
 
 COUNT_STEP: Final = 5
-"""Of others' rows, counts are told in steps of five, so that nothing tells of fewer."""
+"""Counts over a dataset are rounded to multiples of this, so that smaller groups are not revealed."""
 
 
 RESULTS: Final = "result.json"
@@ -18,26 +18,26 @@ RESULTS: Final = "result.json"
 
 
 class InputError(ExplainedError):
-    """The task lacks something that its program needs; the message says what to add."""
+    """The task's inputs don't suit its program."""
 
 
 def table_in(data: str | None, config: Mapping[str, Any]) -> Path:
-    """The table to work on: the data set that the task is about, or else the one table among its files."""
-    places = [Path(path) for path in ([data] if data else config["files"].values())]
-    found = [path for place in places for path in (sorted(place.iterdir()) if place.is_dir() else [place])]
-    tables = [path for path in found if path.suffix.lower() in TABLE_KINDS]
+    """The task's dataset, or else the only table among its files."""
+    roots = [Path(path) for path in ([data] if data else config["files"].values())]
+    paths = [path for root in roots for path in (sorted(root.iterdir()) if root.is_dir() else [root])]
+    tables = [path for path in paths if path.suffix.lower() in TABLE_KINDS]
     if len(tables) != 1:
-        raise InputError(f"The task needs one table, as `data` or in `files`, and there are {len(tables)}.")
+        raise InputError(f"The task needs exactly one table, in `data` or `files`, but has {len(tables)}.")
     return tables[0]
 
 
 def file_in(config: Mapping[str, Any], *suffixes: str) -> Path:
-    """The one file of the task with such an ending."""
+    """The task's only file with one of these suffixes."""
     named = [name for name in config["files"] if Path(name).suffix.lower() in suffixes and name != RESULTS]
-    found = [Path(config["files"][name]) for name in named]
-    if len(found) != 1:
-        raise InputError(f"The task needs one file in `files` that ends in {' or '.join(suffixes)}, not {len(found)}.")
-    return found[0]
+    paths = [Path(config["files"][name]) for name in named]
+    if len(paths) != 1:
+        raise InputError(f"The task needs one file in `files` that ends in {' or '.join(suffixes)}, not {len(paths)}.")
+    return paths[0]
 
 
 def job_in(config: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
@@ -53,16 +53,18 @@ def require_no_program(recipe: Mapping[str, Any]) -> None:
     """Built-in tasks run without a sandbox, so they must neither run a job's program nor open files that it names."""
     model = recipe.get("model")
     if isinstance(model, dict) and {"file", "source"} & model.keys():
-        raise InputError("This task trains only Lepton's own models. For a program, write a task program of your own.")
+        raise InputError(
+            "This task trains only built-in model kinds, not programs. Write your own task program instead."
+        )
 
 
-def told(count: int) -> int:
-    """A count of others' rows as it may leave."""
+def rounded_count(count: int) -> int:
+    """Round a count for disclosure. Counts below `COUNT_STEP` become 0."""
     return 0 if count < COUNT_STEP else round(count / COUNT_STEP) * COUNT_STEP
 
 
-def figures(found: Evaluation, data: str | None) -> dict[str, Any]:
-    """How good a model is; of others' rows in the steps in which members tell each other of training rounds."""
+def metrics(evaluation: Evaluation, data: str | None) -> dict[str, Any]:
+    """A model's metrics. On a dataset, only the score, quantized like the scores reported in training rounds."""
     if data is None:
-        return {"score": found.headline, "accuracy": found.accuracy, "rows": found.rows}
-    return {"score": None if found.told is None else found.told / STEPS}
+        return {"score": evaluation.headline, "accuracy": evaluation.accuracy, "rows": evaluation.rows}
+    return {"score": None if evaluation.told is None else evaluation.told / STEPS}

@@ -1,9 +1,9 @@
-"""Batch prediction: a model's answers for the rows of a table, written beside them.
+"""Batch prediction: applies a model to every row of a table.
 
     program = "predict"
     files = ["model.safetensors", "rows.csv"]
 
-The result is a table with the same rows and further columns.
+The result is a copy of the table with the predictions as extra columns.
 """
 
 from pathlib import Path
@@ -14,12 +14,12 @@ from node.learning.evaluation import predict
 
 
 def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
-    """Write the table, and say what was noted when the rows were read."""
+    """Write the table of predictions, and return a summary with any warnings about the input."""
     if data is not None:
-        raise InputError("Predictions tell of single rows: name a table of yours in `files`, and no `data`.")
+        raise InputError("Predictions would reveal individual rows: remove `data`, and list your own table in `files`.")
     model, table = file_in(config, ".safetensors").read_bytes(), table_in(data, config)
     notes: list[str] = []
-    found = predict.predict(model, table, notes.append)
+    predictions = predict.predict(model, table, notes.append)
     out = Path(config["out"], f"{table.stem}-predicted{table.suffix}")
-    notes += predict.write_beside(predict.columns_of(found, model), table, out, ())
-    return {"rows": len(found), "file": out.name, "columns": predict.meanings_of(model), "notes": notes}
+    notes += predict.write_beside(predict.columns_of(predictions, model), table, out, ())
+    return {"rows": len(predictions), "file": out.name, "columns": predict.meanings_of(model), "notes": notes}

@@ -27,7 +27,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from node.app.tasks.builtin.inputs import RESULTS, InputError, figures, job_in, require_no_program, table_in
+from node.app.tasks.builtin.inputs import RESULTS, InputError, job_in, metrics, require_no_program, table_in
 from node.app.tasks.builtin.trials import key_of, propose
 from node.learning.evaluation.cross_validation import evaluate_fold
 
@@ -37,7 +37,7 @@ TRIALS = 50
 
 
 def split(config: dict[str, Any]) -> list[dict[str, Any]]:
-    """The trials: values by field."""
+    """The settings of each trial."""
     count = config.get("trials", TRIALS)
     if not isinstance(count, int) or count < 1:
         raise InputError(f"search: trials must be a positive integer, not {count!r}.")
@@ -72,20 +72,20 @@ def _earlier(config: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def run(item: Any, data: str | None, config: dict[str, Any]) -> list[dict[str, Any]]:
-    """One trial, given by its settings or its number; on a data set all of them."""
+    """Run one trial, given by its settings or its number. On a dataset, run all trials."""
     if data is not None:
-        return [_tried(settings, data, config) for settings in split(config)]
+        return [_run_trial(settings, data, config) for settings in split(config)]
     if isinstance(item, int):
         # Rounded up, so that few lists are made.
         trials = _trials(config, 1 << item.bit_length())
         if item >= len(trials):
             raise InputError(f"search: only {len(trials)} different settings are left: remove `split`, or lower it.")
         item = trials[item]
-    return [_tried(item, None, config)]
+    return [_run_trial(item, None, config)]
 
 
-def _tried(settings: dict[str, Any], data: str | None, config: dict[str, Any]) -> dict[str, Any]:
-    """Train with these settings on three quarters of the rows, and judge by the rest."""
+def _run_trial(settings: dict[str, Any], data: str | None, config: dict[str, Any]) -> dict[str, Any]:
+    """Train with these settings on three quarters of the rows, and evaluate on the rest."""
     recipe, rounds = job_in(config)
     for field, value in settings.items():
         *parents, last = field.split(".")
@@ -94,18 +94,20 @@ def _tried(settings: dict[str, Any], data: str | None, config: dict[str, Any]) -
             part = part[name]
         part[last] = value
     require_no_program(recipe)
-    found = evaluate_fold(json.dumps(recipe).encode(), table_in(data, config), rounds, 0, FOLDS)
-    return {"settings": settings, **figures(found, data)}
+    evaluation = evaluate_fold(json.dumps(recipe).encode(), table_in(data, config), rounds, 0, FOLDS)
+    return {"settings": settings, **metrics(evaluation, data)}
 
 
 def combine(results: list[list[dict[str, Any]]], config: dict[str, Any]) -> dict[str, Any]:
-    """The trials by their mean score over the members, the best first. The other lists are for a follow-up search."""
+    """Rank the trials by their mean score over the members. The other lists are for a follow-up search."""
     scores: dict[str, list[float]] = {}
     for trial in [trial for trials in results for trial in trials]:
         scores.setdefault(key_of(trial["settings"]), []).extend([] if trial["score"] is None else [trial["score"]])
-    trials = [{"score": sum(of) / len(of), "settings": json.loads(key)} for key, of in scores.items() if of]
+    trials = [
+        {"score": sum(values) / len(values), "settings": json.loads(key)} for key, values in scores.items() if values
+    ]
     others = {
-        "unscored": [{"score": None, "settings": json.loads(key)} for key, of in scores.items() if not of],
+        "unscored": [{"score": None, "settings": json.loads(key)} for key, values in scores.items() if not values],
         "earlier": _earlier(config),
     }
     return {

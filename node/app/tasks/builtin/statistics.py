@@ -4,8 +4,9 @@
     data = ["cleveland/patients", "budapest/patients"]
     config = { columns = ["age", "sex"] }       # default: all
 
-Rows stay where they are. A member tells how many rows lie in each bin of a column, in steps of five, and no bin has
-fewer. Means and quantiles are computed from the bins of all members; infinities are counted apart.
+No rows leave a member. Each reports a histogram per column, with at least five rows in each bin and counts rounded to
+five. Means and quantiles are estimated from the histograms of all members. Infinities and magnitudes above
+1e290 are counted separately.
 """
 
 import math
@@ -15,32 +16,33 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from node.app.tasks.builtin.inputs import COUNT_STEP, table_in, told
+from node.app.tasks.builtin.inputs import COUNT_STEP, rounded_count, table_in
 from node.tables import file_source, open_rows, plain, with_types
 
 FINEST = 256
-"""No bin is narrower than this part of the range in which nine tenths of a member's rows lie."""
+"""No bin is narrower than about 1/N of the range that holds the central 90% of a member's rows."""
 HISTOGRAM_BINS = 20
 CATEGORIES_MAX = 100
 QUANTILES = (0.05, 0.25, 0.5, 0.75, 0.95)
 VALUE_MAX = 1e290
-"""Larger magnitudes count as this, so that sums over all rows don't overflow."""
+"""Larger magnitudes are counted as `out_of_range` and left out, so that sums over all rows don't overflow."""
+EXCLUDED = ("infinite", "out_of_range")
+"""The counts of values that are in no bin."""
 NUMBER = r"^[+-]?(inf|infinity|(0|[1-9][0-9]*)([.][0-9]*)?(e[+-]?[0-9]+)?)$"
 
 
 def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
-    """What one member tells of its rows."""
+    """One member's rounded counts and histograms."""
     rows = open_rows(file_source(table_in(data, config)), columns=config.get("columns", ()), only="columns" in config)
     table = with_types(pa.Table.from_batches([batch.cells for batch in rows.batches]), rows.types)
-    return {"rows": told(len(table)), "columns": {name: _column(table[name]) for name in table.column_names}}
+    return {"rows": rounded_count(len(table)), "columns": {name: _column(table[name]) for name in table.column_names}}
 
 
 def combine(results: list[dict[str, Any]], config: dict[str, Any]) -> dict[str, Any]:
-    """The same of all members together."""
+    """Merge the statistics of all members."""
     names = dict.fromkeys(name for result in results for name in result["columns"])
     columns = {
-        name: _together([_scaled(result["columns"].get(name, {}), result["rows"]) for result in results])
-        for name in names
+        name: _merge([_scaled(result["columns"].get(name, {}), result["rows"]) for result in results]) for name in names
     }
     for name, column in columns.items():
         rows = sum(result["rows"] for result in results if name in result["columns"])
@@ -50,15 +52,21 @@ def combine(results: list[dict[str, Any]], config: dict[str, Any]) -> dict[str, 
 
 def _column(cells: Any) -> dict[str, Any]:
     cells = plain(cells.combine_chunks())
-    summary: dict[str, Any] = {"missing": told(cells.null_count)}
+    summary: dict[str, Any] = {"missing": rounded_count(cells.null_count)}
     cells = cells.drop_null()
-    if pa.types.is_string(cells.type) or pa.types.is_boolean(cells.type):
-        summary["categories"] = _categories(cells)
+    has_categories = pa.types.is_string(cells.type) or pa.types.is_boolean(cells.type)
     if _is_numeric(cells):
         values = cells.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
-        finite = np.sort(values[np.isfinite(values)])
-        summary["infinite"] = told(len(values) - len(finite))
-        summary["bins"] = _bins(finite, is_whole=pa.types.is_integer(cells.type))
+        finite = values[np.isfinite(values)]
+        in_range = np.sort(finite[np.abs(finite) <= VALUE_MAX])
+        summary["infinite"] = rounded_count(len(values) - len(finite))
+        if out_of_range := rounded_count(len(finite) - len(in_range)):
+            summary["out_of_range"] = out_of_range
+        summary["bins"] = _bins(in_range, is_whole=pa.types.is_integer(cells.type))
+        # Infinities make the reader keep a numeric column as text, but they don't make it categorical.
+        has_categories = has_categories and len(finite) == len(values)
+    if has_categories:
+        summary["categories"] = _categories(cells)
     return summary
 
 
@@ -71,16 +79,18 @@ def _is_numeric(cells: Any) -> bool:
 
 def _categories(cells: Any) -> dict[str, int]:
     """Sorted by rounded count and name, so that the order reveals neither exact counts nor which row comes first."""
-    counts = {one["values"]: told(one["counts"]) for one in pc.value_counts(cells.cast(pa.string())).to_pylist()}
+    counts = {
+        entry["values"]: rounded_count(entry["counts"])
+        for entry in pc.value_counts(cells.cast(pa.string())).to_pylist()
+    }
     common = sorted((name for name in counts if counts[name]), key=lambda name: (-counts[name], name))
     return {name: counts[name] for name in common[:CATEGORIES_MAX]}
 
 
 def _bins(values: Any, *, is_whole: bool) -> list[list[float]]:
-    """(from, to, count) for each bin of these sorted, finite values. A whole number lies in the middle of its bin."""
+    """(low, high, count) for each bin of sorted, in-range values. With `is_whole`, edges lie between integers."""
     if len(values) < COUNT_STEP:
         return []
-    values = np.clip(values, -VALUE_MAX, VALUE_MAX)
     narrowest = 1.0 if is_whole else 2.0**-30
     # The outermost rows must not affect any edge, or the bins would reveal the size of an outlier.
     outer = max(COUNT_STEP - 1, len(values) // 20)
@@ -90,14 +100,14 @@ def _bins(values: Any, *, is_whole: bool) -> list[list[float]]:
         median = float(np.median(values))
         width = max(_power_of_two(max(abs(median), narrowest)) / 2, narrowest)
         start = math.floor(median / width) * width
-        bins = [[start, start + width, told(len(values))]]
+        bins = [[start, start + width, rounded_count(len(values))]]
     else:
         low, high = float(inner[0]), float(inner[-1])
         # Narrower bins would have the same float as both edges.
         resolution = 4 * math.ulp(max(abs(low), abs(high)))
         width = _power_of_two(max(high - low, narrowest, resolution))
         start = math.floor(low / width) * width
-        bins = _halved(values, start, start + 2 * width, max(1.0 if is_whole else width / FINEST, resolution))
+        bins = _bisect(values, start, start + 2 * width, max(1.0 if is_whole else width / FINEST, resolution))
     return [[first - 0.5, end - 0.5, count] for first, end, count in bins] if is_whole else bins
 
 
@@ -105,49 +115,51 @@ def _power_of_two(least: float) -> float:
     return 2.0 ** math.ceil(math.log2(least))
 
 
-def _halved(values: Any, low: float, high: float, finest: float) -> list[list[float]]:
-    """Halve the bin while both halves have enough rows. Where one has too few, they count in the other."""
+def _bisect(values: Any, low: float, high: float, finest: float) -> list[list[float]]:
+    """Bisect a bin recursively. If one half has too few rows, they are counted in the other half."""
     if high - low <= finest or len(values) < 2 * COUNT_STEP:
-        return [[low, high, told(len(values))]]
+        return [[low, high, rounded_count(len(values))]]
     middle = (low + high) / 2
     left, right = np.split(values, [np.searchsorted(values, middle)])
     if len(left) < COUNT_STEP:
-        return _halved(np.maximum(values, middle), middle, high, finest)
+        return _bisect(np.maximum(values, middle), middle, high, finest)
     if len(right) < COUNT_STEP:
-        return _halved(np.minimum(values, np.nextafter(middle, low)), low, middle, finest)
-    return _halved(left, low, middle, finest) + _halved(right, middle, high, finest)
+        return _bisect(np.minimum(values, np.nextafter(middle, low)), low, middle, finest)
+    return _bisect(left, low, middle, finest) + _bisect(right, middle, high, finest)
 
 
 def _scaled(column: dict[str, Any], rows: int) -> dict[str, Any]:
-    """One member's column with bins that add up to its values: the rounding of many small bins does not even out."""
+    """Rescale one member's bins to its number of values, because rounding many small bins biases their sum."""
     if not (bins := column.get("bins")):
         return column
-    factor = max(COUNT_STEP, rows - column["missing"] - column.get("infinite", 0)) / sum(count for _, _, count in bins)
+    excluded = column["missing"] + sum(column.get(key, 0) for key in EXCLUDED)
+    factor = max(COUNT_STEP, rows - excluded) / sum(count for _, _, count in bins)
     return {**column, "bins": [[low, high, count * factor] for low, high, count in bins]}
 
 
-def _together(parts: list[dict[str, Any]]) -> dict[str, Any]:
-    """One column of all members."""
-    found: dict[str, Any] = {"missing": sum(part.get("missing", 0) for part in parts)}
-    if any("infinite" in part for part in parts):
-        found["infinite"] = sum(part.get("infinite", 0) for part in parts)
+def _merge(parts: list[dict[str, Any]]) -> dict[str, Any]:
+    """Merge one column's statistics from all members."""
+    merged: dict[str, Any] = {"missing": sum(part.get("missing", 0) for part in parts)}
+    for key in EXCLUDED:
+        if any(key in part for part in parts):
+            merged[key] = sum(part.get(key, 0) for part in parts)
     categories: dict[str, int] = {}
     for part in parts:
         for name, count in part.get("categories", {}).items():
             categories[name] = categories.get(name, 0) + count
     if categories:
-        found["categories"] = dict(sorted(categories.items(), key=lambda one: -one[1]))
-    bins = [one for part in parts for one in part.get("bins", [])]
+        merged["categories"] = dict(sorted(categories.items(), key=lambda entry: -entry[1]))
+    bins = [entry for part in parts for entry in part.get("bins", [])]
     if not bins:
-        return found
-    count = sum(one[2] for one in bins)
+        return merged
+    count = sum(entry[2] for entry in bins)
     edges = sorted({edge for low, high, _ in bins for edge in (low, high)})
-    # Within a bin, rows count as spread evenly.
+    # Assume a uniform distribution within each bin.
     below = [sum(rows * min(1.0, max(0.0, (edge - low) / (high - low))) for low, high, rows in bins) for edge in edges]
     marks = np.linspace(edges[0], edges[-1], HISTOGRAM_BINS + 1)
     counts = np.diff(np.interp(marks, edges, below))
     return {
-        **found,
+        **merged,
         "values": round(count),
         "mean": sum((low + high) / 2 * rows for low, high, rows in bins) / count,
         "quantiles": {str(part): float(np.interp(part * count, below, edges)) for part in QUANTILES},

@@ -58,7 +58,7 @@ class Interval:
 
     @property
     def values(self) -> Sequence[float]:
-        """What can be enumerated."""
+        """The values to enumerate once sampling is exhausted."""
         return range(int(self.least), int(self.most) + 1) if self._is_integer else (self.least, self.most)
 
     def sample(self, random: Random) -> float:
@@ -115,7 +115,7 @@ def propose(ranges: Mapping[str, Any], earlier: Sequence[Mapping[str, Any]]) -> 
 
 
 def key_of(settings: Mapping[str, Any]) -> str:
-    """The same text for the same settings."""
+    """A canonical key for comparing settings."""
     return json.dumps(settings, sort_keys=True)
 
 
@@ -142,4 +142,6 @@ def _dimension(field: str, described: Any) -> Choice | Interval:
             if log and least <= 0:
                 raise InputError(f"search: {field} has log = true, so least must be above 0, not {least}.")
             return Interval(least, most, log)
-    raise InputError(f"search: {field} is a list of values, or {{ least = 1, most = 9, log = false }}.")
+    raise InputError(
+        f"search: {field} must be a list of values or a range such as {{ least = 1, most = 9, log = false }}."
+    )

@@ -1,6 +1,5 @@
-"""Runs items on a Dask cluster: one at an address, or one that is started when it is needed and ended afterwards.
+"""Runs items on a Dask cluster: either an existing one, or one that is started and shut down on demand.
 
-`engine` is the daemon's side. It starts a process of its own (`process`), which has none of Lepton's keys and speaks
-to the cluster (`cluster`). On the cluster's machines `launcher` runs the items in confined processes, as the local
-engine does.
+`engine` is the daemon's side. It starts a client process (`process`), which holds none of Lepton's keys and manages the
+cluster (`cluster`). On the workers, `launcher` runs items with the local engine and its sandbox.
 """

@@ -1,4 +1,4 @@
-"""The daemon's side of a Dask cluster: a process of its own that speaks to the cluster, started when it is needed."""
+"""The daemon's side of the Dask engine. It talks to the cluster through a client process, started on demand."""
 
 import asyncio
 import json
@@ -21,86 +21,85 @@ from node.programs.framing import FrameError
 from node.programs.process import GONE, ChildProcess
 
 STARTS_MAX: Final = 5
-"""How often a range is begun anew because the process ended."""
+"""The maximum number of attempts at a range when the client process keeps exiting."""
 END_S: Final = 150.0
-"""How long a cluster may take to end."""
+"""How long a cluster may take to shut down."""
 RECORDS: Final = "compute.json"
 _WORK: Final = TypeAdapter(WorkRange)
 _RESULT: Final = TypeAdapter(ItemResult)
 
 
-class _Gone(WorkError):
-    """The process ended in the middle of a request."""
+class _ProcessExited(WorkError):
+    """The client process exited during a request."""
 
 
 class DaskEngine:
     """Implements `WorkEngine`."""
 
     def __init__(
-        self, terms: Compute, folder: Path, confines: Callable[[WorkProgram], bool], *, unconfined: bool = False
+        self, settings: Compute, folder: Path, needs_sandbox: Callable[[WorkProgram], bool], *, unconfined: bool = False
     ) -> None:
-        """`folder` is the member's.
+        """`folder` is the member's folder.
 
-        `confines` selects the programs that need the sandbox; `unconfined` lets them run on workers that have none.
+        `needs_sandbox` selects the programs to sandbox. `unconfined` lets them run on workers that have no sandbox.
         """
         self._unconfined = unconfined
-        self._terms = terms
+        self._settings = settings
         self._folder = folder
-        self._confines = confines
+        self._needs_sandbox = needs_sandbox
         self._process: ChildProcess | None = None
         self._starting = asyncio.Lock()
         self._sending = asyncio.Lock()
         self._reading: asyncio.Task[None] | None = None
         self._ids = count()
-        self._answers: dict[int, asyncio.Queue[tuple[Mapping[str, Any], bytes] | str]] = {}
-        """What was answered to each request, or why nothing more will be."""
+        self._responses: dict[int, asyncio.Queue[tuple[Mapping[str, Any], bytes] | str]] = {}
+        """The responses to each open request. A string is the reason why the process exited."""
         self._idle: asyncio.TimerHandle | None = None
-        self._has_looked = False
+        self._has_recovered = False
 
     @property
     def pid(self) -> int | None:
-        """The number of the process that speaks to the cluster, for tests."""
+        """The pid of the client process, for tests."""
         return None if self._process is None else self._process.pid
 
     async def capacity(self) -> Resources:
-        """See `WorkEngine`. The first call also ends what an earlier daemon left running."""
-        if self._terms.cluster is None:
-            found: list[bytes] = []
-            await self._ask({"do": "capacity"}, [], found.append)
-            return TypeAdapter(Resources).validate_json(found[0])
-        if not self._has_looked and (self._folder / RECORDS).exists():
+        """The cluster's resources. The first call also shuts down a cluster that an earlier daemon left running."""
+        if self._settings.cluster is None:
+            bodies: list[bytes] = []
+            await self._ask({"do": "capacity"}, [], bodies.append)
+            return TypeAdapter(Resources).validate_json(bodies[0])
+        if not self._has_recovered and (self._folder / RECORDS).exists():
             await self._ask({"do": "recover"}, [], lambda _body: None)
-        self._has_looked = True
-        return self._terms.within(Resources(1 << 20, 1 << 60, self._terms.gpu or 0))
+        self._has_recovered = True
+        return self._settings.within(Resources(1 << 20, 1 << 60, self._settings.gpu or 0))
 
     async def run(self, work: WorkRange, on_result: Callable[[ItemResult], None]) -> None:
-        """See `WorkEngine`."""
-        left = dict(enumerate(work.items))
-        policy = {"needs_sandbox": self._confines(work.program), "unconfined": self._unconfined}
+        pending = dict(enumerate(work.items))
+        policy = {"needs_sandbox": self._needs_sandbox(work.program), "unconfined": self._unconfined}
 
         def ended(body: bytes) -> None:
             result = _RESULT.validate_python(read_json(body))
-            del left[result.index]
+            del pending[result.index]
             on_result(result)
 
         for _ in range(STARTS_MAX):
-            parts = [_WORK.dump_json(replace(work, items=list(left.values()))), json.dumps(list(left)).encode()]
+            parts = [_WORK.dump_json(replace(work, items=list(pending.values()))), json.dumps(list(pending)).encode()]
             try:
                 await self._ask({"do": "run", "policy": policy}, parts, ended)
                 return
-            except _Gone as error:
+            except _ProcessExited as error:
                 why = str(error)
-        raise WorkError(f"The process that speaks to the Dask cluster ended {STARTS_MAX} times: {why}")
+        raise WorkError(f"The Dask client process exited {STARTS_MAX} times: {why}")
 
     def processes(self) -> list[tuple[str, int]]:
-        """See `WorkEngine`. The work is done elsewhere."""
+        """Empty, because items run on other machines."""
         return []
 
     async def vacate(self, pool: str) -> None:
-        """See `WorkEngine`. There are none here; the cluster's machines end theirs when they are idle."""
+        """Does nothing: the workers stop their own idle processes."""
 
     async def close(self) -> None:
-        """See `WorkEngine`. A cluster that was started here ends, too."""
+        """Stop the client process, and the cluster if it was started here."""
         if self._idle is not None:
             self._idle.cancel()
         process, self._process = self._process, None
@@ -110,16 +109,16 @@ class DaskEngine:
             await self._reading
 
     async def _ask(self, request: Mapping[str, Any], parts: list[bytes], on_body: Callable[[bytes], None]) -> None:
-        """Send a request and hand on its answers, until the last. Raises `WorkError`, `_Gone`."""
+        """Send a request and pass each response body to `on_body`. Raises `WorkError`, `_ProcessExited`."""
         process = await self._started()
         if self._idle is not None:
             self._idle.cancel()
         id_, has_ended = next(self._ids), False
-        answers = self._answers[id_] = asyncio.Queue()
+        responses = self._responses[id_] = asyncio.Queue()
         try:
             await self._send(process, {**request, "id": id_}, parts)
-            while not isinstance(answer := await answers.get(), str):
-                header, body = answer
+            while not isinstance(response := await responses.get(), str):
+                header, body = response
                 if "failure" not in header:
                     on_body(body)
                     continue
@@ -128,16 +127,16 @@ class DaskEngine:
                     raise WorkError(header["failure"])
                 return
             has_ended = True
-            raise _Gone(answer)
+            raise _ProcessExited(response)
         finally:
-            del self._answers[id_]
+            del self._responses[id_]
             if not has_ended:
                 await self._send(process, {"do": "stop", "id": id_}, [])
-            if not self._answers:
-                self._idle = asyncio.get_running_loop().call_later(self._terms.idle_s, self._end_idle)
+            if not self._responses:
+                self._idle = asyncio.get_running_loop().call_later(self._settings.idle_s, self._end_idle)
 
     async def _send(self, process: ChildProcess, header: Mapping[str, Any], parts: list[bytes]) -> None:
-        # If the process is gone, the reader says so.
+        # `_read` reports it if the process has exited.
         with suppress(*GONE):
             async with self._sending:
                 await process.send(header, parts)
@@ -145,33 +144,33 @@ class DaskEngine:
     async def _started(self) -> ChildProcess:
         async with self._starting:
             if self._process is None or not self._process.lives:
-                passed = {name: os.environ[name] for name in self._terms.environment if name in os.environ}
+                passed = {name: os.environ[name] for name in self._settings.environment if name in os.environ}
                 self._process = await ChildProcess.start(
-                    "process that speaks to the Dask cluster",
+                    "Dask client process",
                     command("node.edge.compute.dask.process"),
                     {**child_environment(), **passed},
                 )
                 self._reading = asyncio.create_task(self._read(self._process))
-                terms = self._terms.model_dump_json().encode()
-                await self._send(self._process, {"folder": str(self._folder.absolute())}, [terms])
+                settings = self._settings.model_dump_json().encode()
+                await self._send(self._process, {"folder": str(self._folder.absolute())}, [settings])
             return self._process
 
     async def _read(self, process: ChildProcess) -> None:
-        """Hand each answer to whoever asked; at the end tell all why there are no more."""
+        """Dispatch responses to their requests. When the process exits, send the reason to all of them."""
         try:
             while True:
                 text, length = await process.read_header()
                 body = await process.read_body(length)
                 header = read_object(text)
-                if header["id"] in self._answers:
-                    self._answers[header["id"]].put_nowait((header, body))
+                if header["id"] in self._responses:
+                    self._responses[header["id"]].put_nowait((header, body))
         except (FrameError, *GONE):
             why = await process.why_it_ended()
         finally:
             await process.kill()
-        for answers in self._answers.values():
-            answers.put_nowait(why)
+        for responses in self._responses.values():
+            responses.put_nowait(why)
 
     def _end_idle(self) -> None:
-        if not self._answers:
+        if not self._responses:
             self._ending = asyncio.create_task(self.close())

@@ -1,6 +1,6 @@
-"""Runs items on a machine of a Dask cluster, in the same confined processes as the local engine.
+"""Runs items on a Dask worker, with the local engine and its sandbox.
 
-These functions are called by Dask's worker on its event loop. They import Lepton, which must be installed there.
+Dask calls these functions on the worker's event loop, so Lepton must be installed there.
 """
 
 import asyncio
@@ -20,13 +20,13 @@ from node.edge.compute.local import LocalEngine
 from node.edge.compute.usage import whole_machine
 
 SILENCE_S: Final = 120.0
-"""If whoever asked for an item is silent for this long, it is gone, and the item is stopped."""
+"""An item is stopped when its client has sent no heartbeat for this long."""
 LOOK_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
 class Inputs:
-    """What a range reads, as bytes by path; it is copied once to each machine that runs items of the range."""
+    """The contents of a range's input files, by path. They are copied once to each worker."""
 
     data: Mapping[str, bytes]
     """One file, or the files of a folder."""
@@ -43,7 +43,7 @@ class Ended:
 
 
 class _Machine:
-    """What this process keeps between items."""
+    """The state that a worker keeps between items."""
 
     def __init__(self) -> None:
         worker = get_worker()
@@ -53,29 +53,29 @@ class _Machine:
         self.folder = Path(tempfile.mkdtemp(prefix="lepton-", dir=worker.local_directory))
         self.running: dict[str, set[asyncio.Task[None]]] = {}
         """By range."""
-        self.heard: dict[str, float] = {}
-        """When each client was last heard of."""
+        self.last_seen: dict[str, float] = {}
+        """The time of each client's last heartbeat."""
 
 
 async def run_item(
     client: str, range_id: str, work: WorkRange, inputs: Inputs, index: int, item: Any, policy: Mapping[str, bool]
 ) -> Ended:
     """Run one item of a range; `policy` has the options of `LocalEngine.run_as`. Raises `WorkError`."""
-    machine = _here()
-    place = machine.folder / range_id
-    if not place.exists():
-        await asyncio.to_thread(_unpack, inputs, place)
-    data = None if not inputs.data else place / "data" / ("" if inputs.is_folder else next(iter(inputs.data)))
-    found: list[ItemResult] = []
+    machine = _machine()
+    folder = machine.folder / range_id
+    if not folder.exists():
+        await asyncio.to_thread(_unpack, inputs, folder)
+    data = None if not inputs.data else folder / "data" / ("" if inputs.is_folder else next(iter(inputs.data)))
+    results: list[ItemResult] = []
     with tempfile.TemporaryDirectory(dir=machine.folder) as out:
-        files = {name: place / "files" / name for name in inputs.files}
-        one = replace(work, items=[item], data=data, files=files, out=Path(out), seed=work.seed_of(index))
-        running = asyncio.create_task(machine.engine.run_as(one, found.append, **policy))
+        files = {name: folder / "files" / name for name in inputs.files}
+        single = replace(work, items=[item], data=data, files=files, out=Path(out), seed=work.seed_of(index))
+        running = asyncio.create_task(machine.engine.run_as(single, results.append, **policy))
         machine.running.setdefault(range_id, set()).add(running)
-        machine.heard.setdefault(client, time.monotonic())
+        machine.last_seen.setdefault(client, time.monotonic())
         try:
             while not (await asyncio.wait([running], timeout=LOOK_S))[0]:
-                if time.monotonic() > machine.heard[client] + SILENCE_S:
+                if time.monotonic() > machine.last_seen[client] + SILENCE_S:
                     running.cancel()
             running.result()
         except asyncio.CancelledError as error:
@@ -83,21 +83,21 @@ async def run_item(
         finally:
             machine.running[range_id].discard(running)
         written = await asyncio.to_thread(_files_in, Path(out, "0"))
-    return Ended(replace(found[0], index=index), written)
+    return Ended(replace(results[0], index=index), written)
 
 
 async def keep_alive(client: str, ranges: Collection[str]) -> None:
-    """Say that this client still waits for these ranges. What runs for others of its ranges is stopped."""
-    machine = _here()
-    machine.heard[client] = time.monotonic()
-    for range_id in [one for one in machine.running if one.startswith(client) and one not in ranges]:
+    """Record a client's heartbeat, and stop its ranges that are not listed."""
+    machine = _machine()
+    machine.last_seen[client] = time.monotonic()
+    for range_id in [name for name in machine.running if name.startswith(client) and name not in ranges]:
         for task in machine.running.pop(range_id):
             task.cancel()
         await asyncio.to_thread(shutil.rmtree, machine.folder / range_id, ignore_errors=True)
 
 
 @cache
-def _here() -> _Machine:
+def _machine() -> _Machine:
     return _Machine()
 
 
@@ -106,7 +106,7 @@ def _files_in(folder: Path) -> dict[str, bytes]:
 
 
 def _unpack(inputs: Inputs, place: Path) -> None:
-    """Write the inputs; whole or not at all, as several items begin at the same time."""
+    """Write the inputs atomically, because several items start concurrently."""
     draft = Path(tempfile.mkdtemp(dir=place.parent))
     for folder, files in (("data", inputs.data), ("files", inputs.files)):
         (draft / folder).mkdir()

@@ -116,7 +116,7 @@ def test_predictions_stand_beside_the_rows(tmp_path):
     assert len(_column(tmp_path / found["file"], "disease_probability")) == found["rows"]
     assert found["columns"]["disease_probability_1"] == "the probability that disease is 1"
     assert len(_column(tmp_path / found["file"], "disease_probability_1")) == found["rows"]
-    with pytest.raises(InputError, match="single rows"):
+    with pytest.raises(InputError, match="individual rows"):
         predict.run(None, str(HOSPITALS[1]), config(model, out=str(tmp_path)))
 
 
@@ -143,7 +143,7 @@ def test_a_job_file_cannot_make_a_runner_open_files_of_its_machine(tmp_path):
     job["recipe"]["model"] = {"file": str(tmp_path / "private.txt")}
     (tmp_path / "job.json").write_text(json.dumps(job))
 
-    with pytest.raises(InputError, match="only Lepton's own models"):
+    with pytest.raises(InputError, match="only built-in model kinds"):
         validate.run(0, None, config(tmp_path / "job.json", HOSPITALS[0]))
 
 
@@ -179,7 +179,7 @@ def test_a_recipe_can_ask_about_a_single_row_which_is_why_the_owner_must_approve
 def test_the_settings_of_a_trial_cannot_bring_a_program():
     trial = {"model": {"kind": "program", "source": "raise SystemExit"}}
 
-    with pytest.raises(InputError, match="only Lepton's own models"):
+    with pytest.raises(InputError, match="only built-in model kinds"):
         search.run(trial, None, config(HEART / "job.json", HOSPITALS[0]))
 
 

@@ -92,8 +92,8 @@ def test_earlier_trials_of_other_ranges_are_ignored(tmp_path):
 @pytest.mark.parametrize(
     ("config", "words"),
     [
-        ({"search": {"rate": []}}, "is a list of values"),
-        ({"search": {"rate": {"least": 1}}}, "is a list of values"),
+        ({"search": {"rate": []}}, "must be a list of values"),
+        ({"search": {"rate": {"least": 1}}}, "must be a list of values"),
         ({"search": {"rate": {"least": 2, "most": 1}}}, "swap them"),
         ({"search": {"rate": {"least": 0, "most": 1, "log": True}}}, "must be above 0"),
         ({"trials": "many"}, "positive integer"),

@@ -62,6 +62,21 @@ def test_infinities_are_counted_and_left_out_of_the_mean(tmp_path, suffix):
 
     assert (column["values"], column["infinite"], column["missing"]) == (200, 30, 0)
     assert column["mean"] == pytest.approx(100, abs=2)
+    assert "categories" not in column
+    assert "out_of_range" not in column
+
+
+@pytest.mark.parametrize("suffix", ["parquet", "csv"])
+def test_values_that_would_overflow_are_counted_and_left_out_of_the_mean(tmp_path, suffix):
+    huge = [1e306 * step for step in range(1, 101)]
+
+    mixed = summary(write(tmp_path, suffix, pa.array([step + 0.5 for step in STEPS] + huge)))
+    only_huge = summary(write(tmp_path, suffix, pa.array(huge)))
+
+    assert (mixed["values"], mixed["out_of_range"]) == (200, 100)
+    assert mixed["mean"] == pytest.approx(100, abs=2)
+    assert only_huge["out_of_range"] == 100
+    assert "mean" not in only_huge
 
 
 def test_codes_with_leading_zeros_stay_categories(tmp_path):

@@ -65,11 +65,11 @@ def test_a_task_may_have_no_items(tmp_path, text):
     ("text", "said"),
     [
         ("split = -1", "gives -1 items"),
-        ('split = "files"', "name them"),
-        ('split = "halves"', "`split` is a number"),
-        ('split = "rows:x"\nfiles = ["rows.csv"]', "pieces of so many rows"),
+        ('split = "files"', "none are listed"),
+        ('split = "halves"', "`split` must be a number"),
+        ('split = "rows:x"\nfiles = ["rows.csv"]', "needs a positive integer N"),
         ('split = 5\nfiles = ["none.csv"]', "cannot read"),
-        ('data = ["rows.csv"]', "names no data set"),
+        ('data = ["rows.csv"]', "is not a dataset name"),
         ("splt = 5", "splt"),
     ],
 )

@@ -44,7 +44,7 @@ def test_a_member_takes_runs_and_reports_items():
     reported = [effect.payload.reports for effect in look(made, worker) if isinstance(effect, Submission)]
 
     assert len(takes) == len(ranges) == 2
-    assert first.part.amount == Amount(2, 4_000)
+    assert first.pool.amount == Amount(2, 4_000)
     assert reported[0] == (Report(id_, 0, RESULT),)
 
 
@@ -91,7 +91,7 @@ def test_an_owner_checks_one_result_of_a_member_before_it_accepts_any():
     (first,) = owner.look(made.state, own, time_ms=made.time_ms)
     assert isinstance(first, Collect)
     assert first.is_checked
-    owner.judged(first.due, Verdict(0, BOB, 5, ""))
+    owner.record_verdict(first.due, Verdict(0, BOB, 5, ""))
     judge, second = owner.look(made.state, own, time_ms=made.time_ms)
 
     assert isinstance(judge, Submission)

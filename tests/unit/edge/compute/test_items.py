@@ -21,7 +21,7 @@ def run(item, data, config):
 
 async def run(source, items, cores=1, **options):
     """The items' results, from a new engine."""
-    engine, found = LocalEngine(Resources(cores, 4 << 30), confines=lambda _program: False), []
+    engine, found = LocalEngine(Resources(cores, 4 << 30), needs_sandbox=lambda _program: False), []
     try:
         await engine.run(WorkRange(WorkProgram("test", source), items, **options), found.append)
     finally:
@@ -98,7 +98,7 @@ def test_values_without_a_json_form_are_rejected(value):
 
 async def test_repetitions_share_a_seed_and_one_new_process():
     source = DRAWS.format(above="CALLS = []", inside="CALLS.append(item)", draws="[len(CALLS), random.random()]")
-    engine, found = LocalEngine(Resources(2, 4 << 30), confines=lambda _program: False), []
+    engine, found = LocalEngine(Resources(2, 4 << 30), needs_sandbox=lambda _program: False), []
     work = WorkRange(WorkProgram("test", source), [None], seed=7)
     try:
         await engine.run(work, found.append)

@@ -6,6 +6,7 @@ import gc
 import json
 from collections import deque
 from contextlib import suppress
+from contextvars import ContextVar
 
 import pytest
 
@@ -60,6 +61,19 @@ class Echo:
         pass
 
 
+RUNNING_AT = ContextVar("org")
+
+
+class ErrorLog:
+    """Stands in for the logger of contained errors. It has only the level `error`."""
+
+    def __init__(self):
+        self.entries = []
+
+    def error(self, event, *, task, exc_info):
+        self.entries.append((RUNNING_AT.get(), task, exc_info))
+
+
 class TaskMembers:
     """The task engines of ada, bob and cid on one contract bench. None runs until it is started; bob lends a core."""
 
@@ -68,6 +82,7 @@ class TaskMembers:
         self.links = Links("ada", "bob", "cid")
         self.folder = folder
         self.engines, self.logs, self.takers = {}, {}, {"ada", "bob", "cid"}
+        self.error_log = ErrorLog()
         self._running, self._work = {}, []
         self.call("bob", "offer", Offer(Amount(1, 2_000), Amount(1, 2_000), HOUR_MS), RESOURCES)
 
@@ -123,6 +138,7 @@ class TaskMembers:
             )
         )
         member.serve(engine.served())
+        RUNNING_AT.set(org)
         self._running[org] = asyncio.create_task(engine.run())
 
     async def stop(self, org):
@@ -161,12 +177,13 @@ async def members(tmp_path, monkeypatch):
     """At protocol version 1, where the contract accepts the most."""
     monkeypatch.setattr("node.engine.tasks.engine.LOOK_S", 0.02)
     members = TaskMembers(tmp_path, protocol=1)
+    monkeypatch.setattr("node.engine.tasks.errors.log", members.error_log)
     yield members
     await members.close()
 
 
 def processes():
-    return LocalEngine(Resources(1, 2 << 30), confines=lambda _program: False)
+    return LocalEngine(Resources(1, 2 << 30), needs_sandbox=lambda _program: False)
 
 
 def start_owner_and_lender(members, engine=Echo):
@@ -177,7 +194,8 @@ def start_owner_and_lender(members, engine=Echo):
 
 
 def tracebacks(members, org):
-    return [line for line in members.logs[org] if "Traceback" in line]
+    """The errors that were logged at this member, as (task id, exception)."""
+    return [(task, error) for at, task, error in members.error_log.entries if at == org]
 
 
 def has_marker(members, org):
@@ -227,7 +245,7 @@ async def test_a_bug_in_one_range_fails_it_with_a_logged_traceback_and_other_tas
 
     assert (await members.result(fine))["error"] is None
     assert failure["why"] == "An unexpected error occurred at bob. Its daemon's log has the traceback."
-    assert [type(error).__name__ in line for line in tracebacks(members, "bob")] == [True]
+    assert tracebacks(members, "bob") == [(broken.hex(), error)]
 
 
 async def test_a_bug_while_verifying_stops_that_task_and_blames_nobody(members):
@@ -240,7 +258,7 @@ async def test_a_bug_while_verifying_stops_that_task_and_blames_nobody(members):
     end = await members.result(broken)
 
     assert (end["state"], end["left_out"]) == ("stopped", {})
-    assert "ZeroDivisionError" in tracebacks(members, "ada")[0]
+    assert isinstance(tracebacks(members, "ada")[0][1], ZeroDivisionError)
     assert (await members.result(fine))["value"] == "[1]"
 
 

@@ -14,7 +14,9 @@ from node.ledger.contracts.tasks import Propose, Task
 ID = Digest(bytes(32))
 
 
-@pytest.mark.parametrize(("change", "words"), [({"program": ID}, "program is another one"), ({"items": 2}, "1 items")])
+@pytest.mark.parametrize(
+    ("change", "words"), [({"program": ID}, "program does not match the digest"), ({"items": 2}, "1 items")]
+)
 async def test_a_document_that_was_read_for_one_task_does_not_pass_under_other_terms(tmp_path, change, words):
     task_store, inputs = TaskStore(tmp_path), Inputs(name="p", source="not allowed", items=["a"])
     digests = map(bytes.fromhex, (inputs.program.digest, task_store.keep_input(inputs.model_dump_json().encode())))

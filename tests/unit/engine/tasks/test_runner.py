@@ -38,7 +38,7 @@ class Hospital:
         )
         task = Task(OrgId("ada"), Propose("p", *digests, 1, (Source("bob/rows", None),), "", MACHINE, 1, 60_000), 0)
         self.task_store.keep_received(RANGE.task, task.terms.inputs.hex(), inputs.model_dump_json().encode())
-        engine = LocalEngine(Resources(), confines=lambda _program: False)
+        engine = LocalEngine(Resources(), needs_sandbox=lambda _program: False)
         store = InputStore(BOB, self.task_store, None, lambda _id: task)
         runner = RangeRunner(BOB, engine, store, self.task_store, self, Leaving(bytes_max, False), self.log.append)
         try:
@@ -62,7 +62,7 @@ async def test_an_error_that_quotes_a_row_stays_with_the_data(hospital):
 
 
 async def test_files_beyond_the_limit_cannot_be_fetched(hospital):
-    assert "500 may leave bob" in await hospital.run(COPY, bytes_max=500)
+    assert "bob releases at most 500" in await hospital.run(COPY, bytes_max=500)
     assert not hospital.task_store.run_file(RANGE, 0, "rows.csv").exists()
 
 
