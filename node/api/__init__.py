@@ -1,7 +1,7 @@
-"""The Python client of Lepton: what the command line does, for your own programs.
+"""The Python client for Lepton.
 
-`Member` has a topic for each group of commands, for example `Member("north").jobs`. `OperatorClient` is the plain
-connection to the daemon on which it is built.
+`Member` has one attribute for each command group, such as `Member("north").jobs`. It is built on `OperatorClient`, the
+low-level connection to the daemon.
 """
 
 from node.api.errors import InvalidArgument, NotAccepted

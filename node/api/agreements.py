@@ -1,7 +1,6 @@
-"""Agreements between organisations on the use of data."""
+"""Data use agreements between organisations."""
 
 from collections.abc import Sequence
-from typing import cast
 
 from node.api.arguments import parse_moment, parse_operation, parse_org
 from node.api.session import Question, Session
@@ -9,23 +8,30 @@ from node.api.shapes import Agreement
 from node.app.common.timestamps import iso
 from node.base.types import Digest
 from node.ledger.contracts.agreements import Sign, Terms, Withdraw
-from node.operator import Outcome
+from node.operator import Outcome, topics
 
 
 class Agreements:
-    """The network's agreements. One is named by its id, or by the first digits of it."""
+    """Data use agreements. Methods identify an agreement by its id or a unique prefix.
+
+    Example::
+
+        for agreement in await member.agreements.list():
+            print(agreement["title"], agreement["state"])
+        await member.agreements.sign("5be2")
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     async def list(self) -> list[Agreement]:
-        """The newest 200 agreements, newest first."""
-        return cast("list[Agreement]", await self._session.client.read("agreements"))
+        """List the 200 most recent agreements, newest first."""
+        return await self._session.client.query(topics.AGREEMENTS)
 
     async def get(self, agreement: str) -> Agreement:
-        """One agreement."""
-        (found,) = await self._session.client.read("agreements", agreement=agreement)
-        return cast(Agreement, found)
+        """Return an agreement. Raises `DaemonRefused` unless exactly one id matches."""
+        (match,) = await self._session.client.query(topics.AGREEMENTS, agreement=agreement)
+        return match
 
     async def draft(
         self,
@@ -38,11 +44,22 @@ class Agreements:
         until: str,
         conditions: str = "",
     ) -> Outcome:
-        """Draft an agreement and sign it. It is in force once every other party has signed too.
+        """Draft and sign an agreement. It takes effect once all parties have signed.
 
-        This member is always a party. `operations` are of train, evaluate, statistics, download and compute; `until` is
-        a date or time in UTC. Nothing enforces `conditions`, which are for people. The outcome's `id` is the
-        agreement's.
+        Args:
+            title: A short title.
+            parties: The other organisations. This member is always a party.
+            data: The data sets that it covers, as `name` or `owner/name`.
+            purposes: The permitted purposes.
+            operations: Any of train, evaluate, statistics, download and compute.
+            until: The expiry as an ISO 8601 date or time, in UTC by default.
+            conditions: Further terms in free text. Lepton doesn't enforce them.
+
+        Returns:
+            The outcome, whose `id` is the agreement's id.
+
+        Raises:
+            InvalidArgument: A party, an operation or the expiry is malformed.
         """
         session = self._session
         terms = Terms(
@@ -56,19 +73,19 @@ class Agreements:
         )
         for name in terms.data:
             # One query for each name: a list would contain only the newest data sets.
-            if not await session.client.read("sharing", data=name):
-                session.say(f"the ledger has no data set {name} yet; check that the name is right")
+            if not await session.client.query(topics.SHARING, data=name):
+                session.say(f"data set {name} is not registered yet; check the name")
         session.confirm(Question(_terms_rows(terms)))
         return await session.submit("agreements", "draft", terms)
 
     async def sign(self, agreement: str) -> Outcome:
         """Sign an agreement that names this organisation as a party."""
-        found = await self.get(agreement)
-        self._session.confirm(Question((*agreement_rows(found), ("you", "sign this agreement"))))
-        return await self._session.submit("agreements", "sign", Sign(Digest(bytes.fromhex(found["id"]))))
+        details = await self.get(agreement)
+        self._session.confirm(Question((*agreement_rows(details), ("you", "sign this agreement"))))
+        return await self._session.submit("agreements", "sign", Sign(Digest(bytes.fromhex(details["id"]))))
 
     async def withdraw(self, agreement: str, why: str = "") -> Outcome:
-        """End an agreement at once for all its parties, even one that this member has not signed."""
+        """Terminate an agreement immediately for all parties, even if this member hasn't signed it."""
         id_ = await self._session.find("agreement", agreement)
         return await self._session.submit("agreements", "withdraw", Withdraw(id_, why))
 
@@ -86,13 +103,13 @@ def _terms_rows(terms: Terms) -> tuple[tuple[str, str], ...]:
 
 
 def agreement_rows(found: Agreement) -> tuple[tuple[str, str], ...]:
-    """An agreement as lines to read."""
-    ended = found["withdrawn"]
+    """Format an agreement as (label, value) rows."""
+    withdrawal = found["withdrawn"]
     rows = (
         ("title", found["title"]),
         ("state", found["state"]),
         ("parties", " ".join(found["parties"])),
-        ("signed", ", ".join(f"{one['org']} ({one['at']})" for one in found["signed"])),
+        ("signed", ", ".join(f"{signature['org']} ({signature['at']})" for signature in found["signed"])),
         ("missing", " ".join(found["missing"])),
         ("data", " ".join(found["data"])),
         ("purposes", "; ".join(found["purposes"])),
@@ -100,4 +117,8 @@ def agreement_rows(found: Agreement) -> tuple[tuple[str, str], ...]:
         ("until", found["expires"]),
         ("conditions", found["conditions"]),
     )
-    return rows if ended is None else (*rows, ("withdrawn", f"by {ended['org']} ({ended['at']}): {ended['why']}"))
+    return (
+        rows
+        if withdrawal is None
+        else (*rows, ("withdrawn", f"by {withdrawal['org']} ({withdrawal['at']}): {withdrawal['why']}"))
+    )

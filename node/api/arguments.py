@@ -1,4 +1,4 @@
-"""Reads the arguments that people give: names, ids, moments and operations. Raises `InvalidArgument`."""
+"""Parsers for names, ids, timestamps and operations. All raise `InvalidArgument`."""
 
 import datetime
 
@@ -8,16 +8,16 @@ from node.ledger.contracts.agreements import Operation
 
 
 def parse_org(text: str) -> OrgId:
-    """An organisation's name."""
+    """Validate an organisation name."""
     if not is_org_id(text):
         raise InvalidArgument(
-            f"{text!r} is not an organisation's name: use 1 to 63 characters of a-z, 0-9, '-' and '_'"
+            f"{text!r} is not a valid organisation name: use 1 to 63 characters of a-z, 0-9, '-' and '_'"
         )
     return OrgId(text)
 
 
 def parse_moment(text: str) -> int:
-    """Milliseconds since 1970 of a date or time, in UTC unless it names a time zone."""
+    """Parse an ISO 8601 date or time into Unix milliseconds. The default time zone is UTC."""
     try:
         moment = datetime.datetime.fromisoformat(text)
     except ValueError as error:
@@ -27,18 +27,18 @@ def parse_moment(text: str) -> int:
 
 
 def parse_digest(text: str, what: str) -> Digest:
-    """32 bytes from 64 hexadecimal digits."""
+    """Parse an id of 64 hexadecimal digits. `what` names its kind in the error message."""
     try:
-        found = bytes.fromhex(text)
+        digest = bytes.fromhex(text)
     except ValueError:
-        found = b""
-    if len(found) != 32:
-        raise InvalidArgument(f"{text!r} is not the id of a {what}: give all 64 hexadecimal digits")
-    return Digest(found)
+        digest = b""
+    if len(digest) != 32:
+        raise InvalidArgument(f"{text!r} is not a valid {what} id: give all 64 hexadecimal digits")
+    return Digest(digest)
 
 
 def parse_operation(text: str) -> Operation:
-    """An operation on data, by its name."""
+    """Parse the name of a data operation, ignoring case."""
     try:
         return Operation[text.upper()]
     except KeyError as error:

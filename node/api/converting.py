@@ -1,4 +1,4 @@
-"""Tables brought into another form, by declared conversions."""
+"""Table conversion with declarative rules."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -8,43 +8,44 @@ from typing import TYPE_CHECKING, Any
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
 from node.api.tables import Checked, find_schema, open_table
+from node.app.common.units import counted
 from node.ledger.contracts.schemas import SchemaColumn
 
 if TYPE_CHECKING:
-    # Imported where it is used: it loads pyarrow.
+    # Imported lazily: loads pyarrow.
     from node.tables import Converter, Misfit, Rows, TableSource
 
 PREVIEW_ROWS = 5
 REFUSED_KEPT = 20
-"""Refused values that are shown; all are counted."""
+"""Maximum number of failed values to report individually. All of them are counted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Preview:
-    """The first rows, in the columns that change."""
+    """The first rows of the columns that a conversion changes."""
 
     names: tuple[str, ...]
     rows: tuple[tuple[Any, ...], ...]
-    """Each begins with its number."""
+    """Each row starts with its row number."""
 
 
 @dataclass(frozen=True, slots=True)
 class Converted:
-    """A table that was converted."""
+    """The result of a table conversion."""
 
     before: Preview
     after: Preview
     rows: int
-    """How many were written; 0 for a preview alone."""
+    """The number of rows written; 0 for a preview."""
     checked: Checked | None
-    """The new table against the schema, if there is one."""
+    """The result of validating the new table, if a schema was given."""
 
 
 class NotConverted(InvalidArgument):
-    """Values that could not be converted, so that nothing is written."""
+    """Some values could not be converted, so nothing was written. `shown` holds the first of them."""
 
     def __init__(self, table: str, count: int, shown: "Sequence[Misfit]") -> None:
-        super().__init__(f"{count:,} values of {table} could not be converted: nothing is written")
+        super().__init__(f"{counted(count, 'value')} of {table} could not be converted: nothing was written")
         self.shown = shown
 
 
@@ -58,13 +59,15 @@ async def convert(
     read_as: Sequence[str],
     progress: Progress,
 ) -> Converted:
-    """Write the table in its new form to `out`, or only preview it."""
+    """Write the converted table to `out`, or only preview it if `out` is None."""
     name, columns = ("", ()) if schema is None else await find_schema(session, schema)
     source = await open_table(session, table, version)
-    return await run_in_thread(lambda: _converted(session, source, out, conversions, name, columns, read_as, progress))
+    return await run_in_thread(
+        lambda: _convert_table(session, source, out, conversions, name, columns, read_as, progress)
+    )
 
 
-def _converted(
+def _convert_table(
     session: Session,
     source: "TableSource",
     out: Path | None,
@@ -77,19 +80,19 @@ def _converted(
     from node.tables import Converter, open_rows, open_writer, parse_read_as, read_conversions
 
     declared = read_conversions(conversions)
-    choice: dict[str, Any] = {
+    options: dict[str, Any] = {
         "columns": [*declared.drop, *declared.column, *(column.name for column in columns)],
         "texts": {column.name: column.categories for column in columns if column.type == "text"},
         "read_as": parse_read_as(read_as),
     }
-    rows = open_rows(source, **choice)
+    rows = open_rows(source, **options)
     for note in rows.notes:
         session.say(note)
     converter = Converter(declared, rows.names, {column.name: column.type for column in columns})
-    before, after = _preview(open_rows(source, **choice), converter)
+    before, after = _preview(open_rows(source, **options), converter)
     if out is None:
         return Converted(before, after, 0, None)
-    run = _Run(converter, columns, lambda done: progress(done, source.size_bytes))
+    run = _Conversion(converter, columns, lambda done: progress(done, source.size_bytes))
     with open_writer(out) as writer:
         for batch in rows.batches:
             writer.write(run.take(batch))
@@ -102,11 +105,11 @@ def _converted(
     return Converted(before, after, run.rows, checked)
 
 
-class _Run:
-    """One table on its way through its conversions."""
+class _Conversion:
+    """Converts a table batch by batch, counting failures and validating the output."""
 
     def __init__(
-        self, converter: "Converter", columns: tuple[SchemaColumn, ...], reached: Callable[[int], None]
+        self, converter: "Converter", columns: tuple[SchemaColumn, ...], on_progress: Callable[[int], None]
     ) -> None:
         from node.tables import Fitting
 
@@ -114,12 +117,12 @@ class _Run:
         self.refused = 0
         self.shown: list[Misfit] = []
         self.fitting = Fitting(columns, converter.names)
-        self._holds = bool(columns)
+        self._has_schema = bool(columns)
         self._converter = converter
-        self._reached = reached
+        self._on_progress = on_progress
 
     def take(self, batch: Any) -> Any:
-        """The batch after its conversions."""
+        """Convert one batch."""
         from node.tables import Batch, Misfit
 
         converted = self._converter.convert(batch)
@@ -127,27 +130,27 @@ class _Run:
         self.refused += len(converted.refused) + len(broken)
         self.shown += [*broken, *converted.refused][: REFUSED_KEPT - len(self.shown)]
         self.rows += converted.cells.num_rows
-        if self._holds:
+        if self._has_schema:
             self.fitting.take(Batch(batch.rows, converted.cells, (), batch.read_bytes))
-        self._reached(batch.read_bytes)
+        self._on_progress(batch.read_bytes)
         return converted.cells
 
 
 def _preview(rows: "Rows", converter: "Converter") -> tuple[Preview, Preview]:
-    """The first rows before and after, in the columns that change."""
+    """Return the first rows of the changed columns, before and after conversion."""
     from node.tables import as_python
 
     batch = next(rows.batches, None)
     if batch is None:
         return Preview((), ()), Preview((), ())
-    few = batch.cells.slice(0, PREVIEW_ROWS)
-    after = converter.convert(type(batch)(batch.rows[:PREVIEW_ROWS], few, (), 0)).cells
+    before = batch.cells.slice(0, PREVIEW_ROWS)
+    after = converter.convert(type(batch)(batch.rows[:PREVIEW_ROWS], before, (), 0)).cells
     dropped = [name for name in rows.names if name not in converter.kept]
     old = [*converter.touched, *dropped]
     new = [*converter.touched.values(), *(name for name in converter.names if name not in converter.kept.values())]
-    shown = []
-    for names, cells in ((old, few), (new, after)):
+    previews = []
+    for names, cells in ((old, before), (new, after)):
         columns = [as_python(cells.column(cells.schema.get_field_index(name))) for name in names]
         numbered = zip(batch.rows.tolist(), zip(*columns, strict=True), strict=False)
-        shown.append(Preview(tuple(names), tuple((number, *row) for number, row in numbered)))
-    return shown[0], shown[1]
+        previews.append(Preview(tuple(names), tuple((number, *row) for number, row in numbered)))
+    return previews[0], previews[1]

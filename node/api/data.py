@@ -1,10 +1,10 @@
-"""This member's vault, and the data sets that the network registered."""
+"""Data sets in this member's vault and on the ledger."""
 
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 from node.api.converting import Converted, convert
 from node.api.errors import InvalidArgument
@@ -29,33 +29,33 @@ from node.edge.vault import (
 )
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
-from node.operator import Outcome
+from node.operator import Outcome, topics
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """A part of a data set that is missing or changed."""
+    """A missing or corrupt part of a data set."""
 
     name: str
     version: int
     chunk: int | None
-    """None for the version's record, or its key."""
+    """The chunk's index, or None if the version's record or key is affected."""
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Verified:
-    """What the check of a vault found."""
+    """The result of verifying a vault."""
 
     versions: int
     problems: tuple[Problem, ...]
     strays: tuple[Strays, ...]
-    """What commands that broke off had left, and was deleted now."""
+    """Leftovers of interrupted commands, which the verification deleted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Extracted:
-    """A version of a data set that was written out."""
+    """A data set version that was extracted to files."""
 
     version: int
     files: tuple[Path, ...]
@@ -68,38 +68,44 @@ class Removed:
     version: int
     strays: Strays
     copies: tuple[dict[str, Any], ...]
-    """The other members that still keep an encrypted copy: `Sharing.release` ends that."""
+    """The encrypted replicas that other members still hold. `Sharing.release` deletes them."""
     is_damaged: bool = False
 
 
 class Data:
-    """Data sets. An own one is named by its name alone, another member's by `owner/name`.
+    """Data sets. Use `name` for this member's data sets and `owner/name` for others.
 
-    Methods that take a `version` mean the newest without it.
+    `version` defaults to the latest. `progress` is called with the bytes processed and the total. `read_as` overrides
+    how a table is parsed, like the `--read-as` option.
+
+    Example::
+
+        await member.data.add("visits.csv", "visits", label="Visits in 2026", purpose="research")
+        print((await member.data.show("visits"))["columns"])
     """
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     async def get(self, name: str) -> DataSet:
-        """A registered data set with all its versions. Raises `InvalidArgument` if there is none of this name."""
+        """Return a registered data set with its versions. Raises `InvalidArgument` if it isn't registered."""
         return await self._session.data_set(name)
 
     async def show(self, name: str, version: int | None = None) -> dict[str, Any]:
-        """A version in this member's vault: its description, its files, and which members keep copies."""
+        """Describe a version in this member's vault, including its file count and replicas."""
         vault = await self._session.vault()
         records, own_name = vault.records_of(name)
-        shown = records.version(own_name, version)
-        files = await run_in_thread(lambda: vault.files(shown))
+        selected = records.version(own_name, version)
+        files = await run_in_thread(lambda: vault.files(selected))
         return {
-            **_public(shown),
+            **_public(selected),
             "versions": [known.number for known in records.versions(own_name)],
-            "sealed_bytes": shown.sealed_bytes,
-            "place": shown.place,
-            "transaction": None if shown.transaction is None else shown.transaction.hex(),
+            "sealed_bytes": selected.sealed_bytes,
+            "place": selected.place,
+            "transaction": None if selected.transaction is None else selected.transaction.hex(),
             "files": len(files),
-            "operation": None if shown.received is None else shown.received.operation,
-            "copies": self._copies(shown),
+            "operation": None if selected.received is None else selected.received.operation,
+            "copies": self._copies(selected),
         }
 
     async def check(
@@ -112,7 +118,16 @@ class Data:
         read_as: Sequence[str] = (),
         progress: Progress = unseen,
     ) -> Checked:
-        """Hold a table or a data set of the vault against a schema, or a schema file. Nothing leaves this machine."""
+        """Validate a table against a schema, locally.
+
+        Args:
+            table: A file, or the name of a data set in the vault.
+            schema: A schema file, or the name of a registered schema.
+            examples: How many invalid values to report as examples.
+
+        Raises:
+            InvalidArgument: `table` is neither a file nor a table in the vault.
+        """
         return await check(self._session, table, schema, version, examples, read_as, progress)
 
     async def convert(
@@ -126,9 +141,16 @@ class Data:
         read_as: Sequence[str] = (),
         progress: Progress = unseen,
     ) -> Converted:
-        """Write a table in another form to `out`, or only preview it. `conversions` is a TOML text: docs/settings.md.
+        """Convert a table, or preview the conversion.
 
-        The new columns get the types of `schema`, and the new rows are held against it. Raises `NotConverted`.
+        Args:
+            table: A file, or the name of a data set in the vault.
+            out: The output file, or None for a preview.
+            conversions: The conversion rules as TOML text; see docs/settings.md.
+            schema: A schema that sets the output's column types, and against which the output is validated.
+
+        Raises:
+            NotConverted: Some values could not be converted. Nothing is written.
         """
         return await convert(self._session, str(table), out, conversions, schema, version, read_as, progress)
 
@@ -144,23 +166,34 @@ class Data:
         replicas: int = 0,
         progress: Progress = unseen,
     ) -> Outcome:
-        """Encrypt a table, an NPZ file or a folder of images into the vault, and register it on the ledger.
+        """Encrypt data into the vault and register it on the ledger.
 
-        A name that is in use makes a new version. All members see name, label, purpose and columns for ever, never a
-        row. `place` is a folder or URL for the chunks. Rows must fit `schema`, a registered one. So many other members
-        as `replicas` are asked to keep an encrypted copy.
+        The name, label, purpose and columns become permanently visible to all members. The rows do not.
+
+        Args:
+            path: A table, an NPZ file or a folder of images.
+            name: The data set's name. Reusing a name adds a version.
+            label: A short description.
+            purpose: What the data is for.
+            place: A folder or URL in which to store the encrypted chunks.
+            schema: A registered schema that the rows must match.
+            replicas: How many other members to ask to store an encrypted replica.
+
+        Raises:
+            InvalidArgument: The name is invalid, or there are too few members for `replicas`.
+            DoesNotFit: The rows don't match `schema`.
         """
         if not is_data_name(name):
-            raise InvalidArgument(f"{name!r} is no name for a data set: 1 to 63 of a-z, 0-9, '.', '-' and '_'")
+            raise InvalidArgument(f"{name!r} is not a valid data set name: use 1 to 63 of a-z, 0-9, '.', '-' and '_'")
         session, copies = self._session, Sharing(self._session)
-        # Also asks whether the daemon runs: nothing is encrypted for one that does not.
+        # This also fails early, before any encryption, if the daemon isn't running.
         holders = await copies.choose_holders(replicas)
         vault = await session.vault()
         source = await run_in_thread(lambda: open_source(Path(path)))
         for note in source.notes:
             session.say(note)
-        fitted = None if schema is None else await self._fitted(Path(path), schema, progress)
-        session.confirm(Question(_shown_to_all(name, label, purpose, source, fitted)))
+        fitted = None if schema is None else await self._require_match(Path(path), schema, progress)
+        session.confirm(Question(_public_rows(name, label, purpose, source, fitted)))
         advance = counted(progress, source.plain_bytes)
         version = await run_in_thread(lambda: _add(vault, source, name, label, purpose, place, advance))
         outcome = await session.submit("sharing", "register", registration(version, fitted))
@@ -169,12 +202,12 @@ class Data:
         return outcome
 
     async def verify(self, name: str | None = None, *, progress: Progress = unseen) -> Verified:
-        """Read and decrypt every chunk of one data set, or of all. Also deletes what interrupted commands left."""
+        """Decrypt and verify every chunk of one data set, or of all. Also deletes leftovers of interrupted commands."""
         vault = await self._session.vault()
         strays = await run_in_thread(lambda: _strays(vault))
         versions, damages = _versions(vault, name)
         own = f"{self._session.settings.org}/"
-        problems = [Problem(one.data.removeprefix(own), one.number, None, one.reason) for one in damages]
+        problems = [Problem(damage.data.removeprefix(own), damage.number, None, damage.reason) for damage in damages]
         advance = counted(progress, sum(version.plain_bytes for version in versions))
         for version in versions:
             problems += await run_in_thread(lambda version=version: _problems(vault, version, advance))  # type: ignore[misc]
@@ -183,7 +216,7 @@ class Data:
     async def extract(
         self, name: str, to: Path | str, *, version: int | None = None, progress: Progress = unseen
     ) -> Extracted:
-        """Write a data set's files to a folder, decrypted. Another's must have been granted for download."""
+        """Decrypt a data set into the folder `to`. Another member's data set requires a download grant."""
         vault = await self._session.vault()
         records, own_name = vault.records_of(name)
         chosen = records.version(own_name, version)
@@ -191,77 +224,78 @@ class Data:
         return Extracted(chosen.number, tuple(files))
 
     async def remove(self, name: str, *, version: int | None = None) -> Removed:
-        """Delete a version and its key from the vault. The ledger and the copies of other members stay."""
+        """Delete a version and its key from the vault. Its ledger entry and other members' replicas remain."""
         session, vault = self._session, await self._session.vault()
         if (damage := _damage(vault, name, version)) is not None:
             session.say(damage.reason)
-            session.confirm(Question(words="Delete what is left? A backup of the record cannot mend it then."))
+            session.confirm(
+                Question(words="Delete the remaining data? A backup of the record will no longer repair it.")
+            )
             return Removed(
                 damage.number, await run_in_thread(lambda: vault.remove_damaged(damage)), (), is_damaged=True
             )
         records, own_name = vault.records_of(name)
         chosen = records.version(own_name, version)
         kept = tuple(copy for copy in self._copies(chosen) if copy["state"] != "dropped")
-        back = "Only copies at other members can bring it back." if kept else "Nobody can bring it back."
-        session.confirm(Question(words=f"Delete version {chosen.number} of {name}? {back}"))
+        warning = "It can only be restored from other members' copies." if kept else "This cannot be undone."
+        session.confirm(Question(words=f"Delete version {chosen.number} of {name}? {warning}"))
         return Removed(chosen.number, await run_in_thread(lambda: vault.remove(chosen)), kept)
 
-    async def _fitted(self, path: Path, schema: str, progress: Progress) -> str:
+    async def _require_match(self, path: Path, schema: str, progress: Progress) -> str:
         name, _ = await registered_schema(self._session, schema)
         checked = await self.check(path, name, progress=progress)
         if checked.fit.misfits:
             raise DoesNotFit(path, checked)
         return name
 
-    def _copies(self, shown: Version) -> list[dict[str, Any]]:
-        """What this member's ledger says of copies of an own version; the daemon need not run."""
-        # Imported where it is used: the other calls would wait for all that can be read of a ledger.
+    def _copies(self, version: Version) -> list[dict[str, Any]]:
+        """Read a version's replicas directly from the ledger file, so that the daemon needn't be running."""
+        # Imported lazily: the package loads every ledger query.
         from node.app.daemon.queries.sharing import read_copies
 
         folder = Folder(self._session.folder)
-        if shown.received is not None or not folder.ledger.exists():
+        if version.received is not None or not folder.ledger.exists():
             return []
         reader = SqliteReader(folder.ledger, frozen=True)
         try:
-            registered = sharing.versions(view(reader, sharing.NAME), shown.data)
-            numbers = [found.number for found in registered if found.commitment == shown.root]
+            registered = sharing.versions(view(reader, sharing.NAME), version.data)
+            numbers = [entry.number for entry in registered if entry.commitment == version.root]
             return [
-                {**copy, "version": number} for number in numbers for copy in read_copies(reader, shown.data, number)
+                {**copy, "version": number} for number in numbers for copy in read_copies(reader, version.data, number)
             ]
         finally:
             reader.close()
 
-    # Last, as `list` means this method below it.
+    # Defined last because it shadows the built-in `list` in the class body.
     async def list(self) -> list[ListedDataSet]:
-        """The own data sets and the newest of the network, with their grants and fetches."""
+        """List this member's data sets and the network's most recent ones, with their grants and downloads."""
         client = self._session.client
-        found = await client.read("sharing", owner=self._session.settings.org)
+        data_sets = await client.query(topics.SHARING, owner=self._session.settings.org)
         arrivals = await client.arrivals()
-        grants = await client.read("grants", org=self._session.settings.org)
-        listed = [
+        grants = await client.query(topics.GRANTS, org=self._session.settings.org)
+        return [
             {
                 **data,
-                "here": [one for one in arrivals if one["data"] == data["data"]],
-                "grants": [one for one in grants if one["data"] == data["data"]],
+                "here": [arrival for arrival in arrivals if arrival["data"] == data["data"]],
+                "grants": [grant for grant in grants if grant["data"] == data["data"]],
             }
-            for data in found
+            for data in data_sets
         ]
-        return cast("list[ListedDataSet]", listed)
 
 
 class DoesNotFit(InvalidArgument):
-    """Rows that do not fit the schema under which they were to be added."""
+    """A table was not added because it doesn't match its schema. `checked` has the details."""
 
     def __init__(self, path: Path, checked: Checked) -> None:
-        super().__init__(f"{path} does not fit {checked.schema}: nothing was added; mend it with: lepton data convert")
+        super().__init__(f"{path} does not fit {checked.schema}: nothing was added; fix it with: lepton data convert")
         self.checked = checked
 
 
 def _damage(vault: Vault, name: str, version: int | None) -> Damage | None:
-    """What is wrong with the record of the chosen version, if anything is."""
+    """Return the damage to the selected version's record, if any."""
     records, own_name = vault.records_of(name)
     versions, damages = records.look(own_name)
-    numbers = [found.number for found in versions] + [found.number for found in damages]
+    numbers = [entry.number for entry in versions] + [entry.number for entry in damages]
     wanted = version or max(numbers, default=0)
     return next((damage for damage in damages if damage.number == wanted), None)
 
@@ -269,13 +303,15 @@ def _damage(vault: Vault, name: str, version: int | None) -> Damage | None:
 def _problems(vault: Vault, version: Version, progress: Callable[[int], None]) -> list[Problem]:
     name = version.name if version.received is None else version.data
     try:
-        return [Problem(name, version.number, found.chunk, found.reason) for found in vault.verify(version, progress)]
+        return [
+            Problem(name, version.number, problem.chunk, problem.reason) for problem in vault.verify(version, progress)
+        ]
     except VersionDamaged as error:
         return [Problem(name, version.number, None, str(error))]
 
 
 def _versions(vault: Vault, name: str | None) -> tuple[list[Version], list[Damage]]:
-    """All versions of one data set, or all that the vault holds; and those whose record is damaged."""
+    """Return the intact and the damaged versions of one data set, or of the whole vault."""
     if name is None:
         return vault.look()
     records, own_name = vault.records_of(name)
@@ -284,11 +320,11 @@ def _versions(vault: Vault, name: str | None) -> tuple[list[Version], list[Damag
 
 
 def _strays(vault: Vault) -> list[Strays]:
-    """Delete what addings and removals that broke off left; nothing while another command adds."""
+    """Delete leftovers of interrupted additions and removals. Does nothing while another command is adding data."""
     try:
         return [strays for strays in vault.sweep() if strays.deleted or strays.fault]
     except (Busy, VersionDamaged):
-        # Of a damaged record nobody can say which chunks it wants.
+        # With a damaged record, we can't tell which chunks are still referenced.
         return []
 
 
@@ -301,7 +337,7 @@ def _add(
     place: str | None,
     progress: Callable[[int], None],
 ) -> Version:
-    """A new version, or the same data from an earlier try that did not get as far as the ledger."""
+    """Add a version, or reuse an identical one from an earlier attempt that never reached the ledger."""
     now_ms = time.time_ns() // 1_000_000
     try:
         return vault.add(source, name, label=label, purpose=purpose, now_ms=now_ms, place=place, progress=progress)
@@ -313,7 +349,7 @@ def _add(
 
 
 def _public(version: Version) -> dict[str, Any]:
-    """What all members see."""
+    """Return the metadata that all members can see."""
     return {
         "name": version.name,
         "version": version.number,
@@ -327,7 +363,7 @@ def _public(version: Version) -> dict[str, Any]:
     }
 
 
-def _shown_to_all(
+def _public_rows(
     name: str, label: str, purpose: str, source: Source, schema: str | None
 ) -> tuple[tuple[str, object], ...]:
     columns = ", ".join(f"{column.name} ({column.type})" for column in source.columns)

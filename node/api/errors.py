@@ -1,10 +1,10 @@
-"""Errors of the Python client. All are `ExplainedError`s: the message says what to do.
+"""Errors of the Python client. All derive from `ExplainedError`, and their messages say what to do next.
 
 OperatorError            a call to the daemon failed
-├── DaemonUnreachable    it does not run, or does not answer
-├── DaemonRefused        it refused the call
-└── NotAccepted          the members refused the transaction, or no block has it yet
-InvalidArgument          an argument of a method cannot be used
+├── DaemonUnreachable    the daemon is not running or not responding
+├── DaemonRefused        the daemon refused the call
+└── NotAccepted          the transaction was refused, or is not in a block yet
+InvalidArgument          an argument is invalid
 """
 
 from node.base.errors import ExplainedError
@@ -12,7 +12,7 @@ from node.operator import OperatorError, Outcome
 
 
 class InvalidArgument(ExplainedError):
-    """An argument cannot be used."""
+    """An argument is invalid."""
 
 
 class NotAccepted(OperatorError):
@@ -20,11 +20,11 @@ class NotAccepted(OperatorError):
 
     def __init__(self, outcome: Outcome) -> None:
         if outcome.final:
-            words = f"refused at height {outcome.height}: {outcome.reason} ({outcome.code})"
+            message = f"refused at height {outcome.height}: {outcome.reason} ({outcome.code})"
         else:
-            words = (
+            message = (
                 f"transaction {outcome.transaction.hex()} is not in a block yet; "
                 "it may still be included: check with `lepton chain tx`"
             )
-        super().__init__(words)
+        super().__init__(message)
         self.outcome = outcome

@@ -1,11 +1,11 @@
-"""Training jobs: propose, approve, follow and end them."""
+"""Training jobs: drafting, proposing, approving, monitoring and stopping."""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument
@@ -20,7 +20,7 @@ from node.ledger.contracts import training
 from node.operator import Outcome
 
 if TYPE_CHECKING:
-    # Imported where they are used: they load pyarrow and torch.
+    # Imported lazily: they load pyarrow and torch.
     from node.app.jobs.draft import JobDraft
     from node.learning.evaluation.dry_run import Trial
 
@@ -30,13 +30,13 @@ WATCH_INTERVAL_S = 0.5
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """A job that rows or a schema suggest."""
+    """A job drafted from a table or a schema."""
 
     source: str
     job: "JobDraft"
 
     def text(self, file: Path | str, *, name: str = "", purpose: str = "") -> str:
-        """The job file as TOML, for a person to read and edit. It is to be written to `file`."""
+        """Render the job as TOML for editing. `file` is the path that it will be saved under."""
         label = self.job.label.name
         return self.job.text(
             source=self.source,
@@ -48,34 +48,43 @@ class Draft:
 
 @dataclass(frozen=True, slots=True)
 class Tried:
-    """A job that was trained on this member's rows alone."""
+    """The result of a local-only dry run."""
 
     terms: training.JobTerms
     trial: "Trial"
 
 
 class Jobs:
-    """The network's training jobs. A job is named by its id, or by the first digits of it."""
+    """Federated training jobs.
+
+    Methods identify a job by its id or a unique prefix, and raise `InvalidArgument` unless exactly one matches.
+
+    Example::
+
+        proposed = await member.jobs.propose("job.toml", rounds=10)
+        await member.jobs.approve(proposed.id, "data/train.csv")
+        async for job, status in member.jobs.watch(proposed.id):
+            print(job["training_round"], status["loss"])
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     async def list(self) -> list[JobSummary]:
-        """The newest 200 jobs, newest first."""
-        return cast("list[JobSummary]", await self._session.client.jobs())
+        """List the 200 most recent jobs, newest first."""
+        return await self._session.client.jobs()
 
     async def get(self, job: str) -> Job:
-        """One job, with its recipe and the figures of its models."""
-        (found,) = await self._session.client.jobs(await self._session.find("job", job))
-        return cast(Job, found)
+        """Return a job with its recipe and metrics."""
+        return await self._session.client.job(await self._session.find("job", job))
 
     async def watch(self, job: str) -> AsyncIterator[tuple[Job, Status]]:
-        """The job with this member's status, twice a second, until it has ended."""
+        """Yield the job and this member's status twice a second until the job ends."""
         id_ = (await self.get(job))["id"]
         while True:
-            found, status = await self.get(id_), await self._session.client.status()
-            yield found, cast(Status, status)
-            if found["state"] not in ACTIVE:
+            details, status = await self.get(id_), await self._session.client.status()
+            yield details, status
+            if details["state"] not in ACTIVE:
                 return
             await asyncio.sleep(WATCH_INTERVAL_S)
 
@@ -88,11 +97,16 @@ class Jobs:
         read_as: Sequence[str] = (),
         progress: Progress = unseen,
     ) -> Draft:
-        """Draft a job that predicts the column `label`, from rows or from a schema. Nothing is published.
+        """Draft a job without publishing it. Save `draft.text(...)` to a file, edit it, then propose it.
 
-        Write `draft.text(...)` to a file, edit it, and propose it.
+        Args:
+            table: The table from which to infer the columns.
+            label: The column to predict.
+            schema: A schema file or registered schema, used if `table` is None.
+            read_as: Overrides for parsing the table, like the `--read-as` option.
+            progress: Called with the bytes read and the total.
         """
-        # Imported where it is used: it loads pyarrow.
+        # Imported lazily: loads pyarrow.
         from node.app.jobs.draft import draft_from_rows, draft_from_schema
 
         if table is None:
@@ -109,11 +123,15 @@ class Jobs:
     async def try_out(
         self, file: Path | str, data: Path | str, *, rounds: int | None = None, progress: Progress = unseen
     ) -> Tried:
-        """Train a job on `data` alone, as it will be trained, and see what it reaches and what would leave.
+        """Dry-run a job on local data, to see its metrics and what it would send to other members.
 
-        Every fourth row is held out for the figures. `progress` is told of training rounds.
+        Args:
+            file: The job file.
+            data: The training data. Every fourth row is held out for evaluation.
+            rounds: Overrides the file's number of rounds.
+            progress: Called with the rounds completed and the total.
         """
-        # Imported where they are used: they load torch.
+        # Imported lazily: they load torch.
         from node.learning.evaluation.dry_run import try_job
         from node.learning.worker import one_shot
 
@@ -131,7 +149,7 @@ class Jobs:
         )
 
     def read(self, file: Path | str, *, rounds: int | None = None) -> training.JobTerms:
-        """The terms in a job file. Raises `JobFileError`, `LearnerError` for what cannot be proposed."""
+        """Parse a job file. Raises `JobFileError` or `LearnerError` if the job is invalid."""
         return terms_from_file(
             Path(file),
             rounds=rounds,
@@ -152,9 +170,23 @@ class Jobs:
         deadline_ms: int | None = None,
         patience: int | None = None,
     ) -> Outcome:
-        """Propose the job that a TOML or JSON file describes. Arguments win over the file; docs/settings.md has both.
+        """Propose a job. The file's contents, except comments, become permanently visible to all members.
 
-        The outcome's `id` is the job's. All members see for ever what the file says, but not its comments.
+        Keyword arguments override the file; docs/settings.md describes both.
+
+        Args:
+            file: The job file, in TOML or JSON.
+            rounds: The number of training rounds.
+            participants: The organisations that train.
+            minimum: The minimum number of contributors to a round.
+            deadline_ms: How long a round waits for progress.
+            patience: Stop early after this many rounds without improvement.
+
+        Returns:
+            The outcome, whose `id` is the job's id.
+
+        Raises:
+            JobFileError: The job file is invalid.
         """
         file, session = Path(file), self._session
         count = len(participants) or len((await session.client.status())["peers"]) + 1
@@ -168,7 +200,7 @@ class Jobs:
             warn=session.say,
         )
         if program_in(terms.recipe) is not None:
-            # It loads torch.
+            # Imported lazily: loads torch.
             from node.app.jobs.proposal import ready_to_propose
 
             plain = terms
@@ -176,13 +208,13 @@ class Jobs:
         return await session.send("training", *proposal(file, terms, patience))
 
     async def continue_from(self, job: str, *, rounds: int | None = None) -> Outcome:
-        """Propose a new job that trains on from the model of one that has ended, with the same terms."""
-        # Imported where it is used: it loads the training engine.
+        """Propose a job that resumes from a finished job's model, with the same terms."""
+        # Imported lazily: loads the training engine.
         from node.app.jobs.continuation import continued
 
-        found = await self.get(job)
-        terms = continued(found, Folder(self._session.folder), rounds)
-        return await self._session.send("training", *proposing(terms, found["patience"]))
+        previous = await self.get(job)
+        terms = continued(previous, Folder(self._session.folder), rounds)
+        return await self._session.send("training", *proposing(terms, previous["patience"]))
 
     async def approve(
         self,
@@ -193,17 +225,24 @@ class Jobs:
         basis: str = "",
         accept_range: Sequence[str] = (),
     ) -> Outcome:
-        """Take part in a job with a file, or with a data set of the vault. The rows stay with this member.
+        """Approve a job and select the data to train on. The rows stay with this member.
 
-        A table outside the member's folder is first encrypted into its vault. `basis` is the id of the granted request
-        that lets this member use another's data set; by default one that stands. `accept_range` names columns that are
-        right although most of their values lie outside the job's range.
+        Args:
+            job: The job's id or a unique prefix.
+            data: A file to train on. A table outside the member's folder is first encrypted into the vault.
+            data_set: A data set in the vault to train on, instead of `data`.
+            basis: The id of the grant for another member's data set. Defaults to any valid grant.
+            accept_range: Columns to accept although most of their values are outside the job's range.
+
+        Raises:
+            InvalidArgument: Both or neither of `data` and `data_set` were given, or `basis` without `data_set`.
+            DaemonRefused: The data doesn't match the job, or the job is not awaiting this member's approval.
         """
         if bool(data) == bool(data_set):
-            raise InvalidArgument("say what to train on: a file (--data FILE), or a data set (--dataset NAME)")
+            raise InvalidArgument("specify the training data with either --data FILE or --dataset NAME")
         if basis and not data_set:
-            raise InvalidArgument("a file needs no request: --basis belongs to --dataset")
-        # Imported where it is used: it loads pyarrow.
+            raise InvalidArgument("--basis applies only to --dataset; a file needs no grant")
+        # Imported lazily: loads pyarrow.
         from node.app.folder.data_import import needs_vault, readable_rows
 
         session = self._session
@@ -221,23 +260,23 @@ class Jobs:
             )
 
     async def refuse(self, job: str, why: str) -> Outcome:
-        """Refuse a proposed job; it ends. The others can read `why`."""
+        """Refuse a proposed job, which ends it. All members can read `why`."""
         return await self._session.submit(
             "training", "refuse", training.Refuse(await self._session.find("job", job), why)
         )
 
     async def withdraw(self, job: str) -> Outcome:
-        """Take back a job that this member proposed and that not all have approved."""
+        """Withdraw a job that this member proposed and that is still awaiting approvals."""
         return await self._session.submit(
             "training", "withdraw", training.Withdraw(await self._session.find("job", job))
         )
 
     async def stop(self, job: str) -> Outcome:
-        """End a job that this member proposed and that has begun. Its result is the best model so far."""
+        """Stop a running job that this member proposed. Its result is the best model so far."""
         return await self._session.submit("training", "stop", training.Stop(await self._session.find("job", job)))
 
     async def leave(self, job: str, why: str = "") -> Outcome:
-        """Take no part any more in a job that has begun. What this member's rows gave to the model stays in it."""
+        """Leave a running job. This member's earlier updates remain in the model."""
         return await self._session.submit(
             "training", "leave", training.Leave(await self._session.find("job", job), why)
         )

@@ -1,4 +1,4 @@
-"""Join a network, or let others join this one."""
+"""Invites, join requests and discovery on the local network."""
 
 import asyncio
 import tempfile
@@ -33,30 +33,30 @@ class Invited:
     """An invite to this member's network."""
 
     line: str
-    """What the newcomer gives to `lepton network join`."""
+    """The text to pass to `lepton network join`."""
     addresses: tuple[str, ...]
-    """Where it asks."""
+    """The addresses that the applicant will contact."""
     code: str
-    """The network's code, for the newcomer to compare."""
+    """The network's verification code, for the applicant to compare."""
     is_open: bool
-    """Whether the daemon answers there."""
+    """Whether the daemon accepts connections on the join port."""
 
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """A network whose members have this organisation's card now, and vote on it."""
+    """A join request that was delivered and awaits the members' vote."""
 
     network: str
     chain: str
     network_code: str
     own_code: str
-    """What the members see beside this organisation's name."""
+    """This organisation's verification code, which the members see next to its name."""
     answer: str
 
 
 @dataclass(frozen=True, slots=True)
 class Nearby:
-    """An organisation that can be seen on the local network. Compare the codes: anybody can show any name."""
+    """An organisation announced on the local network. Names are not authenticated, so compare the codes."""
 
     org: str
     code: str
@@ -64,28 +64,28 @@ class Nearby:
     network_code: str
     """Empty for an organisation that is not a member yet."""
     invite: str
-    """Empty if it is not a member, or takes no newcomers."""
+    """Empty unless it is a member that accepts join requests."""
 
 
 async def invite(session: Session, days: int) -> Invited:
-    """Make an invite to this member's network."""
+    """Create an invite to this member's network."""
     if not 1 <= days <= DAYS_MAX:
-        raise InvalidArgument(f"an invite is valid for 1 to {DAYS_MAX} days")
+        raise InvalidArgument(f"an invite is valid for 1 to {DAYS_MAX} days, not {days}")
     folder = Folder(session.folder)
     genesis = read_genesis(folder.genesis).body
     listen = open_join_port(session.folder)
     until_ms = time.time_ns() // 1_000_000 + days * DAY_MS
-    made = invite_to(read_card(folder.card).body, int(listen.rpartition(":")[2]), genesis.digest, until_ms)
-    return Invited(str(made), made.addresses, code_of(genesis.digest), await _answers(session, listen))
+    created = invite_to(read_card(folder.card).body, int(listen.rpartition(":")[2]), genesis.digest, until_ms)
+    return Invited(str(created), created.addresses, code_of(genesis.digest), await _is_port_open(session, listen))
 
 
-async def _answers(session: Session, listen: str) -> bool:
-    """Whether this member's port for newcomers is open. A running daemon opens a new one within seconds."""
+async def _is_port_open(session: Session, listen: str) -> bool:
+    """Check whether the join port is open, allowing a running daemon a few seconds to open it."""
     host, _, port = listen.rpartition(":")
     for _ in range(OPENING_TRIES):
         try:
             await session.client.status()
-            # Where the daemon listens at all addresses, this machine reaches it at 0.0.0.0, too.
+            # Connecting to the wildcard address 0.0.0.0 reaches the local machine.
             _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
         except DaemonUnreachable:
             return False
@@ -98,96 +98,93 @@ async def _answers(session: Session, listen: str) -> bool:
 
 
 async def join(session: Session, line: str) -> Joined:
-    """Install the network of an invite into this member's folder, and hand in its card.
-
-    If it is interrupted, the same call finishes it.
-    """
-    # Imported where it is used: it loads gRPC's stubs.
+    """Install the invite's genesis in this member's folder and submit its card. Safe to retry if interrupted."""
+    # Imported lazily: loads the gRPC stubs.
     from node.edge.transport import certificate_at, introduction, show_card
 
-    asked = parse_invite(line, time.time_ns() // 1_000_000)
+    parsed = parse_invite(line, time.time_ns() // 1_000_000)
     card = read_card(Folder(session.folder).card)
-    failed = None
-    for address in asked.addresses:
+    last_error = None
+    for address in parsed.addresses:
         try:
-            certificate = await run_in_thread(lambda address=address: certificate_at(address, asked.certificate))  # type: ignore[misc]
-            genesis_file, cards = await introduction(address, certificate, asked.chain)
+            certificate = await run_in_thread(lambda address=address: certificate_at(address, parsed.certificate))  # type: ignore[misc]
+            genesis_file, cards = await introduction(address, certificate, parsed.chain)
             break
         except LinkError as error:
-            failed = error
+            last_error = error
     else:
-        assert failed is not None, "an invite has an address"
-        raise failed
-    body = _installed(session.folder, genesis_file, asked)
+        assert last_error is not None, "an invite has an address"
+        raise last_error
+    body = _install_genesis(session.folder, genesis_file, parsed)
     keep_cards(session.folder, _newer(cards, body))
     answer = await show_card(address, certificate, encode(card))
     own_code = code_of(card.body.organisation_key)
-    return Joined(body.name, asked.chain.hex(), code_of(asked.chain), own_code, answer)
+    return Joined(body.name, parsed.chain.hex(), code_of(parsed.chain), own_code, answer)
 
 
 async def discover(seconds: float = LOOK_S, interfaces: tuple[str, ...] = ()) -> list[Nearby]:
-    """The organisations on the local network that want to be seen (`announce` in node.toml)."""
-    # Imported where it is used: few commands need it.
+    """List the organisations that announce themselves on the local network (`announce` in node.toml)."""
+    # Imported lazily: few commands need it.
     from node.edge.discovery import look_around
 
     now_ms = time.time_ns() // 1_000_000
-    found = [_nearby(shown, now_ms) for shown in await look_around(seconds, interfaces)]
-    return [one for one in found if one is not None]
+    organisations = [_nearby(announcement, now_ms) for announcement in await look_around(seconds, interfaces)]
+    return [nearby for nearby in organisations if nearby is not None]
 
 
 def applicants(session: Session) -> list[Applicant]:
-    """The organisations whose cards were handed in here, the oldest first."""
+    """List the organisations that sent this member a join request, oldest first."""
     return Applicants(Folder(session.folder).applicants).all()
 
 
 def card_named(session: Session, card: Path | str) -> Card:
-    """The card of a file, or of the only applicant with this name."""
+    """Load a card from a file, or from the only applicant with this name."""
     if Path(card).is_file() or not is_org_id(str(card)):
         return read_card(Path(card))
-    found = [one for one in applicants(session) if one.card.body.org == str(card)]
-    if len(found) != 1:
-        how = "there is no file and no applicant" if not found else f"{len(found)} applicants have the name"
-        raise InvalidArgument(f"{how} {card}: look with lepton network applicants, and name the card's file")
-    return found[0].card
+    matches = [applicant for applicant in applicants(session) if applicant.card.body.org == str(card)]
+    if len(matches) != 1:
+        problem = "there is no file or applicant named" if not matches else f"{len(matches)} applicants are named"
+        raise InvalidArgument(f"{problem} {card}: run lepton network applicants and pass the card's file")
+    return matches[0].card
 
 
-def _installed(root: Path, genesis_file: bytes, asked: Invite) -> GenesisBody:
+def _install_genesis(root: Path, genesis_file: bytes, parsed: Invite) -> GenesisBody:
     folder = Folder(root)
-    with tempfile.TemporaryDirectory(dir=root) as place:
-        draft = Path(place, "genesis.json")
+    with tempfile.TemporaryDirectory(dir=root) as temporary:
+        draft = Path(temporary, "genesis.json")
         draft.write_bytes(genesis_file)
         genesis = read_genesis(draft)
-        if chain_id(genesis.body) != asked.chain:
-            raise InviteError("the member answered with another network than the invite names: ask for a new one")
-        if not folder.genesis.exists() or chain_id(read_genesis(folder.genesis).body) != asked.chain:
+        if chain_id(genesis.body) != parsed.chain:
+            raise InviteError("the member returned a different network than the invite names: ask for a new invite")
+        if not folder.genesis.exists() or chain_id(read_genesis(folder.genesis).body) != parsed.chain:
             install_network(root, draft)
     return genesis.body
 
 
 def _newer(cards: tuple[bytes, ...], genesis: GenesisBody) -> list[Card]:
-    """The founders' cards that are genuine and newer than those in the genesis."""
+    """Return the founders' cards that are newer than those in the genesis, after verifying them."""
     founders = {founder.body.org: founder.body for founder in genesis.cards}
-    found = []
+    newer = []
     for raw in cards[: len(founders)]:
         try:
             card = decode(Card, raw)
             check_card(card)
         except (DecodeError, FileError) as error:
-            raise InviteError(f"the member answered with a card that cannot be used: {error}") from error
+            raise InviteError(f"the member returned an invalid card: {error}") from error
         founder = founders.get(card.body.org)
         if founder is not None and founder.sequence < card.body.sequence:
-            found.append(card)
-    return found
+            newer.append(card)
+    return newer
 
 
-def _nearby(shown: "Announcement", now_ms: int) -> Nearby | None:
-    """What an announcement says; None if it says what no member announces."""
-    org, line = shown.get("org", ""), shown.get("invite", "")
+def _nearby(announcement: "Announcement", now_ms: int) -> Nearby | None:
+    """Parse an announcement, or return None if it is malformed."""
+    org, line = announcement.get("org", ""), announcement.get("invite", "")
     try:
-        key = PublicKey(bytes.fromhex(shown.get("key", "")))
+        key = PublicKey(bytes.fromhex(announcement.get("key", "")))
         chain = parse_invite(line, now_ms).chain if line else None
     except (ValueError, InviteError):
         return None
     if not is_org_id(org) or len(key) != 32:
         return None
-    return Nearby(org, code_of(key), shown.get("network", ""), "" if chain is None else code_of(chain), line)
+    return Nearby(org, code_of(key), announcement.get("network", ""), "" if chain is None else code_of(chain), line)

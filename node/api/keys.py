@@ -1,4 +1,4 @@
-"""A member's keys and addresses, renewed while its daemon runs."""
+"""Key rotation and address changes without restarting the daemon."""
 
 import hashlib
 from collections.abc import Callable, Collection, Sequence
@@ -19,7 +19,7 @@ KINDS = ("organisation", "node", "tls", "data")
 
 
 class Key(TypedDict):
-    """One key, as `lepton keys show --json` has it."""
+    """A key, as printed by `lepton keys show --json`."""
 
     key: str
     """organisation, node, tls or data."""
@@ -28,31 +28,39 @@ class Key(TypedDict):
     state: str
     """on the ledger, next or earlier."""
     held: bool
-    """Whether the daemon has opened the private key."""
+    """Whether the daemon has loaded the private key."""
 
 
 class HeldKeys(TypedDict):
     """A member's keys."""
 
     card: int
-    """The number of the newest card on the ledger."""
+    """The sequence number of the latest card on the ledger."""
     tls_until_ms: int
     keys: list[Key]
     notes: list[str]
-    """What the operator should do about them."""
+    """Warnings about the keys."""
 
 
 class Keys:
-    """The member's keys: organisation, node, tls and data."""
+    """This member's organisation, node, TLS and data keys.
+
+    Example::
+
+        await member.keys.rotate(["tls"])
+        print((await member.keys.show())["tls_until_ms"])
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     async def show(self) -> HeldKeys:
-        """Which keys are on the ledger, and which the daemon has opened."""
+        """List the keys on the ledger and those that the daemon has loaded. Raises `InvalidArgument` before admission."""
         status, card = await self._session.client.status(), await self._session.client.card()
         if not card:
-            raise InvalidArgument("the ledger has no card of this organisation yet; a motion must admit it")
+            raise InvalidArgument(
+                "this organisation has no card on the ledger yet; the members must first vote to admit it"
+            )
         body = decode(Card, card).body
         keys = _rows(body, status["keys"])
         return {"card": body.sequence, "tls_until_ms": body.tls_until_ms, "keys": keys, "notes": status["warnings"]}
@@ -60,45 +68,53 @@ class Keys:
     async def rotate(
         self, kinds: Collection[str], *, tls_days: int = TLS_DAYS, card_out: Path | None = None
     ) -> Outcome | NextCard:
-        """Renew keys, and publish the new card. If it is interrupted, the same call finishes it.
+        """Rotate keys and publish the new card. If interrupted, repeat the call to finish.
 
-        With `card_out`, the new card is written to that file for another member to publish, and returned.
+        Args:
+            kinds: Any of organisation, node, tls and data.
+            tls_days: The validity of a new TLS certificate.
+            card_out: Write the card to this file for another member to publish, instead of publishing it.
+
+        Returns:
+            The outcome, or the new card if `card_out` is given.
         """
         names = {KeyName[kind.upper()] for kind in kinds}
         root = self._session.folder
-        return await self._renew(lambda card, words: rotate_keys(root, names, card, words, tls_days=tls_days), card_out)
+        return await self._renew(
+            lambda card, passphrase: rotate_keys(root, names, card, passphrase, tls_days=tls_days), card_out
+        )
 
     async def change_addresses(self, addresses: Sequence[str], *, card_out: Path | None = None) -> Outcome | NextCard:
-        """Publish new addresses (host:port, the best first) at which others reach this member."""
+        """Publish this member's addresses (`host:port`, preferred first). `card_out` works as in `rotate`."""
         root = self._session.folder
-        return await self._renew(lambda card, words: change_addresses(root, card, words, addresses), card_out)
+        return await self._renew(lambda card, passphrase: change_addresses(root, card, passphrase, addresses), card_out)
 
     async def take(self) -> list[str]:
-        """Have the running daemon open new key files in the member's folder. Returns their names."""
+        """Make the daemon load new key files from the member's folder, and return their names."""
         return await self._session.client.take_keys(self._passphrase())
 
     async def present(self, card: Path | str) -> Outcome:
         """Publish the newer card of an organisation that can no longer connect with its old keys."""
-        shown = read_card(Path(card))
-        return accepted(await noticed(self._session.client.present(encode(shown)), self._session.say))
+        newer = read_card(Path(card))
+        return accepted(await noticed(self._session.client.present(encode(newer)), self._session.say))
 
-    async def _renew(self, following: Callable[[Card, str], NextCard], card_out: Path | None) -> Outcome | NextCard:
-        words, client = self._passphrase(), self._session.client
+    async def _renew(self, make_card: Callable[[Card, str], NextCard], card_out: Path | None) -> Outcome | NextCard:
+        passphrase, client = self._passphrase(), self._session.client
         card = await self._card()
-        found = await run_in_thread(lambda: following(card, words))
+        renewed = await run_in_thread(lambda: make_card(card, passphrase))
         if card_out is None:
-            await client.take_keys(words)
-            presented = client.present(encode(found.card), found.endorsement or b"")
+            await client.take_keys(passphrase)
+            presented = client.present(encode(renewed.card), renewed.endorsement or b"")
             return accepted(await noticed(presented, self._session.say))
-        write_card(card_out, found.card)
+        write_card(card_out, renewed.card)
         try:
-            await client.take_keys(words)
+            await client.take_keys(passphrase)
         except DaemonUnreachable:
-            self._session.say("The daemon is not running; it will open the new keys when it starts.")
-        return found
+            self._session.say("The daemon is not running; it will load the new keys when it starts.")
+        return renewed
 
     async def _card(self) -> Card:
-        """The newest card on the ledger, from the daemon; if it does not run, the card in the folder."""
+        """Return the latest card on the ledger, falling back to the one in the member's folder."""
         try:
             card = await self._session.client.card()
         except DaemonUnreachable:
@@ -110,14 +126,14 @@ class Keys:
 
 
 def _rows(body: CardBody, held: dict[str, list[str]]) -> list[Key]:
-    """The keys on the ledger's card and the others that the daemon has opened, newest first."""
+    """List the keys on the ledger's card and the other loaded keys, newest first."""
     on_card = (body.organisation_key, body.node_key, hashlib.sha256(body.tls_certificate).digest(), body.data_key)
     rows: list[Key] = []
     for kind, key in zip(KINDS, on_card, strict=True):
         public, owned = key.hex(), held.get(kind, [])
-        shown = owned if public in owned else [public, *owned]
-        for other in shown:
-            state = "next" if shown.index(other) < shown.index(public) else "earlier"
+        listed = owned if public in owned else [public, *owned]
+        for other in listed:
+            state = "next" if listed.index(other) < listed.index(public) else "earlier"
             state = "on the ledger" if other == public else state
             rows.append({"key": kind, "public": other, "state": state, "held": other in owned})
     return rows

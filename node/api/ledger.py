@@ -1,4 +1,4 @@
-"""This member's copy of the ledger: blocks, proofs, audits and backups. The daemon need not run."""
+"""Blocks, proofs, audits and backups from this member's copy of the ledger."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 class BlockSummary(TypedDict):
-    """A block as the list has it."""
+    """An entry in the list of blocks."""
 
     height: int
     digest: str
@@ -39,14 +39,20 @@ class BlockSummary(TypedDict):
 
 
 class Ledger:
-    """The member's ledger, read from its folder."""
+    """This member's ledger. It is read from disk, so the daemon needn't be running.
+
+    Example::
+
+        (latest,) = await member.ledger.blocks(last=1)
+        proof = await member.ledger.prove_transaction(outcome.id)
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
         self._folder = Folder(session.folder)
 
     async def blocks(self, last: int = 20) -> list[BlockSummary]:
-        """The newest blocks, newest first."""
+        """List the `last` most recent blocks, newest first."""
 
         def newest(reader: SqliteReader) -> list[BlockSummary]:
             top, base = reader.height(), reader.base()
@@ -55,13 +61,13 @@ class Ledger:
         return await self._read(newest)
 
     async def base(self) -> int:
-        """The height of the oldest block that this member keeps whole."""
+        """Return the height of the oldest block that hasn't been pruned."""
         return await self._read(lambda reader: reader.base())
 
     async def block(self, height: int) -> dict[str, Any]:
-        """A block: its header, who signed it, and its transactions with their outcomes."""
+        """Return a block's header, signers and receipts. Raises `InvalidArgument` if it isn't stored here."""
 
-        def one(reader: SqliteReader) -> dict[str, Any]:
+        def describe(reader: SqliteReader) -> dict[str, Any]:
             certified = _block(reader, height)
             receipts, header = reader.receipts(Height(height)) or (), certified.block.header
             return {
@@ -79,16 +85,16 @@ class Ledger:
                 ],
             }
 
-        return await self._read(one)
+        return await self._read(describe)
 
     async def transaction(self, transaction: str) -> dict[str, Any]:
-        """In which block a transaction is, and whether it was accepted. Needs the whole id."""
+        """Return a transaction and its receipt by full id. Raises `InvalidArgument` if it isn't in a block."""
         id_ = parse_digest(transaction, "transaction")
 
-        def one(reader: SqliteReader) -> dict[str, Any]:
+        def describe(reader: SqliteReader) -> dict[str, Any]:
             record = reader.transaction(id_)
             if record is None:
-                raise InvalidArgument(f"transaction {transaction} is in no block of this member's chain")
+                raise InvalidArgument(f"transaction {transaction} is not in any block of this member's chain")
             body = _block(reader, record.height).block.transactions[record.index].body
             return {
                 **_receipt(record.receipt),
@@ -102,10 +108,10 @@ class Ledger:
                 "payload": body.payload.hex(),
             }
 
-        return await self._read(one)
+        return await self._read(describe)
 
     async def verify(self, *, progress: Progress = unseen) -> Verified:
-        """Execute every block again from the genesis on, and check every signature. Raises `ChainBroken`."""
+        """Replay the chain from genesis and verify every signature. Raises `ChainBroken`."""
         genesis = read_genesis(self._folder.genesis)
 
         def verified(reader: SqliteReader) -> Verified:
@@ -117,21 +123,31 @@ class Ledger:
         return await self._read(verified)
 
     async def prove_transaction(self, transaction: str) -> str:
-        """A proof that a transaction is final, for anybody who has the genesis file: `lepton verify`."""
+        """Return a proof that a transaction is final. `lepton verify` checks it against the genesis file."""
         id_ = parse_digest(transaction, "transaction")
         return await self._read(lambda reader: proof_text(prove_transaction(reader, reader, id_)))
 
     async def prove_state(self, key: str) -> str:
-        """A proof of the value that the ledger's state has for a key (text, or 0x and hexadecimal), or of its lack."""
+        """Return a Merkle proof of a state key's value or absence. `key` is text, or hexadecimal after `0x`."""
         return await self._read(lambda reader: proof_text(prove_state(reader, reader, key_bytes(key))))
 
     def audit(
         self, *, data: str = "", org: str = "", since: str = "", until: str = "", progress: Progress = unseen
     ) -> Iterator[Audit]:
-        """Who had access to a data set or dealt with an organisation, with proofs; in several parts if it is long.
+        """Yield the audit trail of a data set or an organisation, with proofs.
 
-        `since` and `until` are dates or times in UTC. `readable_audit` makes JSON of a part. This is
-        a plain generator, so that a long audit needs no more memory than a short one: it works in the caller's thread.
+        A long audit comes in several parts to bound memory use; `readable_audit` converts a part to JSON. This is a
+        synchronous generator, so it blocks the calling thread.
+
+        Args:
+            data: The data set to audit.
+            org: The organisation to audit, instead of `data`.
+            since: The start, as an ISO 8601 date or time, in UTC by default.
+            until: The end, in the same format.
+            progress: Called with the current height and the chain's height.
+
+        Raises:
+            InvalidArgument: Both or neither of `data` and `org` were given, or the ledger doesn't know the name.
         """
         subject = self._subject(data, org)
         from_ms, until_ms = parse_moment(since) if since else 0, parse_moment(until) if until else None
@@ -143,41 +159,42 @@ class Ledger:
             )
 
     async def export(self, file: Path | str, *, progress: Progress = unseen) -> int:
-        """Write the chain to a file that anybody with the genesis file can verify. Returns its height."""
+        """Export the chain to `file` and return its height. Anyone with the genesis file can verify the export."""
         return await run_in_thread(lambda: backup.export_chain(self._folder, self._genesis(), Path(file), progress))
 
     async def import_from(self, file: Path | str, *, progress: Callable[[int], None] = lambda _done: None) -> Verified:
-        """Import an exported chain into a folder that has none yet. Everything in it is verified."""
+        """Verify and import an exported chain. The member's folder must not have a ledger yet."""
         return await run_in_thread(lambda: backup.import_chain(self._folder, self._genesis(), Path(file), progress))
 
     async def prune(self, keep: int) -> tuple[int, int]:
-        """Keep only the newest blocks whole. Stop the daemon first.
+        """Prune all but the last `keep` blocks. Stop the daemon first.
 
-        Returns the height from which on blocks were whole before, and that from which on they are now.
+        Returns:
+            The height of the oldest complete block, before and after pruning.
         """
         return await run_in_thread(lambda: backup.prune_chain(self._folder, self._genesis(), keep))
 
     async def damage(self, *, progress: Callable[[int], None] = lambda _done: None) -> ChainBroken | None:
-        """The first damage in the member's chain; None if it is valid."""
+        """Return the first error in the stored chain, or None if it is valid."""
         return await run_in_thread(lambda: backup.damage_of(self._folder, self._genesis(), progress))
 
     def set_aside(self) -> Path:
-        """Move a damaged database away, so that the daemon fetches the chain from peers. Stop the daemon first."""
+        """Move a corrupt database aside so that the daemon resyncs from its peers. Stop the daemon first."""
         return backup.set_aside(self._folder)
 
     def _genesis(self) -> Genesis:
         return read_genesis(self._folder.genesis)
 
-    async def _read(self, look: Callable[[SqliteReader], T]) -> T:
+    async def _read(self, query: Callable[[SqliteReader], T]) -> T:
         def read() -> T:
             with _reader(self._folder) as reader:
-                return look(reader)
+                return query(reader)
 
         return await run_in_thread(read)
 
     def _subject(self, data: str, org: str) -> Subject:
         if bool(data) == bool(org):
-            raise InvalidArgument("name what to audit: either --data NAME or --org ORGANISATION")
+            raise InvalidArgument("specify what to audit: either --data NAME or --org ORGANISATION")
         if org:
             return Subject("", parse_org(org))
         name = self._session.full_name(data)
@@ -196,18 +213,18 @@ def _reader(folder: Folder) -> Iterator[SqliteReader]:
 
 
 def _require_known(reader: SqliteReader, subject: Subject) -> None:
-    """Refuse a name that the ledger does not have: its audit would say that nobody had access."""
+    """Reject an unknown name, whose empty audit would wrongly suggest that nobody had access."""
     if subject.data and sharing.data_set(view(reader, sharing.NAME), subject.data) is None:
-        raise InvalidArgument(f"the ledger has no data set {subject.data}; look with: lepton data list")
+        raise InvalidArgument(f"the ledger has no data set {subject.data}; to list them: lepton data list")
     if subject.org and membership.status_of(view(reader, membership.NAME), OrgId(subject.org)) is None:
-        raise InvalidArgument(f"the ledger does not know {subject.org}; look with: lepton network members")
+        raise InvalidArgument(f"the ledger has no organisation {subject.org}; to list them: lepton network members")
 
 
 def _block(reader: SqliteReader, height: int) -> CertifiedBlock:
     certified = reader.block(Height(height))
     if certified is None:
         raise InvalidArgument(
-            f"there is no block {height} here; this member keeps those from height {reader.base()} to {reader.height()}"
+            f"there is no block {height} here; this member stores heights {reader.base()} to {reader.height()}"
         )
     return certified
 

@@ -1,4 +1,4 @@
-"""One member, as its operator and its programs see it."""
+"""`Member`, the entry point of the Python client."""
 
 from collections.abc import Callable
 from functools import cached_property
@@ -30,16 +30,25 @@ if TYPE_CHECKING:
 
 
 class Member:
-    """A connection to the member in `folder`, whose daemon must run. It can do what the command line does.
+    """A client for one member. Most methods need the member's daemon to be running.
 
-    ::
+    Methods that publish a transaction wait for its block and return its `Outcome`. They raise `NotAccepted` if it is
+    refused or still pending, and `DaemonUnreachable` if the daemon is down. All errors derive from `ExplainedError` or
+    `OSError`.
+
+    Args:
+        folder: The member's folder.
+        confirm: Called with a `Question` before actions that ask for confirmation on the command line. Raise an
+            exception to cancel. By default, everything is confirmed.
+        say: Called with notices for the operator. Defaults to issuing Python warnings.
+        passphrase: Returns the passphrase for the member's keys. Used if node.toml sets no `passphrase_file`.
+        connect: Creates the connection to the daemon.
+
+    Example::
 
         async with Member("cleveland") as member:
             proposed = await member.jobs.propose("job.toml")
             await member.jobs.approve(proposed.id, "data/train.csv")
-
-    Every method that publishes something returns its transaction's `Outcome`, once that is in a block, and raises
-    `NotAccepted` if the other members refused it. All errors derive from `ExplainedError` or are `OSError`s.
     """
 
     def __init__(
@@ -51,12 +60,6 @@ class Member:
         passphrase: Callable[[], str] | None = None,
         connect: Callable[[Path], OperatorClient] = OperatorClient,
     ) -> None:
-        """`confirm` is called before a method publishes or deletes something, and raises an exception to prevent it.
-
-        `say` is called with remarks for the operator; by default they are Python warnings. `passphrase` returns that of
-        the member's keys, for calls that open them, if node.toml names no `passphrase_file`. `connect` makes the
-        connection to the daemon.
-        """
         self._session = Session(Path(folder), confirm, say, passphrase, connect)
 
     async def __aenter__(self) -> Self:
@@ -68,34 +71,34 @@ class Member:
         await self.close()
 
     async def close(self) -> None:
-        """End the connection, if there is one."""
+        """Close the connection to the daemon, if it is open."""
         await self._session.close()
 
     async def status(self) -> Status:
-        """The state of the member's daemon: its ledger, its peers, its training."""
-        return cast(Status, await self._session.client.status())
+        """Return the daemon's status, including its ledger, peers and training."""
+        return await self._session.client.status()
 
     async def card(self) -> Card:
-        """What introduces this organisation to others: its public keys and addresses. The daemon need not run."""
+        """Return this organisation's public keys and addresses. Works without the daemon."""
         return cast(Card, readable_card(read_card(Folder(self._session.folder).card)))
 
     async def recover(self) -> dict[str, int]:
-        """Let a member that lost its vote log vote again at once. Read `lepton recover --help` first."""
+        """Resume voting immediately after losing the vote log. Read `lepton recover --help` first."""
         return await self._session.client.recover()
 
     async def halt(self, height: int | None = None, *, off: bool = False) -> dict[str, Any]:
-        """Halt the member at a height, as for an upgrade, or end the halt. With neither, only say how it stands."""
+        """Schedule a halt at `height`, such as for an upgrade, or cancel it with `off`. Returns the halt status."""
         return await self._session.client.halt(height, off=off)
 
     async def submit(self, contract: str, method: str, call: Any) -> Outcome:
-        """Call a contract that has no methods here, as one that was added. `call` is the method's dataclass."""
+        """Call any contract method, such as one of a custom contract. `call` is the method's dataclass."""
         return await self._session.submit(contract, method, call)
 
     async def read(self, topic: str, **arguments: Any) -> Any:
-        """What the daemon says of a topic that has no methods here: one of `node/app/daemon/queries`."""
+        """Run any ledger query. `node.app.daemon.queries` lists the topics and their arguments."""
         return await self._session.client.read(topic, **arguments)
 
-    # Each topic is imported when it is first used: a command needs one of them, and some load much.
+    # Imported lazily: a command needs only one of these, and some are slow to load.
 
     @cached_property
     def jobs(self) -> "Jobs":
@@ -106,14 +109,14 @@ class Member:
 
     @cached_property
     def data(self) -> "Data":
-        """Data sets: the own vault, and what the network registered."""
+        """Data sets in the vault and on the ledger."""
         from node.api.data import Data
 
         return Data(self._session)
 
     @cached_property
     def sharing(self) -> "Sharing":
-        """Data sets on their way between members: permissions, fetches and encrypted copies."""
+        """Authorizations, downloads and encrypted replicas of data sets."""
         from node.api.sharing import Sharing
 
         return Sharing(self._session)
@@ -134,42 +137,42 @@ class Member:
 
     @cached_property
     def network(self) -> "Network":
-        """The members of the network, and motions on who belongs to it."""
+        """Membership and motions."""
         from node.api.network import Network
 
         return Network(self._session)
 
     @cached_property
     def models(self) -> "Models":
-        """Models that jobs made."""
+        """Trained models."""
         from node.api.models import Models
 
         return Models(self._session)
 
     @cached_property
     def schemas(self) -> "Schemas":
-        """What the columns of data sets are."""
+        """Table schemas."""
         from node.api.schemas import Schemas
 
         return Schemas(self._session)
 
     @cached_property
     def contracts(self) -> "Contracts":
-        """Organisations' own rules for who may use their data."""
+        """Contracts that decide requests for data."""
         from node.api.contracts import Contracts
 
         return Contracts(self._session)
 
     @cached_property
     def programs(self) -> "Programs":
-        """PyTorch programs that jobs bring."""
+        """Custom programs for jobs and tasks."""
         from node.api.programs import Programs
 
         return Programs(self._session)
 
     @cached_property
     def ledger(self) -> "Ledger":
-        """This member's copy of the ledger. The daemon need not run."""
+        """This member's copy of the ledger. Works without the daemon."""
         from node.api.ledger import Ledger
 
         return Ledger(self._session)
@@ -183,14 +186,14 @@ class Member:
 
     @cached_property
     def tasks(self) -> "Tasks":
-        """Programs that run for many items, wherever there is room."""
+        """Distributed batch tasks."""
         from node.api.tasks import Tasks
 
         return Tasks(self._session)
 
     @cached_property
     def resources(self) -> "Resources":
-        """Machines that members lend to each other."""
+        """Compute offers and leases."""
         from node.api.resources import Resources
 
         return Resources(self._session)

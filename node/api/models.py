@@ -1,4 +1,4 @@
-"""Models that jobs made: what they are, and what they predict."""
+"""Trained models: inspection, prediction and export."""
 
 import hashlib
 import json
@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
@@ -21,47 +21,53 @@ from node.learning.spec.recipe import program_in
 
 @dataclass(frozen=True, slots=True)
 class Model:
-    """A model file, opened."""
+    """A model file's metadata."""
 
     path: Path
     digest: str
     """The SHA-256 of the file."""
     parameters: int
     preparation: dict[str, Any]
-    """The columns that it takes, and how their values are scaled."""
+    """The preprocessing: the input columns and how they are scaled."""
     version: ModelVersion | None
-    """What the job's members know of it; None for a file that was named itself."""
+    """The training round's metrics and contributors; None if the model was opened by path."""
 
 
 @dataclass(frozen=True, slots=True)
 class Predictions:
-    """A model's answers for the rows of a file."""
+    """A model's predictions for a file."""
 
     answers: list[Any]
-    """One for each row: the probability of 1, each class's probability by its name, or a number."""
+    """One per row: the probability of class 1, a probability for each class name, or a regression value."""
     columns: dict[str, list[Any]]
-    """The answers as columns that may stand beside the rows. `LABEL_probability_CLASS` is one class's probability."""
+    """The predictions as output columns. `LABEL_probability_CLASS` is the probability of one class."""
     meanings: dict[str, str] = field(default_factory=dict)
-    """What each of `columns` means."""
+    """A description of each output column."""
 
     def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
-        """Write the rows of `data` with the predictions to a .csv, .xlsx or .parquet file. Returns notes about it."""
+        """Write the rows of `data` and their predictions to a .csv, .xlsx or .parquet file. Returns any warnings."""
         from node.learning.evaluation.predict import write_beside
 
         return write_beside(self.columns, Path(data), Path(out), read_as)
 
 
 class Models:
-    """Models. `3f9a` names the result of the job whose id begins so, `3f9a/7` the model of its training round 7.
+    """Trained models.
 
-    Methods also take the path of a model file where they don't change the member's own.
+    `3f9a` names the result of the job with that id prefix, and `3f9a/7` its model from round 7. `show`, `predict` and
+    `export` also accept the path of a model file. Methods raise `InvalidArgument` if the model can't be found or read.
+
+    Example::
+
+        predictions = await member.models.predict("3f9a", "patients.csv")
+        predictions.write("patients.csv", "predictions.csv")
     """
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     async def show(self, model: Path | str) -> Model:
-        """Open a model, named as this class says, or a file."""
+        """Return a model's digest, parameter count and preprocessing."""
         path, version = await self._file_of(model)
         content = await run_in_thread(lambda: _read(path))
         preparation, parameters = open_model(content)
@@ -71,11 +77,15 @@ class Models:
     async def predict(
         self, model: Path | str, data: Path | str, *, accept_range: Sequence[str] = (), read_as: Sequence[str] = ()
     ) -> Predictions:
-        """One answer for each row of a file with the job's columns, in the rows' order.
+        """Predict each row of a file, in order.
 
-        `accept_range` names columns that are right although they lie far outside the expected range.
+        Args:
+            model: The model's name or path.
+            data: A file with the job's input columns.
+            accept_range: Columns to accept although their values are far outside the expected range.
+            read_as: Overrides for parsing the table, like the `--read-as` option.
         """
-        # They load torch, which neither the daemon nor other calls may.
+        # Imported lazily: the daemon and other calls must not load torch.
         from node.learning.evaluation.predict import columns_of, meanings_of
         from node.learning.evaluation.predict import predict as answers_of
         from node.learning.worker import one_shot
@@ -87,21 +97,27 @@ class Models:
             answer = answers_of
             if program_in(open_model(content)[0]) is not None:
                 answer = partial(one_shot.predict, own_learner(self._session.folder))
-            found = answer(content, Path(data), self._session.say, accepted=accept_range, read_as=read_as)
-            return Predictions(found, columns_of(found, content), meanings_of(content))
+            answers = answer(content, Path(data), self._session.say, accepted=accept_range, read_as=read_as)
+            return Predictions(answers, columns_of(answers, content), meanings_of(content))
 
         return await run_in_thread(predicted)
 
     async def export(self, model: Path | str, out: Path | str, *, data: Path | str | None = None) -> None:
-        """Write a model with its preparation as ONNX. Needs the extra `onnx`.
+        """Export a model and its preprocessing to ONNX.
 
-        A program that reads its data itself needs some as `data`; only their shape gets into the file.
+        Args:
+            model: The model's name or path.
+            out: The output file.
+            data: Sample input, required if the program loads its own data. Only its shape is exported.
+
+        Raises:
+            InvalidArgument: The `onnx` extra is not installed.
         """
         if not all(map(find_spec, ("onnx", "onnxscript"))):
             raise InvalidArgument(
-                "this needs the packages onnx and onnxscript: install Lepton with its extra, as pip install '.[onnx]'"
+                "ONNX export needs the packages onnx and onnxscript; install them with: pip install '.[onnx]'"
             )
-        # They load torch, which neither the daemon nor other calls may.
+        # Imported lazily: the daemon and other calls must not load torch.
         from node.learning.export.onnxfile import write_onnx
         from node.learning.worker import one_shot
 
@@ -118,41 +134,43 @@ class Models:
             file.write(graph)
 
     async def restore(self, model: str) -> Path:
-        """Bring back a model that is not in the member's folder any more, from the job's other participants."""
-        id_, found = await self._find(model)
-        return Path(await self._session.client.restore_model(id_, found["training_round"]))
+        """Download a missing model from the job's other participants, and return its path."""
+        id_, version = await self._find(model)
+        return Path(await self._session.client.restore_model(id_, version["training_round"]))
 
     async def remove(self, model: str) -> Path:
-        """Delete a model from the member's folder. Returns where it was."""
-        id_, found = await self._find(model)
-        return Path(await self._session.client.remove_model(id_, found["training_round"]))
+        """Delete a model from the member's folder and return its path. Raises `DaemonRefused` while the job runs."""
+        id_, version = await self._find(model)
+        return Path(await self._session.client.remove_model(id_, version["training_round"]))
 
     async def list(self, job: str) -> list[ModelVersion]:
-        """The models of a job's newest training rounds, the oldest first."""
-        return cast("list[ModelVersion]", await self._session.client.models(await self._session.find("job", job)))
+        """List the models of a job's most recent rounds, oldest first."""
+        return await self._session.client.models(await self._session.find("job", job))
 
     async def _file_of(self, model: Path | str) -> tuple[Path, ModelVersion | None]:
         if isinstance(model, Path) or str(model).endswith(".safetensors"):
             return Path(model), None
-        _, found = await self._find(model)
-        if found["path"] is None:
-            raise InvalidArgument(f"this model is not in the member's folder any more: lepton model restore {model}")
-        return Path(found["path"]), found
+        _, version = await self._find(model)
+        if version["path"] is None:
+            raise InvalidArgument(
+                f"the model is not in the member's folder; restore it with: lepton model restore {model}"
+            )
+        return Path(version["path"]), version
 
     async def _find(self, model: str) -> tuple[Digest, ModelVersion]:
         job, _, round_ = model.partition("/")
         id_ = await self._session.find("job", job)
-        for found in await self.list(id_.hex()):
-            if str(found["training_round"]) == round_ if round_ else found["is_result"]:
-                return id_, found
-        raise InvalidArgument(f"the job has no such model: lepton model list {job}")
+        for version in await self.list(id_.hex()):
+            if str(version["training_round"]) == round_ if round_ else version["is_result"]:
+                return id_, version
+        raise InvalidArgument(f"there is no model {model}; to list them: lepton model list {job}")
 
 
 def _read(path: Path) -> bytes:
     try:
-        # Whoever handed it over may have made a file of terabytes that takes no room on a disk.
+        # An untrusted file could be a sparse file of several terabytes.
         if path.stat().st_size > MODEL_FILE_BYTES_MAX:
-            raise InvalidArgument(f"{path} has more than {MODEL_FILE_BYTES_MAX >> 20} MiB: that is no model")
+            raise InvalidArgument(f"{path} exceeds the limit of {MODEL_FILE_BYTES_MAX >> 20} MiB for a model file")
         return path.read_bytes()
     except OSError as error:
         raise InvalidArgument(f"cannot read the model {path}: {error.strerror}") from error

@@ -1,9 +1,8 @@
-"""Who belongs to the network: its members, and their votes on motions."""
+"""Network membership: founding, joining and voting on motions."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import cast
 
 from node.api import joining
 from node.api.arguments import parse_org
@@ -19,7 +18,7 @@ from node.base.types import Digest, Height, Parameters, PublicKey, is_cel_versio
 from node.edge.storage import read_card
 from node.ledger import protocol
 from node.ledger.contracts import membership
-from node.operator import Outcome
+from node.operator import Outcome, topics
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,72 +27,84 @@ class Vote:
 
     outcome: Outcome
     motion: Motion | None
-    """The motion with its votes; None if it has passed. It comes into force in a later block."""
+    """The motion with its votes, or None if it has passed. A passed motion takes effect in a later block."""
 
 
 class Network:
-    """The members of the network. More than two thirds of them must agree to a change.
+    """Network membership. A change needs the votes of more than two thirds of the members.
 
-    Methods that return a `Vote` vote for a motion, and open it if it is new.
+    Methods that return a `Vote` open the motion if it is new. They raise `InvalidArgument` for a malformed name, key or
+    version.
+
+    Example::
+
+        print((await member.network.invite()).line)
+        # After east has joined with the invite:
+        vote = await member.network.admit("east")
     """
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     async def found(self, name: str, *, parameters: Parameters | None = None) -> Digest:
-        """Found a network of this organisation alone, for others to join. Returns the chain's id.
+        """Found a network with this organisation as its only member, and return the chain id.
 
-        Organisations that found one together pass a genesis file on: `node.app.folder.creation` drafts and signs it.
+        To found one jointly, draft and sign a genesis file with `node.app.folder.creation`.
         """
         chosen = parameters or Parameters(cel_version=installed_cel_version())
         session = self._session
         return found_alone(session.folder, name, chosen, session.passphrase).body.digest
 
     async def invite(self, *, days: int = 7) -> Invited:
-        """Make an invite to this network: one line of text. It gives no right; the members vote on who joins."""
+        """Create an invite that is valid for `days`. It grants no access: the members still vote on admission."""
         return await joining.invite(self._session, days)
 
     async def join(self, invite: str) -> Joined:
-        """Install the network of an invite, and hand in this organisation's card. Then start the daemon."""
+        """Install the invite's network and submit this organisation's card. Start the daemon afterwards.
+
+        Raises:
+            InviteError: The invite is malformed or expired, or doesn't match the member's response.
+            LinkError: None of the invite's addresses could be reached.
+        """
         return await joining.join(self._session, invite)
 
     async def discover(self, *, seconds: float = joining.LOOK_S, interfaces: Sequence[str] = ()) -> list[Nearby]:
-        """The organisations on the local network that want to be seen, on all interfaces or those with these IPs."""
+        """Listen for organisations on the local network. `interfaces` restricts the search to these local IPs."""
         return await joining.discover(seconds, tuple(interfaces))
 
     def applicants(self) -> list[Applicant]:
-        """The organisations that asked this member to join the network, the oldest first."""
+        """List the organisations that sent this member a join request, oldest first."""
         return joining.applicants(self._session)
 
     async def members(self) -> Membership:
-        """The members with their keys, the open motions, changes that are not in force yet, and proven faults."""
-        return cast(Membership, await self._session.client.read("membership"))
+        """Return the members and their keys, open motions, pending changes and proven faults."""
+        return await self._session.client.query(topics.MEMBERSHIP)
 
     async def motion(self, motion: str) -> Motion:
-        """The only open motion whose id begins so. Raises `InvalidArgument` if there is none or several."""
-        found = (await self.members())["motions"]
-        matching = [one for one in found if one["id"].startswith(motion.lower())] if motion else []
+        """Return the open motion with this id prefix. Raises `InvalidArgument` unless exactly one matches."""
+        motions = (await self.members())["motions"]
+        matching = [candidate for candidate in motions if candidate["id"].startswith(motion.lower())] if motion else []
         if len(matching) != 1:
-            how = "no open motion begins" if not matching else f"{len(matching)} motions begin"
-            raise InvalidArgument(f"{how} with {motion!r}; to list them: lepton network motions")
+            problem = "no open motion begins" if not matching else f"{len(matching)} motions begin"
+            raise InvalidArgument(f"{problem} with {motion!r}; to list them: lepton network motions")
         return matching[0]
 
     async def support(self, motion: str) -> Vote:
-        """Vote for a motion of another member, named by its id or the first digits of it."""
-        found = await self.motion(motion)
-        if found["kind"] == "upgrade":
-            return await self.upgrade(found["about"]["protocol"])
-        return await self._vote(decode(membership.Support, bytes.fromhex(found["support"])).motion)
+        """Vote for an open motion, given its id or a unique prefix."""
+        selected = await self.motion(motion)
+        if selected["kind"] == "upgrade":
+            return await self.upgrade(selected["about"]["protocol"])
+        return await self._vote(decode(membership.Support, bytes.fromhex(selected["support"])).motion)
 
     async def withdraw(self, motion: str) -> Outcome:
-        """Take back this member's vote for a motion that has not passed."""
+        """Withdraw this member's vote for an open motion."""
         id_ = Digest(bytes.fromhex((await self.motion(motion))["id"]))
         return await self._session.submit(membership.NAME, "withdraw", membership.Withdraw(id_))
 
     async def admit(self, card: Path | str) -> Vote:
-        """Vote to admit an applicant, by its name, or the organisation of a card file.
+        """Vote to admit an organisation, given an applicant's name or a card file.
 
-        First compare its code or its organisation key, for example by phone.
+        First verify its code or organisation key out of band, such as by phone.
         """
         return await self._vote(membership.Admit(card_named(self._session, card)))
 
@@ -106,7 +117,7 @@ class Network:
         return await self._vote(membership.Remove(parse_org(org)))
 
     async def revoke(self, org: str, key: str) -> Vote:
-        """Vote to revoke a stolen key for ever. For a TLS key, give its `certificate_sha256`."""
+        """Vote to permanently revoke a compromised key, given in hexadecimal. For TLS, pass `certificate_sha256`."""
         try:
             raw = bytes.fromhex(key)
         except ValueError:
@@ -118,14 +129,14 @@ class Network:
         return await self._vote(membership.Revoke(parse_org(org), PublicKey(raw)))
 
     async def replace(self, card: Path | str) -> Vote:
-        """Vote for the new card of a member that lost its organisation key, or from which the key was stolen."""
+        """Vote to replace the card of a member whose organisation key was lost or stolen."""
         return await self._vote(membership.Replace(read_card(Path(card))))
 
     async def adopt(self, cel_version: str, *, from_height: int) -> Vote:
         """Vote to evaluate contracts with another version of CEL from a height on."""
         if not is_cel_version(cel_version):
             raise InvalidArgument(
-                f"{cel_version!r} is not a version; give one of the package cel-expr-python, such as 0.1.4"
+                f"{cel_version!r} is not a version; give a version of the package cel-expr-python, such as 0.1.4"
             )
         return await self._vote(membership.Adopt(cel_version, Height(from_height)))
 
@@ -142,8 +153,8 @@ class Network:
         return await self._vote(membership.Upgrade(version))
 
     async def leave(self) -> Outcome:
-        """Leave the network. To come back, this organisation must be admitted by the members again."""
-        self._session.confirm(Question(words="Leave the network? Only its members can admit you again"))
+        """Leave the network. Rejoining requires a new admission vote."""
+        self._session.confirm(Question(words="Leave the network? To rejoin, the members must admit you again."))
         return await self._session.submit(membership.NAME, "leave", membership.Leave())
 
     async def _vote(self, motion: membership.Motion) -> Vote:
@@ -152,5 +163,5 @@ class Network:
         else:
             outcome = await self._session.submit(membership.NAME, "support", membership.Support(motion))
         id_ = membership.motion_id(motion).hex()
-        still = next((one for one in (await self.members())["motions"] if one["id"] == id_), None)
-        return Vote(outcome, still)
+        pending = next((candidate for candidate in (await self.members())["motions"] if candidate["id"] == id_), None)
+        return Vote(outcome, pending)

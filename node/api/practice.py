@@ -1,4 +1,4 @@
-"""A network on this machine, to try things on."""
+"""A local network for experiments."""
 
 import tempfile
 from pathlib import Path
@@ -12,36 +12,37 @@ from node.local.processes import ProcessCluster
 
 
 class Practice:
-    """Several organisations on this machine, each with a daemon and real rows of its own.
+    """Runs several members on this machine, each with its own daemon and its share of a real data set.
 
-    ::
+    Each member's training data is `data/train.csv` in its folder. `job` is the path of the scenario's job file.
+
+    Args:
+        scenario: The name of a built-in scenario, or the folder of a custom one.
+        members: The number of members. Defaults to the scenario's.
+        folder: Where to create the network. Defaults to a temporary folder that `stop` deletes.
+
+    Example::
 
         async with Practice("heart") as network:
-            first = network.members["cleveland"]
-            proposed = await first.jobs.propose(network.job)
-
-    Each member's rows are in `data/train.csv` of its folder, and the scenario's job is in `job`.
+            member = network.members["cleveland"]
+            proposed = await member.jobs.propose(network.job)
     """
 
     def __init__(
         self, scenario: str = "heart", *, members: int | None = None, folder: Path | str | None = None
     ) -> None:
-        """`scenario` is one that comes with Lepton, or the folder of an own one. `members` may be more or fewer.
-
-        Without `folder`, the network lies in a temporary one, which is deleted when it stops.
-        """
         self._scenario = scenario
         self._count = members
         self._temporary = None if folder else tempfile.TemporaryDirectory(prefix="lepton-")
         self.folder = Path(folder) if self._temporary is None else Path(self._temporary.name)  # type: ignore[arg-type]
         self.job = self.folder / "job.json"
         self.members: dict[str, Member] = {}
-        """A client for each member by its name, from the start on."""
+        """A client for each member, by name. Filled by `start`."""
         self._cluster: ProcessCluster | None = None
 
     async def start(self) -> Self:
-        """Found the network, start the daemons, and wait until they are linked. Raises `ClusterError`."""
-        self._cluster = await run_in_thread(self._founded)
+        """Found the network, start the daemons and wait until they are connected. Raises `ClusterError`."""
+        self._cluster = await run_in_thread(self._create_cluster)
         self.members = {org: Member(self._cluster.folder(org)) for org in self._cluster.orgs}
         await self._cluster.start()
         return self
@@ -55,7 +56,7 @@ class Practice:
         if self._temporary is not None:
             self._temporary.cleanup()
 
-    def _founded(self) -> ProcessCluster:
+    def _create_cluster(self) -> ProcessCluster:
         scenario, _ = write_job(read_scenario(self._scenario), self.folder, seed=0)
         members = member_names(scenario, self._count)
         cluster = ProcessCluster(self.folder, [org for org, _ in members])

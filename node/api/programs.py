@@ -1,4 +1,4 @@
-"""PyTorch programs that jobs bring: read, try and allow them."""
+"""Custom programs for jobs and tasks: review, dry runs and the allowlist."""
 
 import ast
 import json
@@ -18,25 +18,38 @@ from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
 from node.learning.spec.recipe import Program, parse_recipe, program_in
+from node.operator import topics
 
 if TYPE_CHECKING:
-    # Imported where it is used: it loads torch.
+    # Imported lazily: loads torch.
     from node.learning.evaluation.dry_run import Trial
 
 TRAINING = {"epochs": 3, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.001}
-"""For a trial without a job file."""
+"""Training settings for a dry run without a job file."""
 ROUNDS = 3
 
 
 class Programs:
-    """Programs. `which` is a job or a task that brings one, a Python file, or a built-in task program's name."""
+    """Custom programs and this member's allowlist.
+
+    `which` is a job or task id (or a unique prefix), a Python file, or the name of a built-in task program.
+
+    Example::
+
+        print((await member.programs.get("3f9a")).source)
+        await member.programs.allow("3f9a")
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
         self._allowed = Allowed(Folder(session.folder))
 
     async def get(self, which: Path | str) -> Program:
-        """A program with its source and its SHA-256. For a built-in program, that is the version that runs here."""
+        """Return a program's source and SHA-256. For a built-in program, this is the version that runs here.
+
+        Raises:
+            InvalidArgument: `which` is unknown or ambiguous, or has no program that is available here.
+        """
         program = await self._find(which)
         source = TASK_PROGRAMS.source_for(program.digest) or source_to_run(program)
         return program.model_copy(update={"source": source})
@@ -47,31 +60,31 @@ class Programs:
         path = Path(which)
         if path.suffix == ".py":
             return Program(kind="program", source=_read(path))
-        if tasks := await self._session.client.read("ids", kind="task", begin=str(which)):
+        if tasks := await self._session.client.query(topics.IDS, kind="task", begin=str(which)):
             return await self._of_task(tasks)
-        (found,) = await self._session.client.jobs(await self._session.find("job", str(which)))
-        program = program_in(json.dumps(found["recipe"]).encode())
+        job = await self._session.client.job(await self._session.find("job", str(which)))
+        program = program_in(json.dumps(job["recipe"]).encode())
         if program is None:
-            raise InvalidArgument(f"the job {which} brings no program")
+            raise InvalidArgument(f"job {which} has no custom program")
         return program
 
     async def _of_task(self, ids: list[str]) -> Program:
-        """The program of a task, which the daemon has fetched from the task's owner."""
+        """Return a task's program, which the daemon has fetched from the task's owner."""
         if len(ids) > 1:
-            raise InvalidArgument(f"{len(ids)} tasks begin so; to list them: lepton task list")
-        (found,) = await self._session.client.read("tasks", task=ids[0])
-        if source := TASK_PROGRAMS.source_for(found["program"]):
+            raise InvalidArgument(f"{len(ids)} task ids match; to list them: lepton task list")
+        (task,) = await self._session.client.query(topics.TASKS, task=ids[0])
+        if source := TASK_PROGRAMS.source_for(task["program"]):
             return Program(kind="program", source=source)
         task_store = TaskStore(Folder(self._session.folder).tasks)
         try:
-            inputs = read_inputs(task_store.document(Digest(bytes.fromhex(ids[0])), found["inputs"]))
+            inputs = read_inputs(task_store.document(Digest(bytes.fromhex(ids[0])), task["inputs"]))
         except FileNotFoundError as error:
             raise InvalidArgument(
-                f"the program is not here: {found['owner']} gives it only while the task runs, and to members that "
+                f"the program is not here: {task['owner']} shares it only while the task runs, with members that "
                 "lend machines or have the data"
             ) from error
-        if inputs.program.digest != found["program"]:
-            raise InvalidArgument(f"{found['owner']} gave another program than the task names on the ledger")
+        if inputs.program.digest != task["program"]:
+            raise InvalidArgument(f"{task['owner']} sent a program that doesn't match the task's digest on the ledger")
         return Program(kind="program", source=inputs.source)
 
     async def try_out(
@@ -84,23 +97,34 @@ class Programs:
         rounds: int = ROUNDS,
         progress: Progress = unseen,
     ) -> "tuple[bytes, Trial]":
-        """Train a program on `data` alone, with the same walls around it as at the others.
+        """Dry-run a program on local data, in the same sandbox that other members use.
 
-        `label` is the column to predict. A program that reads the data itself has `classes` instead, or 0 and 1.
-        Returns the recipe too.
+        Args:
+            file: The program's Python file.
+            data: The training data.
+            label: The column to predict. Required unless the program defines `load_data`.
+            classes: The class names, for a program that defines `load_data`. Defaults to 0 and 1.
+            rounds: The number of training rounds.
+            progress: Called with the rounds completed and the total.
+
+        Returns:
+            The generated recipe and the result of the run.
+
+        Raises:
+            InvalidArgument: The file is unreadable or not valid Python, or `label` is missing.
         """
-        # Imported where it is used: it loads torch.
+        # Imported lazily: loads torch.
         from node.learning.worker import one_shot
 
         path, rows = Path(file), Path(data)
         source = _read(path)
         if "load_data" in functions_in(path, source):
-            wanted: Any = {"kind": "categorical", "name": "label", "categories": list(classes)} if classes else "label"
-            recipe: dict[str, Any] = {"label": wanted, "columns": [], "training": TRAINING, "seed": 0}
+            target: Any = {"kind": "categorical", "name": "label", "categories": list(classes)} if classes else "label"
+            recipe: dict[str, Any] = {"label": target, "columns": [], "training": TRAINING, "seed": 0}
         elif not label:
-            raise InvalidArgument("say which column is to be predicted: --label COLUMN")
+            raise InvalidArgument("specify the column to predict with --label COLUMN")
         else:
-            recipe = await run_in_thread(lambda: _drafted(rows, label))
+            recipe = await run_in_thread(lambda: _draft_recipe(rows, label))
         content = json.dumps({**recipe, "model": {"kind": "program", "source": source}}).encode()
         parse_recipe(content)
         learner = own_learner(self._session.folder, path.parent)
@@ -110,34 +134,40 @@ class Programs:
         return content, trial
 
     async def allow(self, which: Path | str) -> Program:
-        """Let this member run a program, in any job that brings it. Read its source first."""
+        """Add a program to the allowlist, so that any job may run it here. Review its source first."""
         program = await self.get(which)
         self._allowed.allow(program)
         return program
 
     def forbid(self, digest: str) -> str:
-        """Take an allowance back, named by the first digits of the program's SHA-256. Returns the whole."""
-        found = [path for path in self._allowed.allowed() if digest and path.stem.startswith(digest)]
-        if len(found) != 1:
-            raise InvalidArgument(f"{len(found)} allowed programs begin with {digest!r}: look with lepton program list")
-        self._allowed.forbid(found[0].stem)
-        return found[0].stem
+        """Remove a program from the allowlist by SHA-256 prefix, and return its full digest.
+
+        Raises:
+            InvalidArgument: The prefix doesn't match exactly one allowed program.
+        """
+        matches = [path for path in self._allowed.allowed() if digest and path.stem.startswith(digest)]
+        if len(matches) != 1:
+            raise InvalidArgument(
+                f"{len(matches)} allowed programs begin with {digest!r}; to list them: lepton program list"
+            )
+        self._allowed.forbid(matches[0].stem)
+        return matches[0].stem
 
     def is_allowed(self, program: Program) -> bool:
-        """Whether this member runs it on its data: the operator allowed it, or it needs no approval."""
+        """Whether a program may run on this member's data: it is on the allowlist or needs no approval."""
         return TASK_PROGRAMS.name_of(program.digest) in UNAPPROVED_ON_DATA or self._allowed.is_allowed(program)
 
     def allowed(self) -> list[Path]:
-        """The sources of all programs that the operator allowed, the newest first; each named by its SHA-256."""
+        """List the source files of allowed programs, newest first. Each is named after its SHA-256."""
         return self._allowed.allowed()
 
 
 def functions_in(file: Path, source: str) -> set[str]:
-    """The functions that the source defines, without running it."""
+    """Return the names of the top-level functions in `source`, without executing it."""
     try:
         return {node.name for node in ast.parse(source).body if isinstance(node, ast.FunctionDef)}
     except (SyntaxError, ValueError) as error:
-        raise InvalidArgument(f"{file} is no Python: {error}") from error
+        raise InvalidArgument(f"{file} is not valid Python: {error}") from error
 
 
 def _read(file: Path) -> str:
@@ -147,8 +177,8 @@ def _read(file: Path) -> str:
         raise InvalidArgument(f"cannot read {file}: {error}") from error
 
 
-def _drafted(data: Path, label: str) -> dict[str, Any]:
-    """The recipe that the rows suggest."""
+def _draft_recipe(data: Path, label: str) -> dict[str, Any]:
+    """Infer a recipe from a table."""
     from node.app.jobs.draft import draft_from_rows
 
     text = draft_from_rows(data, label).text(source=data.name, out="job.toml", name="A trial", purpose="a trial")

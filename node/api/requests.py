@@ -1,60 +1,74 @@
-"""Requests to use data sets, and the owners' answers."""
-
-from typing import cast
+"""Requests for access to data sets, and the owners' decisions."""
 
 from node.api.arguments import parse_operation
 from node.api.session import Question, Session
 from node.api.shapes import Request
 from node.base.types import Digest
 from node.ledger.contracts import access
-from node.operator import Outcome
-
-_SHOWN = ("id", "data", "requester", "purpose", "operation", "agreement", "words")
+from node.operator import Outcome, topics
 
 
 class Requests:
-    """Requests for data sets. A request is named by its id, or by the first digits of it."""
+    """Data access requests.
+
+    Methods identify a request by its id or a unique prefix, and raise `DaemonRefused` unless exactly one matches.
+
+    Example::
+
+        asked = await member.requests.ask("north/visits", purpose="research", operation="train")
+        print((await member.requests.get(asked.id))["state"])
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     async def list(self, data: str = "", *, everybody: bool = False) -> list[Request]:
-        """The newest requests by or to this member, or those of `everybody`. `data` keeps those for one data set."""
+        """List recent requests by or to this member, or by `everybody`. `data` filters by data set."""
         org = "" if everybody else self._session.settings.org
-        return cast("list[Request]", await self._session.client.read("access", org=org, data=data))
+        return await self._session.client.query(topics.ACCESS, org=org, data=data)
 
     async def get(self, request: str) -> Request:
-        """One request."""
-        (found,) = await self._session.client.read("access", request=request)
-        return cast(Request, found)
+        """Return a request and its state."""
+        (match,) = await self._session.client.query(topics.ACCESS, request=request)
+        return match
 
     async def ask(self, data: str, *, purpose: str, operation: str, agreement: str = "", words: str = "") -> Outcome:
-        """Ask to use another organisation's data set (`owner/name`). Its contract decides at once, or else a person.
+        """Request access to a data set. The owner's contract decides immediately, or else its operator does.
 
-        `operation` is train, evaluate, statistics, download or compute. `agreement` is the one that covers this use;
-        `purpose` is then one of its purposes. The outcome's `id` is the request's.
+        Args:
+            data: The data set, as `owner/name`.
+            purpose: What the data will be used for. With `agreement`, it must be one of the agreement's purposes.
+            operation: One of train, evaluate, statistics, download and compute.
+            agreement: The id of an agreement that covers this use.
+            words: A message to the owner, visible to all members.
+
+        Returns:
+            The outcome, whose `id` is the request's id.
+
+        Raises:
+            InvalidArgument: The operation or the agreement is unknown.
         """
         session = self._session
-        under = await session.find("agreement", agreement) if agreement else None
-        asked = access.Ask(data, purpose, parse_operation(operation), under, words)
+        agreement_id = await session.find("agreement", agreement) if agreement else None
+        call = access.Ask(data, purpose, parse_operation(operation), agreement_id, words)
         rows = [
             ("requester", session.settings.org),
             ("data", data),
             ("purpose", purpose),
             ("operation", operation),
-            ("agreement", "none" if under is None else under.hex()),
-            ("words", words),
+            ("agreement", "none" if agreement_id is None else agreement_id.hex()),
+            ("message", words),
         ]
         session.confirm(Question(tuple(rows)))
-        return await session.submit("access", "request", asked)
+        return await session.submit("access", "request", call)
 
     async def grant(self, request: str) -> Outcome:
         """Grant a request for a data set of this member.
 
         Both `download` and `train` hand over the rows: the requester can fetch the data set and its key.
         """
-        found = await self.get(request)
-        id_ = self._confirmed(found, "grant this", ("effect", grant_effect(found)))
+        details = await self.get(request)
+        id_ = self._confirmed(details, "grant this", ("effect", grant_effect(details)))
         return await self._session.submit("access", "grant", access.Grant(id_))
 
     async def refuse(self, request: str, why: str) -> Outcome:
@@ -63,23 +77,32 @@ class Requests:
         return await self._session.submit("access", "refuse", access.Refuse(id_, why))
 
     async def revoke(self, request: str, why: str) -> Outcome:
-        """Withdraw a grant. What the other organisation already received cannot be taken back."""
+        """Revoke a grant. This doesn't recall data that the requester has already received."""
         return await self._session.submit("access", "revoke", access.Revoke(await self._id(request), why))
 
     async def cancel(self, request: str) -> Outcome:
-        """Withdraw an own request, even if it was granted."""
+        """Cancel one of this member's requests, even if it was granted."""
         return await self._session.submit("access", "cancel", access.Cancel(await self._id(request)))
 
-    def _confirmed(self, found: Request, doing: str, *notes: tuple[str, str]) -> Digest:
-        self._session.confirm(Question((*((name, found[name]) for name in _SHOWN), ("you", doing), *notes)))  # type: ignore[literal-required]
-        return Digest(bytes.fromhex(found["id"]))
+    def _confirmed(self, request: Request, action: str, *notes: tuple[str, str]) -> Digest:
+        rows = (
+            ("id", request["id"]),
+            ("data", request["data"]),
+            ("requester", request["requester"]),
+            ("purpose", request["purpose"]),
+            ("operation", request["operation"]),
+            ("agreement", request["agreement"]),
+            ("message", request["words"]),
+        )
+        self._session.confirm(Question((*rows, ("you", action), *notes)))
+        return Digest(bytes.fromhex(request["id"]))
 
     async def _id(self, request: str) -> Digest:
         return Digest(bytes.fromhex((await self.get(request))["id"]))
 
 
 def grant_effect(request: Request) -> str:
-    """What the requester gets if the request is granted."""
+    """Describe what granting the request gives the requester."""
     if parse_operation(request["operation"]) in access.ROW_OPERATIONS:
         return (
             f"Both download and train hand over the rows: {request['requester']} can fetch the whole data set and its "

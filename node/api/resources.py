@@ -1,9 +1,9 @@
-"""Machines that members lend to each other: offers and leases."""
+"""Compute offers and leases between members."""
 
 import asyncio
 import tomllib
 from pathlib import Path
-from typing import Annotated, cast
+from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
@@ -14,13 +14,13 @@ from node.api.shapes import Lease, Lending
 from node.app.common.units import duration_ms, size_mb
 from node.base.errors import describe_errors
 from node.ledger.contracts.resources import Amount, Apply, Offer, Release, Renew
-from node.operator import Outcome
+from node.operator import Outcome, topics
 
 LOOK_S = 0.5
 ANSWER_S = 5.0
-"""How long a provider with room takes at most."""
+"""The longest that a provider with free capacity takes to respond."""
 MEMORY_MB_PER_CORE = 1_000
-"""What an item of a task needs by default."""
+"""The default memory requirement of a task item."""
 NOTHING = Offer(Amount(), Amount(), 0)
 
 
@@ -36,7 +36,7 @@ class AmountSpec(BaseModel):
 
     @property
     def amount(self) -> Amount:
-        """In the ledger's units. No item runs without a core and memory, so these come along where none are named."""
+        """The amount in ledger units. Every item needs a core and memory, so both get defaults."""
         cpu = self.cpu or self.gpu
         memory_mb = size_mb(self.memory) if self.memory else cpu * MEMORY_MB_PER_CORE
         return Amount(cpu, memory_mb, self.gpu, size_mb(self.storage))
@@ -51,89 +51,110 @@ class OfferFile(AmountSpec):
     )
     """In UTC."""
     lease: AmountSpec | None = None
-    """The most for one lease. Default: all."""
+    """The limit for a single lease. Defaults to the whole offer."""
     longest: str = "1 d"
 
 
 class Resources:
-    """What members lend and use. A lease is named by its id, or by the first digits of it."""
+    """Compute offers and leases. Methods identify a lease by its id or a unique prefix.
+
+    Example::
+
+        lease = await member.resources.lease("2h", cpu=4, memory="16GB")
+        await member.resources.release(lease["id"])
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     async def get(self) -> Lending:
-        """The offers with what of them is free, the leases, the applications that wait, and the members' accounts."""
-        found = await self._session.client.read("resources", org=self._session.settings.org)
+        """Return the offers and their free capacity, the active and pending leases, and the members' accounts."""
+        lending = await self._session.client.query(topics.RESOURCES, org=self._session.settings.org)
         linked = {peer["org"] for peer in (await self._session.client.status())["peers"] if peer["connected"]}
-        for offer in found["offers"]:
-            # The ledger keeps the offer of a member that is down.
-            offer["stale"] = offer["org"] not in {*linked, self._session.settings.org}
-        return cast(Lending, found)
+        online = {*linked, self._session.settings.org}
+        return {
+            # The ledger keeps the offer of a member that is offline.
+            "offers": [{**offer, "stale": offer["org"] not in online} for offer in lending["offers"]],
+            "leases": lending["leases"],
+            "waiting": lending["waiting"],
+            "accounts": lending["accounts"],
+        }
 
     async def offer(self, file: Path | str | None) -> Outcome:
-        """Lend what a file (TOML) says, instead of what was offered before; None lends nothing any more."""
+        """Replace this member's offer with a TOML file's, or withdraw it with None. Raises `InvalidArgument`."""
         return await self._session.submit("resources", "offer", NOTHING if file is None else _read_offer(Path(file)))
 
     async def lease(
         self, length: str, *, cpu: int = 0, gpu: int = 0, memory: str = "", storage: str = "0MB", wait: str = ""
     ) -> Lease:
-        """Lease a part of another member's machines for a `length` as 2h. Own tasks use it by themselves.
+        """Lease capacity from another member. This member's tasks use it automatically.
 
-        `memory` and `storage` are amounts as 16GB. Waits for so long as `wait` says until somebody has room.
+        Args:
+            length: The duration, such as `2h`.
+            cpu: The number of cores. Defaults to one per GPU.
+            gpu: The number of GPUs.
+            memory: The memory, such as `16GB`. Defaults to 1 GB per core.
+            storage: The disk space, such as `100GB`.
+            wait: How long to wait for free capacity, such as `30m`.
+
+        Raises:
+            InvalidArgument: A count is negative, or no provider grants the lease in time.
         """
         wait_ms = duration_ms(wait) if wait else 0
         if min(cpu, gpu) < 0:
             raise InvalidArgument("the numbers of cores and GPUs cannot be negative")
-        asked = Apply(
+        application = Apply(
             AmountSpec(cpu=cpu, memory=memory, gpu=gpu, storage=storage).amount, duration_ms(length), wait_ms or 60_000
         )
-        applied = await self._session.submit("resources", "apply", asked)
-        return await self._lent(applied.id, wait_ms / 1000)
+        applied = await self._session.submit("resources", "apply", application)
+        return await self._wait_for_lease(applied.id, wait_ms / 1000)
 
     async def renew(self, lease: str, length: str) -> Outcome:
-        """Keep a lease for so long from now, as 2h."""
+        """Extend a lease to end `length` from now, such as `2h`."""
         id_ = await self._session.find("lease", lease)
         return await self._session.submit("resources", "renew", Renew(id_, duration_ms(length)))
 
     async def release(self, lease: str, why: str = "") -> Outcome:
-        """Give a lease back, or take back what this member lent. The others can read `why`."""
+        """End a lease as its holder or its provider. All members can read `why`."""
         id_ = await self._session.find("lease", lease)
         return await self._session.submit("resources", "release", Release(id_, why))
 
-    async def _lent(self, id_: str, wait_s: float) -> Lease:
-        """Wait until an application has become a lease. Raises `InvalidArgument` if nobody lends in time."""
+    async def _wait_for_lease(self, id_: str, wait_s: float) -> Lease:
+        """Wait for an application to be granted. Raises `InvalidArgument` on timeout."""
         until_s = asyncio.get_running_loop().time() + max(wait_s, ANSWER_S)
         why_not: dict[str, str | None] = {}
         while True:
-            found = await self.get()
-            if lease := next((one for one in found["leases"] if one["id"] == id_), None):
+            lending = await self.get()
+            if lease := next((entry for entry in lending["leases"] if entry["id"] == id_), None):
                 return lease
-            waiting = next((one for one in found["waiting"] if one["id"] == id_), None)
+            waiting = next((entry for entry in lending["waiting"] if entry["id"] == id_), None)
             if waiting is None:
-                # Its time on the ledger has run out, or somebody took it back.
+                # The application expired or was withdrawn.
                 break
             why_not = waiting["why_not"]
             if asyncio.get_running_loop().time() >= until_s or (not wait_s and all(why_not.values())):
                 await self.release(id_, "nobody has room")
                 break
             await asyncio.sleep(LOOK_S)
-        whys = "".join(f"\n  {org}: {why or 'has room, and did not answer'}" for org, why in why_not.items())
-        raise InvalidArgument(f"nobody lends this now:{whys or ' there are no offers'}\nTo wait for it, add --wait 2h")
+        reasons = "".join(f"\n  {org}: {why or 'has capacity but did not respond'}" for org, why in why_not.items())
+        raise InvalidArgument(
+            f"no member can grant this lease now:{reasons or ' there are no offers'}\nTo wait for it, add --wait 2h"
+        )
 
 
 def _read_offer(path: Path) -> Offer:
     try:
-        found = OfferFile.model_validate(tomllib.loads(path.read_text("utf-8-sig")))
+        spec = OfferFile.model_validate(tomllib.loads(path.read_text("utf-8-sig")))
     except OSError as error:
         raise InvalidArgument(f"cannot read {path}: {error.strerror}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise InvalidArgument(f"{path} is not valid TOML in UTF-8: {error}") from error
     except ValidationError as error:
         raise InvalidArgument(f"{path} cannot be used: {describe_errors(error)}") from error
-    begin, _, end = found.hours.partition("-")
-    orgs = tuple(sorted(parse_org(org) for org in set(found.orgs)))
-    most = found.amount if found.lease is None else found.lease.amount
-    return Offer(found.amount, most, duration_ms(found.longest), orgs, _minute(begin), _minute(end))
+    begin, _, end = spec.hours.partition("-")
+    orgs = tuple(sorted(parse_org(org) for org in set(spec.orgs)))
+    most = spec.amount if spec.lease is None else spec.lease.amount
+    return Offer(spec.amount, most, duration_ms(spec.longest), orgs, _minute(begin), _minute(end))
 
 
 def _minute(clock: str) -> int:

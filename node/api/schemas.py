@@ -1,28 +1,28 @@
-"""Schemas: what the columns of data sets are."""
+"""Schemas, which define the columns of tables."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import parse_org
 from node.api.session import Progress, Question, Session, run_in_thread, unseen
 from node.api.tables import columns_of
 from node.app.formats.schemafile import draft_text, read_schema_file
 from node.ledger.contracts.schemas import SchemaColumn
-from node.operator import Outcome
+from node.operator import Outcome, topics
 
 if TYPE_CHECKING:
-    # Imported where it is used: it loads pyarrow.
+    # Imported lazily: loads pyarrow.
     from node.tables import DraftColumn
 
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """A schema that a table suggests."""
+    """A schema inferred from a table."""
 
     text: str
-    """The schema file (TOML), for a person to read and edit."""
+    """The schema as TOML, for editing."""
     columns: "tuple[DraftColumn, ...]"
 
 
@@ -38,7 +38,14 @@ class Schema:
 
 
 class Schemas:
-    """The network's schemas. One is named `owner/name`, or `owner/name/number` for a version."""
+    """Registered schemas. Use `owner/name` for the latest version, or `owner/name/number`.
+
+    Example::
+
+        draft = await member.schemas.draft("visits.csv")
+        Path("visits.toml").write_text(draft.text)
+        await member.schemas.register("visits.toml")
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -46,7 +53,7 @@ class Schemas:
     async def draft(
         self, table: Path | str, *, name: str = "", read_as: Sequence[str] = (), progress: Progress = unseen
     ) -> Draft:
-        """Draft a schema from the rows of a file. Nothing is published."""
+        """Infer a schema from a table, without publishing it. `name` defaults to the file's stem."""
         from node.tables import draft_columns, file_source, open_rows, parse_read_as
 
         path = Path(table)
@@ -63,7 +70,7 @@ class Schemas:
         return await run_in_thread(drafted)
 
     async def register(self, file: Path | str) -> Outcome:
-        """Put the schema of a file on the ledger; a name that is in use makes its next version."""
+        """Publish a schema file on the ledger. Reusing a name adds a version."""
         schema = read_schema_file(Path(file))
         self._session.confirm(
             Question((("schema", schema.name), ("about", schema.about), ("columns", len(schema.columns))))
@@ -71,11 +78,10 @@ class Schemas:
         return await self._session.submit("schemas", "register", schema)
 
     async def get(self, schema: str) -> Schema:
-        """A registered schema with its columns."""
-        found = await self._session.client.read("schema", schema=schema)
-        return Schema(found["schema"], found["about"], found["registered_ms"], columns_of(found))
+        """Return a schema with its columns. Raises `DaemonRefused` if it isn't registered."""
+        document = await self._session.client.query(topics.SCHEMA, schema=schema)
+        return Schema(document["schema"], document["about"], document["registered_ms"], columns_of(document))
 
     async def list(self, owner: str = "") -> list[dict[str, Any]]:
-        """All versions, the newest first; of one `owner` by name. Each has `schema`, `about` and a count `columns`."""
-        found = await self._session.client.read("schemas", owner=parse_org(owner) if owner else None)
-        return cast("list[dict[str, Any]]", found)
+        """List schema versions, newest first, or one `owner`'s sorted by name. `columns` is the column count."""
+        return await self._session.client.query(topics.SCHEMAS, owner=parse_org(owner) if owner else None)

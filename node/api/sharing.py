@@ -1,10 +1,10 @@
-"""Data sets on their way between members: permissions, fetches and encrypted copies."""
+"""Data sharing between members: authorizations, downloads and encrypted replicas."""
 
 import asyncio
 import os
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
@@ -15,19 +15,26 @@ from node.app.folder.settings import Folder
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.replicas import Release, Replicate
 from node.ledger.contracts.sharing import Authorize, ShareData, Unauthorize
-from node.operator import Outcome
+from node.operator import Outcome, topics
 
 POLL_S = 0.2
 
 
 class Sharing:
-    """What leaves and reaches this member's vault. An own data set is named by its name, another's by `owner/name`."""
+    """Data sharing. Use `name` for this member's data sets and `owner/name` for others. Version 0 is the latest.
+
+    Example::
+
+        download = await member.sharing.fetch("north/visits")
+        async for progress in member.sharing.until_here(download):
+            print(progress["done"], "of", progress["chunks"])
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     async def authorize(self, name: str, to: str) -> Outcome:
-        """Let another organisation fetch an own data set for any use, without a request."""
+        """Let the organisation `to` fetch one of this member's data sets for any use, without a request."""
         call = Authorize(self._session.full_name(name), parse_org(to))
         effect = f"This hands over the rows: {to} can fetch the whole data set and its key, for any use."
         self._session.confirm(
@@ -36,15 +43,15 @@ class Sharing:
         return await self._session.submit("sharing", "authorize", call)
 
     async def unauthorize(self, name: str, to: str) -> Outcome:
-        """Withdraw an authorisation. What the other organisation already received cannot be taken back."""
+        """Revoke an authorization. This doesn't recall data that `to` has already received."""
         return await self._session.submit(
             "sharing", "unauthorize", Unauthorize(self._session.full_name(name), parse_org(to))
         )
 
     async def record(self, name: str, file: Path | str, to: str) -> Outcome:
-        """Record on the ledger that this member hands over a file of a data set in another way.
+        """Record on the ledger that a file of a data set was given to `to` outside Lepton.
 
-        Only a salted fingerprint of the file is published. Refused unless the recipient is authorised.
+        Only a salted hash of the file is published. Raises `NotAccepted` unless the recipient is authorized.
         """
         session = self._session
         data, recipient = session.full_name(name), parse_org(to)
@@ -53,7 +60,7 @@ class Sharing:
                 (
                     ("data", data),
                     ("handed over to", recipient),
-                    ("fingerprint", "salted: it reveals nothing of the file"),
+                    ("fingerprint", "a salted hash that reveals nothing about the file"),
                 )
             )
         )
@@ -61,14 +68,19 @@ class Sharing:
         return await session.submit("sharing", "share", ShareData(data, recipient, commitment))
 
     async def arrivals(self) -> list[Arrival]:
-        """Other members' data sets that were fetched, are being fetched, or were stopped."""
-        return cast("list[Arrival]", await self._session.client.arrivals())
+        """List completed, running and stopped downloads of other members' data sets."""
+        return await self._session.client.arrivals()
 
     async def fetch(self, data: str, *, basis: str = "", version: int = 0) -> Arrival:
-        """Start to fetch another member's data set into the vault, or go on with it. Returns at once.
+        """Start or resume downloading a data set into the vault, without waiting for it to finish.
 
-        `basis` is the id of the request or authorisation that permits it; by default any valid one. Version 0 is the
-        newest.
+        Args:
+            data: The data set, as `owner/name`.
+            basis: The id of the grant or authorization to use. Defaults to any valid one.
+            version: The version to download.
+
+        Raises:
+            DaemonRefused: The data set is unknown, or this member may not fetch it.
         """
         session = self._session
         chosen = parse_digest(basis, "request or authorisation") if basis else b""
@@ -76,49 +88,49 @@ class Sharing:
         has_new_basis = known is not None and known["state"] == "here" and chosen.hex() not in ("", known["basis"])
         if known is None or known["state"] == "stopped" or has_new_basis:
             session.confirm(Question((("fetched", data), ("by", session.settings.org))))
-        return cast(Arrival, await session.client.fetch_data(data, chosen, version))
+        return await session.client.fetch_data(data, chosen, version)
 
     async def until_here(self, arrival: Arrival) -> AsyncIterator[Arrival]:
-        """The progress of a fetch, until the data set is here or the fetch is stopped."""
-        found = arrival
-        while found["state"] not in ("here", "stopped"):
-            yield found
+        """Yield a download's progress until it completes or stops."""
+        current = arrival
+        while current["state"] not in ("here", "stopped"):
+            yield current
             await asyncio.sleep(POLL_S)
-            looked = newest(await self.arrivals(), found["data"], found["version"])
-            if looked is None:
+            latest = newest(await self.arrivals(), current["data"], current["version"])
+            if latest is None:
                 raise InvalidArgument(
-                    f"{found['data']} is neither being fetched nor in the vault: see the daemon's log"
+                    f"{current['data']} is neither being fetched nor in the vault: see the daemon's log"
                 )
-            found = looked
-        yield found
+            current = latest
+        yield current
 
     async def replicate(self, name: str, at: str, *, version: int = 0) -> Outcome:
-        """Ask another member to keep an encrypted copy of an own data set. It cannot read it, and may decline."""
+        """Ask the member `at` to store an encrypted replica of a data set. It can't read it, and may decline."""
         holder = parse_org(at)
         data, number = await self._own(name, version)
         self._session.confirm(Question((("copy of", f"{data}, version {number}"), ("kept at", holder))))
         return await self._session.submit("replicas", "replicate", Replicate(data, number, holder))
 
     async def release(self, name: str, at: str, *, version: int = 0) -> Outcome:
-        """Tell a member to delete its copy of an own data set."""
+        """Ask the member `at` to delete its replica of a data set."""
         data, number = await self._own(name, version)
         return await self._session.submit("replicas", "release", Release(data, number, parse_org(at)))
 
     async def restore(self, name: str, *, version: int = 0) -> AsyncIterator[dict[str, Any]]:
-        """Restore an own data set that the vault lost from members' copies. Yields the progress."""
+        """Restore one of this member's data sets from its replicas, yielding progress."""
         owner, _, own_name = self._session.full_name(name).partition("/")
         if owner != self._session.settings.org:
             raise InvalidArgument(
                 f"only your own data sets can be restored; for {owner}'s, use: lepton data fetch {name}"
             )
-        async for found in self._session.client.restore_data(own_name, version):
-            yield found
+        async for progress in self._session.client.restore_data(own_name, version):
+            yield progress
 
     async def choose_holders(self, count: int) -> list[OrgId]:
-        """Choose members to keep copies: those that follow this one in alphabetical order."""
+        """Choose replica holders: the next `count` members in alphabetical order, wrapping around."""
         own = self._session.settings.org
-        found = await self._session.client.read("membership")
-        members = [member["org"] for member in found["members"] if member["votes"] and member["org"] != own]
+        membership = await self._session.client.query(topics.MEMBERSHIP)
+        members = [member["org"] for member in membership["members"] if member["votes"] and member["org"] != own]
         if len(members) < count:
             raise InvalidArgument(f"{count} copies need {count} other members, but there are only {len(members)}")
         after = sorted(members, key=lambda org: (org < own, org))
@@ -132,16 +144,18 @@ class Sharing:
             self._session.say(f"{holder} was asked to keep a copy")
 
     async def _own(self, name: str, version: int, root: bytes | None = None) -> tuple[str, int]:
-        """The full name of an own data set, and the number of the version (of this fingerprint)."""
-        found = await self._session.data_set(name)
-        of_root = [one["version"] for one in found["history"] if root is not None and one["commitment"] == root.hex()]
-        return found["data"], version or max(of_root, default=found["version"])
+        """Resolve a data set to its full name and a version number, optionally by fingerprint."""
+        data_set = await self._session.data_set(name)
+        matches = [
+            entry["version"] for entry in data_set["history"] if root is not None and entry["commitment"] == root.hex()
+        ]
+        return data_set["data"], version or max(matches, default=data_set["version"])
 
 
 def newest(arrivals: Sequence[Arrival], data: str, version: int) -> Arrival | None:
-    """The newest of the arrivals of a data set, or the one of this version."""
-    found = [one for one in arrivals if one["data"] == data and version in (0, one["version"])]
-    return max(found, key=lambda arrival: arrival["version"], default=None)
+    """Return the download of this version of a data set, or of its latest version if `version` is 0."""
+    matches = [download for download in arrivals if download["data"] == data and version in (0, download["version"])]
+    return max(matches, key=lambda arrival: arrival["version"], default=None)
 
 
 def _commit(root: Path, file: Path, name: str) -> Digest:

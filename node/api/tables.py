@@ -1,4 +1,4 @@
-"""Tables held against schemas, whether they are files or data sets of the vault."""
+"""Schema validation for tables in files or in the vault."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -11,16 +11,16 @@ from node.app.formats.schemafile import read_schema_file
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import NotKept
 from node.ledger.contracts.schemas import SchemaColumn
+from node.operator import topics
 
 if TYPE_CHECKING:
-    # Imported where it is used: it loads pyarrow, for which neither the daemon, started by this same program, nor most
-    # commands have a use.
+    # Imported lazily: loads pyarrow, which the daemon and most commands don't need.
     from node.tables import Fit, TableSource
 
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """A table that was held against a schema."""
+    """The result of validating a table against a schema."""
 
     table: str
     schema: str
@@ -37,14 +37,14 @@ async def check(
     read_as: Sequence[str],
     progress: Progress,
 ) -> Checked:
-    """What of a table's rows does not fit a schema."""
+    """Validate a table against a schema, both given by name or path."""
     name, columns = await find_schema(session, schema)
     source = await open_table(session, str(table), version)
-    fit = await run_in_thread(lambda: held_against(session, source, columns, examples, read_as, progress))
+    fit = await run_in_thread(lambda: _validate_rows(session, source, columns, examples, read_as, progress))
     return Checked(source.name, name, columns, fit)
 
 
-def held_against(
+def _validate_rows(
     session: Session,
     source: "TableSource",
     columns: tuple[SchemaColumn, ...],
@@ -52,7 +52,7 @@ def held_against(
     read_as: Sequence[str],
     progress: Progress,
 ) -> "Fit":
-    """What of a table's rows does not fit."""
+    """Validate a table's rows against `columns`. Blocking."""
     from node.tables import Fitting, open_rows, parse_read_as
 
     names = [column.name for column in columns]
@@ -69,42 +69,42 @@ def held_against(
 
 
 async def open_table(session: Session, table: str, version: int | None) -> "TableSource":
-    """A file, or a version of the vault that is read in place."""
+    """Open a file, or a version in the vault without extracting it."""
     from node.tables import TableSource, file_source
 
     if is_file(table):
         if version is not None:
-            raise InvalidArgument(f"{table} is a file here; --version is for data sets of the vault")
+            raise InvalidArgument(f"{table} is a file; --version applies only to data sets in the vault")
         return file_source(Path(table))
     vault = await session.vault()
     try:
-        kept = vault.records.version(table, version)
+        stored = vault.records.version(table, version)
     except NotKept as error:
         raise InvalidArgument(f"there is no file {table}, and {error}") from error
-    if kept.kind not in TABLE_KINDS.values():
-        raise InvalidArgument(f"{table} is of the kind {kept.kind}, which has no rows")
-    return TableSource(f"{table}, version {kept.number}", kept.kind, kept.plain_bytes, lambda: vault.open(kept))
+    if stored.kind not in TABLE_KINDS.values():
+        raise InvalidArgument(f"{table} is not a table: its kind is {stored.kind}")
+    return TableSource(f"{table}, version {stored.number}", stored.kind, stored.plain_bytes, lambda: vault.open(stored))
 
 
 async def find_schema(session: Session, schema: str) -> tuple[str, tuple[SchemaColumn, ...]]:
-    """Name and columns of a registered schema, or of a schema file."""
+    """Return the name and columns of a schema file or a registered schema."""
     if is_file(schema):
         return schema, read_schema_file(Path(schema)).columns
     return await registered_schema(session, schema)
 
 
 async def registered_schema(session: Session, schema: str) -> tuple[str, tuple[SchemaColumn, ...]]:
-    """Name and columns of a registered schema."""
-    found = await session.client.read("schema", schema=schema)
-    return found["schema"], columns_of(found)
+    """Return the name and columns of a registered schema."""
+    document = await session.client.query(topics.SCHEMA, schema=schema)
+    return document["schema"], columns_of(document)
 
 
 def columns_of(found: dict[str, Any]) -> tuple[SchemaColumn, ...]:
-    """The columns of a schema as the daemon's reading has it."""
+    """Parse the columns in the result of the daemon's `schema` query."""
     columns = ({**column, "categories": tuple(column["categories"])} for column in found["columns"])
     return tuple(SchemaColumn(**column) for column in columns)
 
 
 def is_file(name: str) -> bool:
-    """Whether a name is a file's here, and not that of something registered."""
+    """Whether `name` refers to a local file rather than something registered."""
     return Path(name).is_file()

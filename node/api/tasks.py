@@ -1,4 +1,4 @@
-"""Tasks: programs that run for many items, wherever there is room."""
+"""Distributed tasks, which run a program over many items on the members' machines."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -13,12 +13,13 @@ from node.app.folder.settings import Folder
 from node.base.types import Digest, data_owner
 from node.engine.tasks import TaskStore
 from node.ledger.contracts.tasks import Stop
-from node.operator import Outcome
+from node.operator import Outcome, topics
+from node.operator.shapes import LedgerTask
 
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """Results of another member's task on this member's data, which wait for a person."""
+    """Results of another member's task on this member's data, held for review."""
 
     task: str
     results: list[dict[str, Any]]
@@ -30,75 +31,93 @@ class Sharing:
     """What a task sends to other members besides its program, items and settings."""
 
     files: Mapping[Path, int]
-    """Their sizes in bytes."""
+    """The size of each file in bytes."""
     members: tuple[str, ...]
-    """The owners of the task's data sets, or else the members that lend to this one now."""
+    """The owners of the task's data sets or, if it has none, this member's current providers."""
     is_open: bool
-    """Whether any other member gets the files too, if it takes items."""
+    """Whether any other member that runs items also receives the files."""
 
 
 class Tasks:
-    """The members' tasks. One is named by its id, or by the first digits of it."""
+    """Distributed tasks. Methods identify a task by its id or a unique prefix, unless noted.
+
+    Example::
+
+        started = await member.tasks.run("task.toml")
+        while (result := member.tasks.end(started.id)) is None:
+            await asyncio.sleep(1)
+        print(result["error"] or result["value"])
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
         self._task_store = TaskStore(Folder(session.folder).tasks)
 
     async def run(self, file: Path | str) -> Outcome:
-        """Publish the task of a file (TOML); members with room then run its items. The outcome's `id` is the task's.
+        """Publish a task, whose items then run on members with free capacity.
 
-        All members see for ever its name and size, which data sets it works on, and for which purpose. The task's
-        `files` go to other members: `sharing` lists them.
+        Its name, size, data sets and purpose become permanently visible to all members. Its `files` are sent to other
+        members; `sharing` lists them.
+
+        Args:
+            file: The TOML task file.
+
+        Returns:
+            The outcome, whose `id` is the task's id.
+
+        Raises:
+            InvalidArgument: No machine is large enough for one item.
+            DaemonRefused: This member may not compute on one of the data sets.
         """
-        # It loads pyarrow.
+        # Imported lazily: loads pyarrow.
         from node.app.tasks.taskfile import prepare, read_task_file
 
         path, session = Path(file), self._session
-        described, org = read_task_file(path), session.settings.org
+        spec, org = read_task_file(path), session.settings.org
         bases: dict[str, Digest | None] = {}
-        for data in described.data:
-            found = await session.client.read("task-basis", org=org, data=data, purpose=described.purpose)
-            bases[data] = None if found is None else Digest(bytes.fromhex(found))
-        terms = await run_in_thread(lambda: prepare(session.folder, path, described, bases))
-        if not described.data:
+        for data in spec.data:
+            basis = await session.client.query(topics.TASK_BASIS, org=org, data=data, purpose=spec.purpose)
+            bases[data] = None if basis is None else Digest(bytes.fromhex(basis))
+        terms = await run_in_thread(lambda: prepare(session.folder, path, spec, bases))
+        if not spec.data:
             await self._require_machine(org, terms.needs)
         return await session.submit("tasks", "propose", terms)
 
     async def sharing(self, file: Path | str) -> Sharing:
-        """The files that `run` would share for this task file, and with whom."""
-        # It loads pyarrow.
+        """Return the files that `run` would share for this task file, and their recipients."""
+        # Imported lazily: loads pyarrow.
         from node.app.tasks.taskfile import read_task_file, shared_files
 
-        described, org = read_task_file(Path(file)), self._session.settings.org
-        files = shared_files(Path(file), described)
-        if described.data:
-            owners = sorted({data_owner(one) or org for one in described.data} - {org})
+        spec, org = read_task_file(Path(file)), self._session.settings.org
+        files = shared_files(Path(file), spec)
+        if spec.data:
+            owners = sorted({data_owner(entry) or org for entry in spec.data} - {org})
             return Sharing(files if owners else {}, tuple(owners), is_open=False)
-        lent = await self._session.client.read("resources")
-        lenders = {one["org"] for one in lent["offers"] if not one["orgs"] or org in one["orgs"]}
-        lenders |= {one["provider"] for one in lent["leases"] if one["holder"] == org}
+        lending = await self._session.client.query(topics.RESOURCES)
+        lenders = {entry["org"] for entry in lending["offers"] if not entry["orgs"] or org in entry["orgs"]}
+        lenders |= {entry["provider"] for entry in lending["leases"] if entry["holder"] == org and entry["provider"]}
         return Sharing(files, tuple(sorted(lenders - {org})), is_open=True)
 
     async def get(self, task: str) -> Task:
-        """How far a task is, who ran what, and who doesn't take part and why."""
+        """Return a task's progress, its runners and the excluded members."""
         id_ = await self._session.find("task", task)
-        (found,) = await self._session.client.read("tasks", task=id_.hex())
-        return await run_in_thread(lambda: self._with_error(found))
+        (match,) = await self._session.client.query(topics.TASKS, task=id_.hex())
+        return await run_in_thread(lambda: self._with_error(match))
 
     def end(self, task: str) -> TaskResult | None:
-        """What an own task came to, by its whole id; None as long as it runs."""
+        """Return the result of one of this member's tasks, or None while it runs. Needs the full id."""
         return cast("TaskResult | None", self._task_store.end(Digest(bytes.fromhex(task))))
 
     def results(self, task: str) -> Path:
-        """The file with all results of an own task, by its whole id."""
+        """Return the path of the per-item results of one of this member's tasks. Needs the full id."""
         return self._task_store.results(Digest(bytes.fromhex(task)))
 
     async def stop(self, task: str, why: str = "") -> Outcome:
-        """Stop an own task. What is done by then stays."""
+        """Stop one of this member's tasks, keeping the completed results."""
         return await self._session.submit("tasks", "stop", Stop(await self._session.find("task", task), why))
 
     def waiting(self, task: str = "") -> Sequence[Waiting]:
-        """The results of others' tasks that wait here for a person, where `review` in node.toml holds them."""
+        """List the results that are held for review because node.toml sets `review`."""
         return [
             Waiting(place.task.hex(), self._task_store.to_review(place))
             for place in self._task_store.waiting()
@@ -106,36 +125,41 @@ class Tasks:
         ]
 
     def review(self, task: str, *, release: bool) -> Sequence[Waiting]:
-        """Let the results for one task go to its owner, or withhold them. Returns them."""
-        found = self.waiting(task)
-        if not task or len({one.task for one in found}) != 1:
-            raise InvalidArgument("name one task whose results wait: lepton task review lists them")
+        """Release a task's held results to its owner, or withhold them, and return them.
+
+        Raises:
+            InvalidArgument: `task` doesn't match exactly one task with held results.
+        """
+        held = self.waiting(task)
+        if not task or len({entry.task for entry in held}) != 1:
+            raise InvalidArgument("specify one task with results to review; to list them: lepton task review")
         for place in self._task_store.waiting():
-            if place.task.hex() == found[0].task:
+            if place.task.hex() == held[0].task:
                 (self._task_store.release if release else self._task_store.withhold)(place)
-        return found
+        return held
 
     async def list(self) -> list[Task]:
-        """The newest tasks of all members."""
-        tasks = await self._session.client.read("tasks")
-        return await run_in_thread(lambda: [self._with_error(one) for one in tasks])
+        """List all members' most recent tasks."""
+        tasks = await self._session.client.query(topics.TASKS)
+        return await run_in_thread(lambda: [self._with_error(task) for task in tasks])
 
-    def _with_error(self, task: dict[str, Any]) -> Task:
-        """Add why an own task did not succeed. The ledger does not know of failed items."""
+    def _with_error(self, task: LedgerTask) -> Task:
+        """Add the error of one of this member's tasks. The ledger doesn't record failed items."""
         end = None if task["state"] == "active" else self.end(task["id"])
-        return cast(Task, {**task, "error": None if end is None else end["error"]})
+        return {**task, "error": None if end is None else end["error"]}
 
     async def _require_machine(self, org: str, needs: Any) -> None:
-        """Refuse with the reason of each provider if no machine is large enough for one item."""
+        """Raise `InvalidArgument`, listing each provider's capacity, if no machine can run one item."""
         own = (await self._session.client.status())["machines"]
-        lent = await self._session.client.read("resources")
-        places = {org: own} | {one["org"]: one["total"] for one in lent["offers"] if one["org"] != org}
+        lending = await self._session.client.query(topics.RESOURCES)
+        capacities: dict[str, Mapping[str, Any]] = {org: own}
+        capacities |= {offer["org"]: offer["total"] for offer in lending["offers"] if offer["org"] != org}
         wanted = {"cpu": needs.cpu, "memory_mb": needs.memory_mb, "gpu": needs.gpu}
-        if not any(all(place[name] >= count for name, count in wanted.items()) for place in places.values()):
-            have = "; ".join(f"{one} has {_machine(place)}" for one, place in places.items())
-            raise InvalidArgument(f"nobody can run this: an item needs {_machine(wanted)}, and {have}")
+        if not any(all(capacity[name] >= count for name, count in wanted.items()) for capacity in capacities.values()):
+            available = "; ".join(f"{provider} has {_machine(capacity)}" for provider, capacity in capacities.items())
+            raise InvalidArgument(f"no member can run this task: an item needs {_machine(wanted)}, and {available}")
 
 
-def _machine(amount: dict[str, int]) -> str:
+def _machine(amount: Mapping[str, Any]) -> str:
     gpus = f" and {counted(amount['gpu'], 'GPU')}" if amount["gpu"] else ""
     return f"{counted(amount['cpu'], 'core')}, {amount['memory_mb']} MB of memory{gpus}"

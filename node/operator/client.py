@@ -5,13 +5,15 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TypeVar, cast
 
 import grpc
 
 from node._proto import operator_pb2, operator_pb2_grpc
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
+from node.operator.shapes import Arrival, Job, JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path, whose
+from node.operator.topics import Topic
 from node.operator.types import BlockOutcome, Outcome
 
 T = TypeVar("T")
@@ -49,41 +51,42 @@ class OperatorClient:
     ) -> None:
         await self._channel.close()
 
-    async def status(self) -> dict[str, Any]:
+    async def status(self) -> Status:
         """The member's status, as `lepton status --json` prints it."""
-        reply = await self._call(self._stub.Status(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
-        status: dict[str, Any] = json.loads(reply.text)
-        return status
+        return await self._json(self._stub.Status(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
 
-    async def jobs(self, job: bytes = b"") -> list[dict[str, Any]]:
+    async def jobs(self, job: bytes = b"") -> list[JobSummary]:
         """The newest `LISTED_MAX` training jobs, newest first, or only the job with this id."""
-        reply = await self._call(self._stub.Jobs(operator_pb2.JobQuery(job=job), timeout=CALL_TIMEOUT_S))
-        jobs: list[dict[str, Any]] = json.loads(reply.text)
-        return jobs
+        return await self._json(self._stub.Jobs(operator_pb2.JobQuery(job=job), timeout=CALL_TIMEOUT_S))
 
-    async def models(self, job: bytes) -> list[dict[str, Any]]:
+    async def job(self, job: bytes) -> Job:
+        """The job with this id, including its recipe and metrics."""
+        (details,) = await self.jobs(job)
+        # The daemon answers a query by id with the full document.
+        return cast(Job, details)
+
+    async def models(self, job: bytes) -> list[ModelVersion]:
         """The models of a job's latest training rounds, oldest first, with metrics and participants."""
-        reply = await self._call(self._stub.Models(operator_pb2.JobQuery(job=job), timeout=CALL_TIMEOUT_S))
-        models: list[dict[str, Any]] = json.loads(reply.text)
-        return models
+        return await self._json(self._stub.Models(operator_pb2.JobQuery(job=job), timeout=CALL_TIMEOUT_S))
 
     async def restore_model(self, job: bytes, training_round: int) -> str:
         """Fetch a training round's model from the other participants if it is not here. Returns its path."""
         call = operator_pb2.ModelCall(job=job, training_round=training_round)
-        path: str = json.loads((await self._call(self._stub.RestoreModel(call, timeout=RESTORE_TIMEOUT_S))).text)
-        return path
+        return await self._json(self._stub.RestoreModel(call, timeout=RESTORE_TIMEOUT_S))
 
     async def remove_model(self, job: bytes, training_round: int) -> str:
         """Delete a training round's model from this member's folder. Returns where it was."""
         call = operator_pb2.ModelCall(job=job, training_round=training_round)
-        path: str = json.loads((await self._call(self._stub.RemoveModel(call, timeout=CALL_TIMEOUT_S))).text)
-        return path
+        return await self._json(self._stub.RemoveModel(call, timeout=CALL_TIMEOUT_S))
 
     async def read(self, topic: str, **arguments: Any) -> Any:
         """Read a topic from the ledger. `node.app.daemon.queries` lists the topics with their arguments and results."""
         query = operator_pb2.Query(topic=topic, arguments=json.dumps(arguments))
-        reply = await self._call(self._stub.Read(query, timeout=CALL_TIMEOUT_S))
-        return json.loads(reply.text)
+        return await self._json(self._stub.Read(query, timeout=CALL_TIMEOUT_S))
+
+    async def query(self, topic: Topic[T], **arguments: Any) -> T:
+        """Like `read`, with the result type that the daemon's query for this topic is checked against."""
+        return cast(T, await self.read(topic.name, **arguments))
 
     async def submit(self, contract: str, method: str, payload: bytes, *, wait_s: float | None = 60.0) -> Outcome:
         """Sign and send a transaction. Waits up to `wait_s` for its block, or not at all if that is None.
@@ -126,15 +129,11 @@ class OperatorClient:
 
     async def recover(self) -> dict[str, Any]:
         """Let a member that lost its vote log vote again. Read `lepton recover --help` first."""
-        reply = await self._call(self._stub.Recover(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
-        result: dict[str, Any] = json.loads(reply.text)
-        return result
+        return await self._json(self._stub.Recover(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
 
     async def halt(self, height: int | None = None, *, off: bool = False) -> dict[str, Any]:
         """Halt the member at a height, or end the halt. With neither argument, only return the state."""
-        reply = await self._call(self._stub.Halt(operator_pb2.HaltCall(height=height, off=off), timeout=CALL_TIMEOUT_S))
-        state: dict[str, Any] = json.loads(reply.text)
-        return state
+        return await self._json(self._stub.Halt(operator_pb2.HaltCall(height=height, off=off), timeout=CALL_TIMEOUT_S))
 
     async def card(self) -> bytes:
         """This organisation's newest card on the ledger, in canonical bytes; empty if it was never admitted."""
@@ -144,32 +143,26 @@ class OperatorClient:
 
     async def take_keys(self, passphrase: str) -> list[str]:
         """Have the daemon open new key files in the member's folder. Returns their names."""
-        reply = await self._call(
+        return await self._json(
             self._stub.TakeKeys(operator_pb2.Passphrase(text=passphrase), timeout=PRESENT_TIMEOUT_S)
         )
-        names: list[str] = json.loads(reply.text)
-        return names
 
     async def present(self, card: bytes, endorsement: bytes = b"") -> Outcome:
         """Publish a newer card. For this organisation's own card, returns when its node key is in force."""
         call = operator_pb2.CardPresented(card=card, endorsement=endorsement)
         return _from_wire(await self._call(self._stub.Present(call, timeout=PRESENT_TIMEOUT_S)))
 
-    async def fetch_data(self, data: str, basis: bytes = b"", version: int = 0) -> dict[str, Any]:
+    async def fetch_data(self, data: str, basis: bytes = b"", version: int = 0) -> Arrival:
         """Start or continue to fetch a version of another member's data set. Returns the state of the fetch.
 
         `basis` is the id of the request or authorisation that permits it; version 0 is the newest.
         """
         call = operator_pb2.FetchCall(data=data, basis=basis, version=version)
-        reply = await self._call(self._stub.FetchData(call, timeout=FETCH_TIMEOUT_S))
-        state: dict[str, Any] = json.loads(reply.text)
-        return state
+        return await self._json(self._stub.FetchData(call, timeout=FETCH_TIMEOUT_S))
 
-    async def arrivals(self) -> list[dict[str, Any]]:
+    async def arrivals(self) -> list[Arrival]:
         """Completed, running and stopped downloads of other members' data sets."""
-        reply = await self._call(self._stub.Arrivals(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
-        downloads: list[dict[str, Any]] = json.loads(reply.text)
-        return downloads
+        return await self._json(self._stub.Arrivals(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
 
     async def restore_data(self, name: str, version: int = 0) -> AsyncIterator[dict[str, Any]]:
         """Restore one of this member's data sets from other members' replicas, yielding progress until done."""
@@ -192,6 +185,10 @@ class OperatorClient:
             raise self._to_operator_error(error) from error
         finally:
             stream.cancel()
+
+    async def _json(self, call: Awaitable[operator_pb2.Json]) -> T:
+        """Decode a JSON reply. The type isn't checked here: mypy checks it where the daemon builds the document."""
+        return cast(T, json.loads((await self._call(call)).text))
 
     async def _call(self, call: Awaitable[T]) -> T:
         try:

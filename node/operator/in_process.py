@@ -8,6 +8,7 @@ from typing import Any
 from node.operator.client import OperatorClient
 from node.operator.errors import DaemonRefused
 from node.operator.server import OperatorBackend
+from node.operator.shapes import JobSummary, ModelVersion, Status
 from node.operator.types import OperatorRefusal
 
 
@@ -18,16 +19,16 @@ class InsideClient(OperatorClient):
         super().__init__(folder)
         self._backend = backend
 
-    async def status(self) -> dict[str, Any]:
+    async def status(self) -> Status:
         """The member's status, as `lepton status --json` prints it."""
         return self._backend.status()
 
-    async def jobs(self, job: bytes = b"") -> list[dict[str, Any]]:
+    async def jobs(self, job: bytes = b"") -> list[JobSummary]:
         """The newest training jobs, newest first, or only the job with this id."""
         with _refusals():
             return self._backend.jobs(job or None)
 
-    async def models(self, job: bytes) -> list[dict[str, Any]]:
+    async def models(self, job: bytes) -> list[ModelVersion]:
         """The models of a job's newest training rounds, the oldest first."""
         with _refusals():
             return self._backend.models(job)

@@ -11,6 +11,7 @@ import grpc
 
 from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.documents import read_object
+from node.operator.shapes import Arrival, JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
 from node.operator.types import BlockOutcome, OperatorRefusal, Outcome
 
@@ -22,15 +23,15 @@ CALLS_MAX = 256
 class OperatorBackend(Protocol):
     """What the server needs from the daemon. `OperatorClient` describes the calls; refusals raise `OperatorRefusal`."""
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> Status:
         """What `lepton status --json` prints."""
         ...
 
-    def jobs(self, job: bytes | None) -> list[dict[str, Any]]:
+    def jobs(self, job: bytes | None) -> list[JobSummary]:
         """The newest training jobs, or the one with this id."""
         ...
 
-    def models(self, job: bytes) -> list[dict[str, Any]]:
+    def models(self, job: bytes) -> list[ModelVersion]:
         """The models of a job's training rounds, the oldest first."""
         ...
 
@@ -82,11 +83,11 @@ class OperatorBackend(Protocol):
         """Publish a newer card. For this member's own card, wait until its node key is in force."""
         ...
 
-    async def fetch_data(self, data: str, basis: bytes, version: int) -> dict[str, Any]:
+    async def fetch_data(self, data: str, basis: bytes, version: int) -> Arrival:
         """Start or continue to fetch a version of another member's data set. Returns the state of the fetch."""
         ...
 
-    async def arrivals(self) -> list[dict[str, Any]]:
+    async def arrivals(self) -> list[Arrival]:
         """Completed, running and stopped downloads of other members' data sets."""
         ...
 

@@ -1,4 +1,4 @@
-"""Receives and stores cards of organisations that ask to join, until the operator looks at them."""
+"""Receives the cards of organisations that ask to join, and stores them for the operator to review."""
 
 import hashlib
 import time
@@ -23,7 +23,7 @@ APPLICANTS_PER_NETWORK_MAX = 16
 
 @dataclass(frozen=True, slots=True)
 class Applicant:
-    """A stored card."""
+    """An organisation that asked to join, with its stored card."""
 
     card: Card
     file: Path
@@ -31,10 +31,11 @@ class Applicant:
 
 
 class Applicants:
-    """The folder of stored cards, with a limit for each sender's IP network.
+    """The folder of applicants' cards, with a quota per source IP network.
 
-    Files are named `ORGANISATION-KEY@NETWORK.json`. KEY is a hash of the organisation key, NETWORK the sender's. So
-    nobody can replace another's card, or get it deleted by sending a copy and then many other cards.
+    Files are named `ORGANISATION-KEY@NETWORK.json`, where KEY is a hash of the organisation key and NETWORK is the
+    sender's. An attacker therefore can't overwrite another's card, or evict it by replaying it and then flooding the
+    folder.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -42,24 +43,24 @@ class Applicants:
 
     def all(self) -> list[Applicant]:
         """The newest card of each organisation key, oldest first. Skips files that are not valid cards."""
-        found = []
+        applicants = []
         for path in self._folder.glob("*.json"):
             with suppress(FileError, FileNotFoundError):
-                found.append(Applicant(read_card(path), path, path.stat().st_mtime_ns // 1_000_000))
-        found.sort(key=lambda applicant: (applicant.received_ms, applicant.file.name))
+                applicants.append(Applicant(read_card(path), path, path.stat().st_mtime_ns // 1_000_000))
+        applicants.sort(key=lambda applicant: (applicant.received_ms, applicant.file.name))
         newest: dict[tuple[OrgId, PublicKey], Applicant] = {}
-        for applicant in found:
+        for applicant in applicants:
             body = applicant.card.body
             known = newest.get((body.org, body.organisation_key))
             if known is None or known.card.body.sequence < body.sequence:
                 newest[body.org, body.organisation_key] = applicant
-        return [applicant for applicant in found if applicant in newest.values()]
+        return [applicant for applicant in applicants if applicant in newest.values()]
 
     def keep(self, card: Card, network: str) -> None:
-        """Store a verified card from this IP network. Beyond the limit, the network with most cards loses its oldest.
+        """Store a verified card from this IP network. Over quota, evict the oldest card of the largest network.
 
-        Raises `OSError`, and `JoinRefused` if a newer card with the same key is stored: anybody who has seen the older
-        card can send it, and its keys may be lost or stolen.
+        Raises `OSError`, or `JoinRefused` if a newer card with the same key is stored: anyone can replay an old card,
+        and its keys may have been lost or stolen.
         """
         make_private_folder(self._folder)
         name = f"{card.body.org}-{hashlib.sha256(card.body.organisation_key).hexdigest()[:16]}"
@@ -75,13 +76,13 @@ class Applicants:
 
 
 def _network(path: Path) -> str:
-    """The IP network from which the card came. A card that an older version stored counts as a network of its own."""
+    """Return a card's source IP network. A card stored by an older version counts as its own network."""
     name, _, network = path.stem.partition("@")
     return network or name
 
 
 class Reception:
-    """Decides what happens to cards that other organisations send."""
+    """Handles the cards that arrive on the join port."""
 
     def __init__(self, applicants: Applicants, state: StateReader, present: Callable[[Card], None]) -> None:
         """`present` publishes the newer card of an organisation that is on the ledger."""
@@ -91,19 +92,19 @@ class Reception:
 
     def receive(self, raw: bytes, network: str) -> str:
         """Store or publish a card from this IP network; returns the answer. Raises `JoinRefused`, `OSError`."""
-        card = _checked(raw)
+        card = _parse_card(raw)
         known = membership.card_of(self._membership, card.body.org)
         connects = membership.may_connect(self._membership, card.body.org)
         if known is None or not connects or known.body.organisation_key != card.body.organisation_key:
             self._applicants.keep(card, network)
-            return "received: the member's operator will look at it. Compare the organisation key, for example by phone"
+            return "received: the member's operator will review it. Compare the organisation key, for example by phone"
         if card.body.sequence <= known.body.sequence:
             raise JoinRefused(f"the ledger has card {known.body.sequence} of {card.body.org}; this one is not newer")
         self._present(card)
-        return "received: it is signed with the organisation key on the ledger, and will be published there"
+        return "received: it is signed with the organisation key on the ledger, and will be published"
 
 
-def _checked(raw: bytes) -> Card:
+def _parse_card(raw: bytes) -> Card:
     try:
         card = decode(Card, raw)
         check_card(card)

@@ -1,6 +1,6 @@
-"""Creates all parts of a member and connects them, for the daemon and for tests with many members in one process.
+"""The composition root: creates and wires a member's components, for the daemon and for in-process tests.
 
-Only this module names the concrete classes, except for the transport, which is passed in.
+Only this module names the concrete classes. The transport is passed in.
 """
 
 import asyncio
@@ -71,10 +71,10 @@ from node.operator import OperatorRefusal
 log = structlog.get_logger()
 
 SUBMIT_WAIT_S = 60.0
-"""How long tasks wait for a transaction's block before they look at the ledger again."""
+"""How long tasks wait for a transaction's block before checking the ledger again."""
 
 OnBroke = Callable[[OrgId, str], None]
-"""(peer, reason): the peer's stream ended because it broke the protocol."""
+"""Called with (peer, reason) when a peer's stream is closed for a protocol violation."""
 
 
 class RunningTransport(Transport, Linked, Renewable, Protocol):
@@ -95,7 +95,7 @@ class RunningTransport(Transport, Linked, Renewable, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Wiring:
-    """The member's parts that a transport calls."""
+    """The components and callbacks that a transport needs."""
 
     members: LedgerMembers
     on_message: OnMessage
@@ -108,11 +108,11 @@ MakeTransport = Callable[[Wiring], RunningTransport]
 
 
 class MemberNode:
-    """One member. `open`, then `run`, then `close`, which closes the parts in reverse order."""
+    """A running member. Call `open`, `run` and then `close`, which shuts the components down in reverse order."""
 
     engine: Engine
     exchange: Server
-    """Register here what peers may ask for."""
+    """Serves peers' requests. Register new request handlers here."""
     fetcher: Fetcher
     backend: Backend
     training: TrainingEngine
@@ -126,7 +126,7 @@ class MemberNode:
     transfers: TransferEngine
     tasks: TaskEngine
     capabilities: list[Capability]
-    """Everything that runs beside consensus."""
+    """The components that run alongside consensus."""
 
     def __init__(
         self,
@@ -151,7 +151,7 @@ class MemberNode:
         self.supervisor = Supervisor(lambda part, error: self._log.error("unexpected error", part=part, exc_info=error))
 
     async def open(self) -> None:
-        """Open the files, create all parts and start the transport. On an error, closes everything and raises it."""
+        """Open the files, create the components and start the transport. Closes everything on failure."""
         try:
             await self._open()
         except BaseException:
@@ -159,19 +159,19 @@ class MemberNode:
             raise
 
     async def run(self) -> None:
-        """Run all parts until cancelled. Raises `OSError` if the disk fails."""
+        """Run all components until cancelled. Raises `OSError` if the disk fails."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.engine.run())
             for capability in self.capabilities:
                 group.create_task(self.supervisor.run(capability))
 
     async def close(self) -> None:
-        """Close all parts."""
+        """Close all components."""
         await self._stack.aclose()
 
     async def _open(self) -> None:
-        for place in (self._folder.models, self._folder.inputs, self._folder.approvals):
-            make_private_folder(place)
+        for folder in (self._folder.models, self._folder.inputs, self._folder.approvals):
+            make_private_folder(folder)
         vote_log = FileVoteLog.open(self._folder.votes, self.chain)
         self._stack.push_async_callback(vote_log.close)
         self.store = await SqliteStore.open(self._folder.ledger, self.chain, genesis_writes(self._genesis))
@@ -179,7 +179,7 @@ class MemberNode:
         self._assemble(vote_log)
         await self.renewal.keep_card()
         self.renewal.warn()
-        self._say_if_unfit()
+        self._log_if_not_voting()
         await self.transport.start()
         self._stack.push_async_callback(self.transport.close)
 
@@ -225,8 +225,8 @@ class MemberNode:
             on_commit=self._committed,
             on_heard=self._heard,
             on_fault=FaultLog(self._log_fault, time.monotonic).note,
-            on_cut=lambda cut: self._log.warning("peer cut off", peer=cut.peer, seconds=cut.seconds, reason=cut.reason),
-            on_evidence=self._caught,
+            on_cut=lambda cut: self._log.warning("peer banned", peer=cut.peer, seconds=cut.seconds, reason=cut.reason),
+            on_evidence=self._report_equivocation,
         )
         last_nonce = LastNonce(self._folder.nonce)
         self._stack.callback(last_nonce.close)
@@ -259,7 +259,7 @@ class MemberNode:
         self._assemble_training(clock, entropy, members)
 
     def _assemble_sync(self, clock: Clock) -> None:
-        snapshot_store, wanted = SnapshotFiles(self._folder.snapshots), self._settings.snapshots
+        snapshot_store, settings = SnapshotFiles(self._folder.snapshots), self._settings.snapshots
 
         def make(cancelled: Callable[[], bool]) -> Callable[[], Height | None]:
             return partial(snapshot_store.make, self.store.frozen(), cancelled)
@@ -273,7 +273,7 @@ class MemberNode:
             make=make,
             prune=self.store.prune,
             clock=clock,
-            terms=Terms(wanted.every, wanted.behind, wanted.keep_blocks),
+            terms=Terms(settings.every, settings.behind, settings.keep_blocks),
             log=lambda text: self._log.info("snapshot", note=text),
             on_fault=self.engine.blame,
         )
@@ -333,7 +333,7 @@ class MemberNode:
             self.store.state,
             submit=lambda contract, method, payload, wait_s: self.backend.submit(contract, method, payload, wait_s),
         )
-        self.reception = Reception(Applicants(self._folder.applicants), self.store.state, self._pass_on)
+        self.reception = Reception(Applicants(self._folder.applicants), self.store.state, self._publish_card)
         self._assemble_tasks(clock, rows)
         self.capabilities = [
             self.renewal,
@@ -409,21 +409,21 @@ class MemberNode:
     def _log_fault(self, peer: OrgId, reason: str, left_out: int) -> None:
         self._log.warning("peer fault", peer=peer, reason=reason, left_out=left_out)
 
-    def _caught(self, first: Statement, second: Statement) -> None:
-        self._log.warning("contradiction", org=first.org, kind=first.kind.name, height=first.height, round=first.round)
+    def _report_equivocation(self, first: Statement, second: Statement) -> None:
+        self._log.warning("equivocation", org=first.org, kind=first.kind.name, height=first.height, round=first.round)
         self.duties.owe(evidence.NAME, "report", Report(first, second))
 
-    def _pass_on(self, card: Card) -> None:
+    def _publish_card(self, card: Card) -> None:
         """Publish the newer card of a member that cannot connect to do so itself."""
         self.duties.owe(membership.NAME, "present", Present(card, None))
 
-    def _say_if_unfit(self) -> None:
+    def _log_if_not_voting(self) -> None:
         replica = self.engine.replica
         unfit = replica.why_unfit or replica.why_silent
         if unfit is not None and unfit != self._unfit:
             # Silence after a lost vote log usually ends by itself; a wrong version of CEL needs the operator.
-            say = self._log.warning if replica.why_unfit is None else self._log.error
-            say("does not vote", reason=unfit)
+            emit = self._log.warning if replica.why_unfit is None else self._log.error
+            emit("not voting", reason=unfit)
         self._unfit = unfit
 
     def _committed(self, height: Height, writes: Writes | None) -> None:
@@ -431,7 +431,7 @@ class MemberNode:
         self.backend.committed(height)
         if touches(writes, membership.NAME):
             self._recheck()
-        self._say_if_unfit()
+        self._log_if_not_voting()
         for capability in self.capabilities:
             with self.supervisor.containing(capability):
                 capability.on_block(height, writes)
@@ -446,5 +446,5 @@ class MemberNode:
         return self.engine.replica.is_behind(1)
 
     def _vault(self) -> Vault:
-        """With the data keys of now."""
+        """Open the vault with the current data keys."""
         return vault_of(self._folder, self.org, [key for key in self._keys.held if key.name is KeyName.DATA])

@@ -1,7 +1,7 @@
-"""Logs faults of peers, with a rate limit for each peer.
+"""Logs peer faults, rate-limited per peer.
 
-Honest members make some faults, too, so the daemon tolerates a few per second. Without a limit, a peer that makes just
-as many would write two hundred megabytes of log a day. `lepton doctor` shows the full count.
+Honest members cause occasional faults too, so the daemon tolerates a few per second. Unthrottled, a peer at that rate
+would produce 200 MB of log a day. `lepton doctor` shows the full count.
 """
 
 from collections import Counter
@@ -15,11 +15,11 @@ LOGGED_AT_ONCE = 50
 PEERS_MAX = 1_024
 
 Write = Callable[[OrgId, str, int], None]
-"""Called with the peer, its fault, and how many of its faults were not logged since the last one."""
+"""Called with the peer, the fault, and the number of its faults suppressed since the last call."""
 
 
 class FaultLog:
-    """Remembers up to `PEERS_MAX` peers, and forgets the oldest beyond that."""
+    """Tracks up to `PEERS_MAX` peers, evicting the oldest."""
 
     def __init__(self, write: Write, clock: Callable[[], float]) -> None:
         """`clock` returns monotonic seconds."""
@@ -29,7 +29,7 @@ class FaultLog:
         self._left_out: Counter[OrgId] = Counter()
 
     def note(self, peer: OrgId, reason: str) -> None:
-        """Log the fault, or only count it if the peer has too many."""
+        """Log the fault, or only count it if the peer is over its rate limit."""
         if peer not in self._limiters:
             while len(self._limiters) >= PEERS_MAX:
                 first = next(iter(self._limiters))

@@ -1,7 +1,7 @@
-"""Raises the number of files and connections that the daemon may have open.
+"""Raises the daemon's file descriptor limit.
 
-Most systems start processes with a limit of 1,024. Strangers could use that up with connections alone, and the daemon
-would end because it could not open its own files.
+The usual default is 1,024. Unauthenticated connections alone could exhaust that, and the daemon would exit when it
+failed to open its own files.
 """
 
 import resource

@@ -1,8 +1,9 @@
-"""Answers the operator's calls in the daemon: reads the ledger and submits transactions."""
+"""The daemon's side of the operator API: reads the ledger and submits transactions."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import structlog
@@ -26,8 +27,9 @@ from node.engine.submitter import Submitter
 from node.engine.training import TrainingEngine
 from node.engine.transfer import TransferEngine
 from node.ledger.contracts.contract import View, view
-from node.ledger.contracts.training import JobState, JobView, awaited, job, newest_jobs, training_round, upgrade_helps
-from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome
+from node.ledger.contracts.training import JobState, JobView, awaited, newest_jobs, training_round, upgrade_helps
+from node.ledger.contracts.training import job as read_job
+from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, shapes
 
 log = structlog.get_logger()
 
@@ -60,78 +62,74 @@ class Backend:
         self._submitter = submitter
         self._approvals = approvals
         self._training = training
-        self._transfers = transfers
-        self._fetching = Transfers(org, store.state, transfers, self.submit)
+        self._transfers = Transfers(org, store.state, transfers, self.submit)
         self._renewal = renewal
         self._followers: set[asyncio.Queue[Height]] = set()
 
     def committed(self, height: Height) -> None:
-        """Tell followers of a new block. A follower whose queue is full is dropped."""
+        """Notify followers of a new block, dropping any whose queue is full."""
         for queue in list(self._followers):
             try:
                 queue.put_nowait(height)
             except asyncio.QueueFull:
                 self._followers.discard(queue)
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> shapes.Status:
         """What `lepton status --json` prints."""
         return self._status.read()
 
-    def jobs(self, job_id: bytes | None) -> list[dict[str, Any]]:
-        """The newest jobs, or the one with this id, then also with recipe, figures, and notes on this member's rows.
+    def jobs(self, job_id: bytes | None) -> list[shapes.JobSummary]:
+        """List recent jobs, or return one job as a full `Job` with its recipe, metrics and local data notes.
 
         Raises `OperatorRefusal` for an unknown id.
         """
         training = view(self._store.state, "training")
         if job_id is None:
-            # Without recipes: any member may propose large ones, and a few hundred would not fit into the answer.
-            return [self._job_json(found) for found in newest_jobs(training, LISTED_MAX)]
-        found = self._job(training, job_id)
-        more = {
-            "notes": list(self._approvals.notes(found)),
-            "figures": read_figures(training, found, self._training.figures(found.id)),
-            "unused_rounds": read_unused_rounds(training, found, self._org),
-            "recipe": shown_recipe(found.terms.recipe),
+            # Omit recipes: any member can propose large ones, and a few hundred would exceed the reply size limit.
+            return [self._job_json(job) for job in newest_jobs(training, LISTED_MAX)]
+        job = self._require_job(training, job_id)
+        details: shapes.Job = {
+            **self._job_json(job),
+            "notes": list(self._approvals.notes(job)),
+            "figures": read_figures(training, job, self._training.figures(job.id)),
+            "unused_rounds": read_unused_rounds(training, job, self._org),
+            "recipe": shown_recipe(job.terms.recipe),
         }
-        return [self._job_json(found) | more]
+        return [details]
 
-    def models(self, job_id: bytes) -> list[dict[str, Any]]:
-        """The models of a job's newest training rounds, the oldest first. Raises `OperatorRefusal`."""
+    def models(self, job_id: bytes) -> list[shapes.ModelVersion]:
+        """List the models of a job's most recent rounds, oldest first. Raises `OperatorRefusal`."""
         training = view(self._store.state, "training")
-        found = self._job(training, job_id)
-        versions = read_versions(training, found, self._training.figures(found.id))
-        for version in versions:
-            path = self._training.path_of(found.id, version["training_round"])
-            version["path"] = None if path is None else str(path)
-        return versions
+        job = self._require_job(training, job_id)
+        return read_versions(training, job, self._training.figures(job.id), partial(self._training.path_of, job.id))
 
     async def restore_model(self, job_id: bytes, number: int) -> str:
-        """Fetch a training round's model from others if it is not here. Returns its path. Raises `OperatorRefusal`."""
-        found, model = self._version(job_id, number)
+        """Download a round's model if it is missing, and return its path. Raises `OperatorRefusal`."""
+        job, model = self._version(job_id, number)
         try:
-            return str(await self._training.restore_model(found, number, model))
+            return str(await self._training.restore_model(job, number, model))
         except (LearnerError, OSError) as error:
             raise OperatorRefusal(str(error)) from error
 
     async def remove_model(self, job_id: bytes, number: int) -> str:
         """Delete a training round's model from this member's folder. Raises `OperatorRefusal`."""
-        found, _ = self._version(job_id, number)
-        if found.active:
-            raise OperatorRefusal("the job still trains, and needs its models; remove them when it has ended")
+        job, _ = self._version(job_id, number)
+        if job.active:
+            raise OperatorRefusal("the job is still running and needs its models; remove them after it ends")
         try:
-            return str(await self._training.remove_model(found.id, number))
+            return str(await self._training.remove_model(job.id, number))
         except OSError as error:
-            raise OperatorRefusal(f"the model cannot be deleted: {error}") from error
+            raise OperatorRefusal(f"cannot delete the model: {error}") from error
 
     def _version(self, job_id: bytes, number: int) -> tuple[JobView, Digest]:
         training = view(self._store.state, "training")
-        found = self._job(training, job_id)
-        record = training_round(training, found.id, number) if number >= 0 else None
+        job = self._require_job(training, job_id)
+        record = training_round(training, job.id, number) if number >= 0 else None
         if record is None or record.model is None:
             raise OperatorRefusal(
                 f"the job has no model of training round {number}; to list them: lepton model list JOB"
             )
-        return found, record.model
+        return job, record.model
 
     def read(self, topic: str, arguments: dict[str, Any]) -> Any:
         """Read a topic from the ledger. Raises `OperatorRefusal` for an unknown topic or wrong arguments."""
@@ -143,8 +141,8 @@ class Backend:
             id_ = await self._submitter.submit(contract, method, payload)
         except SubmissionRefused as refused:
             raise OperatorRefusal(f"{refused} ({refused.code})") from refused
-        called = log.bind(transaction=id_.hex(), call=f"{contract}.{method}", **subject(contract, method, payload))
-        called.info("transaction submitted")
+        call_log = log.bind(transaction=id_.hex(), call=f"{contract}.{method}", **subject(contract, method, payload))
+        call_log.info("transaction submitted")
         if wait_s is not None:
             try:
                 async with asyncio.timeout(wait_s):
@@ -155,30 +153,30 @@ class Backend:
                 raise OperatorRefusal(f"{refused} ({refused.code})") from refused
             else:
                 receipt = record.receipt
-                called.info("transaction final", height=record.height, accepted=receipt.accepted, code=receipt.code)
+                call_log.info("transaction final", height=record.height, accepted=receipt.accepted, code=receipt.code)
                 return Outcome(id_, True, record.height, receipt.accepted, receipt.code, receipt.reason)
         return Outcome(id_, False, 0, False, "", "")
 
     async def submit_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Outcome]:
         """Sign and send transactions without waiting for a block. Raises `OperatorRefusal` if none can be signed."""
         try:
-            found = await self._submitter.submit_many(calls)
+            results = await self._submitter.submit_many(calls)
         except SubmissionRefused as refused:
             raise OperatorRefusal(f"{refused} ({refused.code})") from refused
         return [
-            Outcome(b"", False, 0, False, one.code, str(one))
-            if isinstance(one, SubmissionRefused)
-            else Outcome(one, False, 0, False, "", "")
-            for one in found
+            Outcome(b"", False, 0, False, result.code, str(result))
+            if isinstance(result, SubmissionRefused)
+            else Outcome(result, False, 0, False, "", "")
+            for result in results
         ]
 
     def card(self) -> bytes:
-        """This organisation's newest card on the ledger, in its byte form; empty before its admission."""
+        """Return this organisation's latest card on the ledger, encoded; empty before admission."""
         card = self._renewal.card()
         return b"" if card is None else encode(card)
 
     async def take_keys(self, passphrase: str) -> list[str]:
-        """Open new key files in the member's folder and return their names. Raises `OperatorRefusal`."""
+        """Load new key files from the member's folder and return their names. Raises `OperatorRefusal`."""
         return await self._renewal.take_keys(passphrase)
 
     async def present(self, card: bytes, endorsement: bytes) -> Outcome:
@@ -186,24 +184,24 @@ class Backend:
         try:
             decoded = decode(Card, card)
         except DecodeError as error:
-            raise OperatorRefusal(f"these bytes are not a card: {error}") from error
+            raise OperatorRefusal(f"cannot decode the card: {error}") from error
         return await self._renewal.present(decoded, Signature(endorsement) if endorsement else None)
 
     async def approve(
         self, job_id: bytes, data: str, data_set: str, basis: bytes, accept_range: Sequence[str] = ()
     ) -> Outcome:
-        """Check the rows against the job, record that it may use them, and approve it. Raises `OperatorRefusal`.
+        """Validate the data against the job, record the selection and approve the job. Raises `OperatorRefusal`.
 
-        The rows come from `data`, a file in the member's folder, or from `data_set`, a registered data set
-        (`owner/name`) that `basis` permits to use.
+        The data is either `data`, a file in the member's folder, or `data_set` (`owner/name`), used under the grant
+        `basis`.
         """
-        found = self._job(view(self._store.state, "training"), job_id)
-        if found.state is not JobState.PROPOSED:
-            raise OperatorRefusal(f"the job is {found.state.name.lower()}; only a proposed job can be approved")
+        job = self._require_job(view(self._store.state, "training"), job_id)
+        if job.state is not JobState.PROPOSED:
+            raise OperatorRefusal(f"the job is {job.state.name.lower()}; only a proposed job can be approved")
         if data_set:
-            prepared = await self._approvals.with_data_set(found, data_set, basis, accept_range)
+            prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range)
         else:
-            prepared = await self._approvals.with_file(found, data, accept_range)
+            prepared = await self._approvals.with_file(job, data, accept_range)
         outcome = await self.submit("training", "approve", encode(prepared.approve), APPROVAL_WAIT_S)
         return replace(outcome, notes=prepared.notes)
 
@@ -215,17 +213,20 @@ class Backend:
         await self._engine.tell(EndSilence())
         silence = replica.silence
         if silence is None or silence.recovered_at is None:
-            raise OperatorRefusal("the chain has moved on meanwhile; check with: lepton status")
+            raise OperatorRefusal("the chain advanced during recovery; check with: lepton status")
         return {"recovered_at": silence.recovered_at, "votes_from": silence.until}
 
     async def halt(self, height: int | None) -> dict[str, Any]:
         """Halt after the block of this height; None ends the halt. Raises `OperatorRefusal`."""
         replica = self._engine.replica
-        wanted = None if height is None else Height(height)
-        await self._engine.tell(HaltAt(wanted))
-        if replica.halt_at != wanted:
-            raise OperatorRefusal(f"this member is already at height {replica.height}: give a later one than {height}")
-        await asyncio.to_thread(write_halt, self._folder.halt, wanted)
+        halt_at = None if height is None else Height(height)
+        await self._engine.tell(HaltAt(halt_at))
+        if replica.halt_at != halt_at:
+            raise OperatorRefusal(
+                f"this member is already at height {replica.height}, so it cannot halt at {height}; choose a height "
+                "well ahead, because a running job makes several blocks a second"
+            )
+        await asyncio.to_thread(write_halt, self._folder.halt, halt_at)
         return self.halting()
 
     def halting(self) -> dict[str, Any]:
@@ -233,20 +234,20 @@ class Backend:
         replica = self._engine.replica
         return {"halt_at": replica.halt_at, "halted": replica.is_halted, "height": replica.height}
 
-    async def fetch_data(self, data: str, basis: bytes, version: int) -> dict[str, Any]:
+    async def fetch_data(self, data: str, basis: bytes, version: int) -> shapes.Arrival:
         """Start or continue to fetch a version of another member's data set. Raises `OperatorRefusal`."""
-        return await self._fetching.fetch(data, basis, version)
+        return await self._transfers.fetch(data, basis, version)
 
-    async def arrivals(self) -> list[dict[str, Any]]:
+    async def arrivals(self) -> list[shapes.Arrival]:
         """Other members' data sets that were fetched, are being fetched, or were stopped."""
         return await self._transfers.arrivals()
 
     def restore_data(self, name: str, version: int) -> AsyncGenerator[dict[str, Any], None]:
-        """Restore a version of an own data set from copies; yields the progress. Raises `OperatorRefusal`."""
-        return self._fetching.restore(name, version)
+        """Restore one of this member's data sets from replicas, yielding progress. Raises `OperatorRefusal`."""
+        return self._transfers.restore(name, version)
 
     async def follow(self) -> AsyncIterator[BlockOutcome]:
-        """The receipts of each block from now on."""
+        """Yield the outcome of each new block."""
         queue: asyncio.Queue[Height] = asyncio.Queue(FOLLOW_QUEUE_MAX)
         self._followers.add(queue)
         try:
@@ -259,46 +260,44 @@ class Backend:
         finally:
             self._followers.discard(queue)
 
-    def _job(self, training: View, job_id: bytes) -> JobView:
-        found = job(training, Digest(job_id)) if len(job_id) == 32 else None
-        if found is None:
+    def _require_job(self, training: View, job_id: bytes) -> JobView:
+        job = read_job(training, Digest(job_id)) if len(job_id) == 32 else None
+        if job is None:
             raise OperatorRefusal(f"there is no job {job_id.hex()}; to list them: lepton job list")
-        return found
+        return job
 
-    def _job_json(self, found: JobView) -> dict[str, Any]:
-        current, result, path = found.current, found.result, self._training.result_path(found)
+    def _job_json(self, job: JobView) -> shapes.JobSummary:
+        current, result, path = job.current, job.result, self._training.result_path(job)
         return {
-            "id": found.id.hex(),
-            "name": found.name,
-            "purpose": found.terms.purpose,
-            "state": found.state.name.lower(),
-            "reason": found.reason,
-            "proposer": found.proposer,
-            "rounds": found.terms.rounds,
-            "patience": found.patience,
-            "minimum": found.terms.minimum,
-            "deadline_ms": found.terms.progress_deadline_ms,
-            "weight_cap": found.terms.weight_cap_permille / 1000,
-            "participants": list(found.terms.participants),
-            "approved": [approval.org for approval in found.approvals],
-            "rows": {approval.org: approval.rows for approval in found.approvals},
-            "weights": dict(zip(found.terms.participants, found.weights, strict=False)),
-            "training_round": min(found.training_round, found.terms.rounds),
+            "id": job.id.hex(),
+            "name": job.name,
+            "purpose": job.terms.purpose,
+            "state": job.state.name.lower(),
+            "reason": job.reason,
+            "proposer": job.proposer,
+            "rounds": job.terms.rounds,
+            "patience": job.patience,
+            "minimum": job.terms.minimum,
+            "deadline_ms": job.terms.progress_deadline_ms,
+            "weight_cap": job.terms.weight_cap_permille / 1000,
+            "participants": list(job.terms.participants),
+            "approved": [approval.org for approval in job.approvals],
+            "rows": {approval.org: approval.rows for approval in job.approvals},
+            "weights": dict(zip(job.terms.participants, job.weights, strict=False)),
+            "training_round": min(job.training_round, job.terms.rounds),
             "phase": current.phase.name.lower() if current is not None else None,
             "cohort": list(current.cohort) if current is not None else [],
-            "awaited": list(awaited(current)) if current is not None and found.active else [],
-            "upgrade_helps": current is not None
-            and found.active
-            and upgrade_helps(current, found.terms, found.protocol),
+            "awaited": list(awaited(current)) if current is not None and job.active else [],
+            "upgrade_helps": current is not None and job.active and upgrade_helps(current, job.terms, job.protocol),
             "contributors": list(current.candidates) if current is not None else [],
-            "absent": list(found.absent),
-            "left_out": {left.org: left.why for left in found.left_out},
+            "absent": list(job.absent),
+            "left_out": {left.org: left.why for left in job.left_out},
             "used": {
                 approval.org: [
                     {"data": used.data, "version": used.version, "basis": used.basis.hex() if used.basis else None}
                     for used in approval.used
                 ]
-                for approval in found.approvals
+                for approval in job.approvals
             },
             "model": None if result is None else result.model.hex(),
             "model_round": None if result is None else result.training_round,

@@ -1,4 +1,4 @@
-"""Approvals of training jobs: which rows this member takes part with, checked against the job before it says so."""
+"""Prepares job approvals: selects this member's training data and validates it against the job."""
 
 import asyncio
 import shlex
@@ -23,20 +23,20 @@ from node.ledger.system import head
 from node.operator import OperatorRefusal
 
 _TRAINS = (Operation.TRAIN, None)
-"""An authorisation names no operation: it is for all."""
+"""An authorization has no operation, and permits all of them."""
 
 
 @dataclass(frozen=True, slots=True)
 class PreparedApproval:
-    """An approval to hand in."""
+    """An approval that is ready to submit."""
 
     approve: Approve
     notes: tuple[str, ...]
-    """What the owner of the rows should hear."""
+    """Notes on the data for this member's operator."""
 
 
 class Approvals:
-    """One member's. Methods raise `OperatorRefusal`."""
+    """Prepares one member's approvals. Methods raise `OperatorRefusal`."""
 
     def __init__(
         self,
@@ -58,15 +58,15 @@ class Approvals:
         self._programs = Programs(folder)
 
     async def with_file(self, job: JobView, data: str, accept_range: Collection[str] = ()) -> PreparedApproval:
-        """Take part with a file of the member's folder."""
+        """Prepare an approval that trains on a file in the member's folder."""
         self._require_first(job)
-        path = self._inside(data)
+        path = self._resolve_in_folder(data)
         statistics = await self._statistics(job, path, data, accept_range)
         try:
             known = await asyncio.to_thread(chosen_for, self._folder.approvals, job.id)
         except LearnerError as error:
             raise OperatorRefusal(str(error)) from error
-        # An approval that waits for its block may be given again: both are then the same, and either counts.
+        # Reuse the salt, so that repeating a pending approval gives the same commitment and either can be accepted.
         if isinstance(known, FileCommitment) and known.path == data:
             salt = known.salt
         else:
@@ -81,24 +81,24 @@ class Approvals:
     async def with_data_set(
         self, job: JobView, data: str, basis: bytes, accept_range: Collection[str] = ()
     ) -> PreparedApproval:
-        """Take part with the newest version of a data set that lies in this member's vault.
+        """Prepare an approval that trains on the latest version of a data set in the vault.
 
-        `basis` may be empty: then one is looked for that lets this member train on another's data. Of an own data set
-        that the ledger does not know, it gets the fingerprint alone.
+        If `basis` is empty, any grant that permits training is used. For an unregistered data set of this member, only
+        the fingerprint goes on the ledger.
         """
         self._require_first(job)
         registered = {
-            found.commitment: found.number for found in sharing.versions(view(self._state, sharing.NAME), data)
+            entry.commitment: entry.number for entry in sharing.versions(view(self._state, sharing.NAME), data)
         }
         own = data_owner(data) == self._org
         if not registered and not own:
-            raise OperatorRefusal(f"the ledger has no data set {data}; look with: lepton data list")
+            raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
         version = await asyncio.to_thread(self._newest_here, data, registered)
-        asked = Digest(basis) if basis else None
+        requested = Digest(basis) if basis else None
         used: tuple[Used, ...] = ()
         if registered:
-            allowed = None if own else self._basis(data, version, asked, job.terms.purpose)
-            used = (Used(data, registered[version.root], allowed),)
+            grant = None if own else self._basis(data, version, requested, job.terms.purpose)
+            used = (Used(data, registered[version.root], grant),)
         chosen = Chosen(data, version.number, version.root)
         try:
             path = await self._rows.choose(job.id, chosen)
@@ -107,14 +107,14 @@ class Approvals:
         except LearnerError as error:
             raise OperatorRefusal(str(error)) from error
         finally:
-            # Others may take long to approve, or never do: until the job starts the rows lie sealed again.
+            # Others may approve late or never, so don't keep the data decrypted until the job starts.
             await self._rows.release(job.id)
         return PreparedApproval(
             Approve(job.id, version.root, statistics.rows, used), (*statistics.reading, *statistics.notes)
         )
 
     def notes(self, job: JobView) -> tuple[str, ...]:
-        """What was told of this member's rows when it approved the job; it may matter to whoever uses the model."""
+        """Return the data notes recorded at approval, which may matter to users of the model."""
         approved = next((approval.data for approval in job.approvals if approval.org == self._org), None)
         if approved is None:
             return ()
@@ -125,43 +125,43 @@ class Approvals:
         return () if chosen is None else chosen.notes
 
     def _require_first(self, job: JobView) -> None:
-        """The ledger refuses a second approval, but what was noted here for it would take the place of the first."""
+        """Reject a second approval. The ledger would too, but only after we had overwritten the first one's record."""
         if any(approval.org == self._org for approval in job.approvals):
             raise OperatorRefusal("you have approved this job already; it starts when all participants have")
 
-    async def _statistics(self, job: JobView, path: Path, shown: str, accept_range: Collection[str]) -> Statistics:
+    async def _statistics(self, job: JobView, path: Path, name: str, accept_range: Collection[str]) -> Statistics:
         try:
             self._programs.require_allowed(job.terms.recipe, job.id.hex()[:16])
-            found = await self._learner.statistics(job.id, job.terms.recipe, path)
-            require_ranges(found.outside, accept_range)
+            statistics = await self._learner.statistics(job.id, job.terms.recipe, path)
+            require_ranges(statistics.outside, accept_range)
         except ProgramRefused as error:
             raise OperatorRefusal(str(error)) from error
         except LearnerError as error:
-            raise OperatorRefusal(f"{shown} does not fit the job: {error}") from error
-        return found
+            raise OperatorRefusal(f"{name} does not fit the job: {error}") from error
+        return statistics
 
     def _newest_here(self, data: str, registered: Mapping[Digest, int]) -> Version:
-        """The vault's record of the newest version that is here and registered, if any is; blocking."""
+        """Return the latest registered version in the vault, or the latest if none is registered. Blocking."""
         try:
             records, name = self._vault().records_of(data)
-            here = [version for version in records.versions(name) if not registered or version.root in registered]
+            stored = [version for version in records.versions(name) if not registered or version.root in registered]
         except VaultError as error:
             raise OperatorRefusal(str(error)) from error
-        if not here:
-            how = "lepton data add" if data_owner(data) == self._org else f"lepton data fetch {data}"
-            raise OperatorRefusal(f"no version of {data} that the ledger knows lies in this member's vault: {how}")
-        return max(here, key=lambda version: registered.get(version.root, version.number))
+        if not stored:
+            command = "lepton data add" if data_owner(data) == self._org else f"lepton data fetch {data}"
+            raise OperatorRefusal(f"this member's vault has no registered version of {data}; run: {command}")
+        return max(stored, key=lambda version: registered.get(version.root, version.number))
 
-    def _basis(self, data: str, version: Version, asked: Digest | None, purpose: str) -> Digest:
-        """What lets this member train on another's data set for this purpose."""
+    def _basis(self, data: str, version: Version, requested: Digest | None, purpose: str) -> Digest:
+        """Find the grant that lets this member train on another member's data set for this purpose."""
         received = () if version.received is None else (version.received.basis,)
-        given = (basis.id for basis in bases_of(self._state, self._org, data) if basis.operation in _TRAINS)
-        candidates: list[Digest] = [asked] if asked is not None else [*received, *given]
+        granted = (basis.id for basis in bases_of(self._state, self._org, data) if basis.operation in _TRAINS)
+        candidates: list[Digest] = [requested] if requested is not None else [*received, *granted]
         reasons = [self._why_not(Used(data, 1, basis), purpose) for basis in candidates]
         for basis, why in zip(candidates, reasons, strict=True):
             if why is None:
                 return basis
-        why = reasons[0] if reasons else "nothing lets this member use it"
+        why = reasons[0] if reasons else "This member has no grant for it."
         raise OperatorRefusal(
             f"{why} Ask its owner: lepton data request {data} --operation train --purpose {shlex.quote(purpose)}"
         )
@@ -170,11 +170,11 @@ class Approvals:
         refusal = why_not_used(self._state, (used,), self._org, purpose, time_ms=head(self._state).time_ms)
         return None if refusal is None else refusal.reason
 
-    def _inside(self, data: str) -> Path:
+    def _resolve_in_folder(self, data: str) -> Path:
         root = self._folder.root.resolve()
         path = (root / data).resolve()
         if not path.is_relative_to(root):
-            raise OperatorRefusal(f"{data} is outside the member's folder; the daemon opens nothing else. Copy it in")
+            raise OperatorRefusal(f"{data} is outside the member's folder, so the daemon won't open it; copy it there")
         if not path.is_file():
             raise OperatorRefusal(f"there is no file {data} in the member's folder")
         return path

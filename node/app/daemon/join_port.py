@@ -1,4 +1,4 @@
-"""What a running member offers organisations that want to join: a port to ask at, and a sign on the local network."""
+"""Serves the join port for applicants, and announces the member on the local network."""
 
 import asyncio
 import ipaddress
@@ -20,24 +20,24 @@ from node.edge.transport import JoinRefused, JoinServer
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
 
-LOOK_EVERY_S = 1.0
-"""How often the settings and the ledger are looked at."""
-ANNOUNCE_AGAIN_S = 10.0
-"""Pause after the local network could not be told, as while it is down or this machine is overloaded."""
+POLL_INTERVAL_S = 1.0
+"""How often to poll the settings and the ledger."""
+ANNOUNCE_RETRY_S = 10.0
+"""The retry delay after a failed announcement, such as when the network is down."""
 NAME_BYTES_MAX = 240
-"""An entry of an announcement has room for 255 bytes with its name."""
+"""A DNS TXT entry holds at most 255 bytes, including its key."""
 
 log = structlog.get_logger()
 
 
 @asynccontextmanager
 async def join_port(node: MemberNode, folder: Folder, settings: Settings, genesis: GenesisBody) -> AsyncIterator[None]:
-    """Open what the settings want open. Raises `OSError` if the port cannot be opened."""
+    """Run the join server and the announcer, if configured. Raises `OSError` if the port cannot be opened."""
     entries = view(node.store.state, membership.NAME)
 
     def introduce(chain: bytes) -> tuple[bytes, list[bytes]]:
         if chain != genesis.digest:
-            raise JoinRefused("this member belongs to another network than your invite names: ask for a new one")
+            raise JoinRefused("this member belongs to another network than your invite names: ask for a new invite")
         cards = (membership.card_of(entries, founder.body.org) for founder in genesis.cards)
         return folder.genesis.read_bytes(), [encode(card) for card in cards if card is not None]
 
@@ -45,7 +45,7 @@ async def join_port(node: MemberNode, folder: Folder, settings: Settings, genesi
     node.renewal.add_server(server)
     if settings.join_listen is not None:
         await server.start(settings.join_listen)
-    tasks = [] if settings.join_listen is not None else [asyncio.create_task(_open_when_wanted(server, folder))]
+    tasks = [] if settings.join_listen is not None else [asyncio.create_task(_open_when_configured(server, folder))]
     if settings.announce:
         tasks.append(asyncio.create_task(_announce(node, folder, settings, genesis, server)))
     try:
@@ -57,27 +57,27 @@ async def join_port(node: MemberNode, folder: Folder, settings: Settings, genesi
         await server.close()
 
 
-async def _open_when_wanted(server: JoinServer, folder: Folder) -> None:
-    """Open the port once the settings name one: `lepton network invite` writes it while the daemon runs."""
-    # Read the file once in any case: it may have changed since the daemon read it at its start.
+async def _open_when_configured(server: JoinServer, folder: Folder) -> None:
+    """Open the port once it is configured: `lepton network invite` sets it while the daemon runs."""
+    # Always read the file once, since it may have changed after startup.
     seen = None
     while True:
-        await asyncio.sleep(LOOK_EVERY_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
         with suppress(OSError, SettingsError):
             if folder.settings.stat().st_mtime_ns == seen:
                 continue
             seen = folder.settings.stat().st_mtime_ns
             if (listen := read_settings(folder.root).join_listen) is not None:
                 await server.start(listen)
-                log.info("open for newcomers", join_listen=listen)
+                log.info("join port opened", join_listen=listen)
                 return
 
 
 async def _announce(
     node: MemberNode, folder: Folder, settings: Settings, genesis: GenesisBody, server: JoinServer
 ) -> None:
-    """Show this organisation on the local network: as a member with an invite, or as one that wants to become one."""
-    # Imported where it is used: few members want to be seen.
+    """Announce this organisation on the local network, with an invite if it is a member."""
+    # Imported lazily: few members announce themselves.
     from node.edge.discovery import Announcer
 
     entries = view(node.store.state, membership.NAME)
@@ -85,13 +85,13 @@ async def _announce(
 
     async def show(announcer: Announcer) -> Never:
         while True:
-            shown = {"org": node.org, "key": card.organisation_key.hex(), "network": _short(genesis.name)}
+            announcement = {"org": node.org, "key": card.organisation_key.hex(), "network": _truncate(genesis.name)}
             if membership.may_connect(entries, node.org) and server.bound_port:
-                # The same text for a day, or the announcement would change all the time.
+                # Round the expiry so that the announcement changes only once a day.
                 until_ms = (time.time_ns() // 1_000_000 // DAY_MS + 2) * DAY_MS
-                shown["invite"] = str(invite_to(card, server.bound_port, genesis.digest, until_ms))
-            await announcer.show(shown)
-            await asyncio.sleep(LOOK_EVERY_S)
+                announcement["invite"] = str(invite_to(card, server.bound_port, genesis.digest, until_ms))
+            await announcer.show(announcement)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     while True:
         try:
@@ -101,11 +101,11 @@ async def _announce(
             finally:
                 await announcer.close()
         except OSError as error:
-            log.warning("this member cannot be seen on the local network", reason=str(error))
-            await asyncio.sleep(ANNOUNCE_AGAIN_S)
+            log.warning("cannot announce on the local network", reason=str(error))
+            await asyncio.sleep(ANNOUNCE_RETRY_S)
 
 
-def _short(name: str) -> str:
+def _truncate(name: str) -> str:
     return name.encode()[:NAME_BYTES_MAX].decode(errors="ignore")
 
 

@@ -15,6 +15,7 @@ from typing import Any, Protocol
 import structlog
 
 from node.app.common.timestamps import DAY_MS
+from node.app.common.units import counted
 from node.base.codec import encode
 from node.base.ports import StateReader, Writes
 from node.base.types import Card, Height, OrgId, PublicKey, Signature
@@ -37,7 +38,7 @@ from node.ledger.system import head
 from node.operator import OperatorRefusal, Outcome
 
 TERM_WARNING_MS = 30 * DAY_MS
-"""Status and log warn this long before the TLS certificate's term ends. The card sets the term."""
+"""How long before the TLS certificate expires, according to its card, to start warning."""
 WARNING_INTERVAL_S = 24 * 3_600.0
 IN_FORCE_WAIT_S = 60.0
 SUBMIT_WAIT_S = 60.0
@@ -57,7 +58,7 @@ class Renewable(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Holders:
-    """The parts that must be given new keys."""
+    """The components that must receive new keys."""
 
     keys: MemberKeys
     sealer: FileSealer
@@ -92,7 +93,7 @@ class Renewal(Capability):
         return membership.card_of(self._membership, self._org)
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
-        """Wake whoever waits for a key, and warn when it is time."""
+        """Wake callers that are waiting for a key to take effect, and log any warnings that are due."""
         self._block.set()
         self.warn()
 
@@ -105,32 +106,33 @@ class Renewal(Capability):
                 self._log.warning("keys", note=warning)
 
     def status(self) -> Mapping[str, Any]:
-        """What the operator should do about keys."""
         return {"warnings": self.warnings()}
 
     def warnings(self) -> list[str]:
-        """What the operator should do about keys, one sentence each."""
+        """Return warnings about this member's keys, each with its remedy."""
         card = self.card()
         if card is None:
             return []
-        found = [
+        warnings = [
             f"the {name} key on the ledger is missing here: restore its file, or run lepton keys rotate {name}"
             for name in self._holders.keys.lacking(card.body)
         ]
         if self._organisation_key not in (None, card.body.organisation_key):
-            found.append(
+            warnings.append(
                 "the organisation key on the ledger has changed: if you did not renew it, the old one was stolen; ask "
                 "the members to suspend this organisation, and then to admit its card with a new key"
             )
         left_ms = card.body.tls_until_ms - head(self._state).time_ms
         if left_ms < 0:
-            found.append(
-                "the TLS certificate's term is over, so only transactions about membership are accepted: "
+            warnings.append(
+                "the TLS certificate has expired, so only membership transactions are accepted: "
                 "run lepton keys rotate tls"
             )
         elif left_ms < TERM_WARNING_MS:
-            found.append(f"the TLS certificate's term ends in {left_ms // DAY_MS} days: run lepton keys rotate tls")
-        return found
+            warnings.append(
+                f"the TLS certificate expires in {counted(left_ms // DAY_MS, 'day')}: run lepton keys rotate tls"
+            )
+        return warnings
 
     @property
     def tls_keys(self) -> list[TlsKey]:
@@ -138,29 +140,29 @@ class Renewal(Capability):
         return [TlsKey(secret.key_pem, secret.certificate) for secret in self._holders.keys.tls]
 
     async def take_keys(self, passphrase: str) -> list[str]:
-        """Open new key files in the member's folder and return their names. Raises `OperatorRefusal`."""
+        """Load new key files from the member's folder and return their names. Raises `OperatorRefusal`."""
         holders = self._holders
         try:
-            more = await asyncio.to_thread(load_member_keys, self._root, passphrase, holders.keys.held)
+            new_keys = await asyncio.to_thread(load_member_keys, self._root, passphrase, holders.keys.held)
         except FileError as error:
             raise OperatorRefusal(str(error)) from error
         data_before = holders.keys.data[0]
-        holders.keys.take(more)
+        holders.keys.take(new_keys)
         if holders.keys.data[0] != data_before:
             holders.sealer.renew(holders.keys.data[0])
-        if any(key.name is KeyName.TLS for key in more):
+        if any(key.name is KeyName.TLS for key in new_keys):
             for server in holders.tls_servers:
                 server.renew(self.tls_keys)
-        taken = [f"{key.name.name.lower()} {key.generation}" for key in more]
-        self._log.info("keys taken", keys=taken)
-        return taken
+        names = [f"{key.name.name.lower()} {key.generation}" for key in new_keys]
+        self._log.info("keys loaded", keys=names)
+        return names
 
     async def present(self, card: Card, endorsement: Signature | None) -> Outcome:
         """Publish a card. For this member's own card, wait until its node key is in force. Raises `OperatorRefusal`."""
         own = card.body.org == self._org
         if own and (lacking := self._holders.keys.lacking(card.body)):
             raise OperatorRefusal(
-                f"the daemon has not opened the card's {' and '.join(lacking)} key: run lepton keys take first"
+                f"the daemon has not loaded the card's {' and '.join(lacking)} key: run lepton keys take first"
             )
         call = encode(Present(card, endorsement))
         outcome = await self._submit(membership.NAME, "present", call, SUBMIT_WAIT_S)
@@ -183,13 +185,13 @@ class Renewal(Capability):
             await asyncio.to_thread(self._keep, card)
 
     def _keep(self, card: Card) -> None:
-        kept = None
+        stored = None
         try:
-            kept = read_card(self._card_file)
+            stored = read_card(self._card_file)
         except FileError as error:
-            self._log.warning("card file", note=f"{error}; it is written again from the ledger")
-        self._organisation_key = self._organisation_key or (kept or card).body.organisation_key
-        if kept is None or kept.body.sequence < card.body.sequence:
+            self._log.warning("card file", note=f"{error}; restoring it from the ledger")
+        self._organisation_key = self._organisation_key or (stored or card).body.organisation_key
+        if stored is None or stored.body.sequence < card.body.sequence:
             write_card(self._card_file, card)
 
     async def _in_force(self, card: Card) -> None:

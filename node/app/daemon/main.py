@@ -1,4 +1,4 @@
-"""The daemon: the process that runs one member, with signals, logs and the operator's socket."""
+"""The daemon's entry point: sets up signals, logging and the operator socket, and runs one member."""
 
 import asyncio
 import gc
@@ -32,7 +32,7 @@ log = structlog.get_logger()
 
 
 SWITCH_INTERVAL_S = 0.001
-"""How long a thread may hold the interpreter's lock. Short, so that hashing in a worker thread does not delay votes."""
+"""How long a thread may hold the GIL. Short, so that hashing in a worker thread doesn't delay votes."""
 COLLECT_AFTER = (20_000, 20, 20)
 """Thresholds of the garbage collector. With Python's default of 700 it took more than half of a busy member's time, and
 found little, because nearly all objects are freed by reference counting."""
@@ -121,7 +121,7 @@ async def _run(
             height = node.engine.replica.height
             log.info("running", org=org, chain=node.chain.hex(), height=height, listen=settings.listen)
             async with join_port(node, folder, settings, genesis.body):
-                await _until_told(node)
+                await _run_until_signal(node)
         finally:
             await operator.close()
     finally:
@@ -129,7 +129,7 @@ async def _run(
     log.info("stopped", org=org)
 
 
-async def _until_told(node: MemberNode) -> None:
+async def _run_until_signal(node: MemberNode) -> None:
     """Run the member until a signal arrives or its disk fails."""
     work = asyncio.ensure_future(node.run())
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -138,11 +138,11 @@ async def _until_told(node: MemberNode) -> None:
         with suppress(asyncio.CancelledError):
             await work
     except ExceptionGroup as group:
-        # Not `except*`: before Python 3.11.4, as in Debian 12, it puts what is raised here into a group again.
+        # Not `except*`: before Python 3.11.4, as in Debian 12, it wraps what is raised here in a new group.
         if group.split(OSError)[1] is not None:
             raise
         error: BaseException = group
         while isinstance(error, BaseExceptionGroup):
-            # Parts with their own task groups raise nested groups.
+            # Components with their own task groups raise nested groups.
             error = error.exceptions[0]
         raise error from group

@@ -1,14 +1,13 @@
-"""Serves `/metrics` for Prometheus: the member's status, and counts of what came to the ledger since its start.
+"""Serves Prometheus metrics at `/metrics`: the member's status, and ledger counters since startup.
 
-Every metric exists from the start: a peer that is not connected is 0, and not missing. docs/monitoring.md explains
-each metric.
+Every series exists from the start, so a disconnected peer reports 0 instead of being absent. docs/monitoring.md
+describes the metrics.
 """
 
 import asyncio
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
 
 from prometheus_client import CollectorRegistry, ProcessCollector, start_http_server
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -21,15 +20,16 @@ from node.base.ports import ChainReader, Writes
 from node.base.types import Card, Height, final_votes
 from node.engine.capability import Capability
 from node.ledger.contracts.training import JobEvent
+from node.operator import shapes
 
 READ_TIMEOUT_S = 10.0
 
 Samples = Iterable[tuple[tuple[str, ...], float]]
-"""(the labels' values, the metric's value)."""
+"""Pairs of label values and a metric value."""
 
 
 class Metrics(Capability):
-    """Counts what blocks bring, and answers Prometheus on an address of its own."""
+    """Counts ledger events and serves the metrics over HTTP."""
 
     def __init__(self, listen: str, folder: Folder, chain: ChainReader, backend: Backend) -> None:
         """`listen` is `host:port`."""
@@ -40,7 +40,7 @@ class Metrics(Capability):
         self._counts: Counter[str] = Counter()
 
     async def run(self) -> None:
-        """Answer until cancelled. Raises `OSError` if the address cannot be listened on."""
+        """Serve until cancelled. Raises `OSError` if the address cannot be bound."""
         loop = asyncio.get_running_loop()
         registry = CollectorRegistry()
         registry.register(_Reader(lambda: asyncio.run_coroutine_threadsafe(self._read(), loop).result(READ_TIMEOUT_S)))
@@ -49,7 +49,7 @@ class Metrics(Capability):
         try:
             server, _ = start_http_server(int(port), host.strip("[]"), registry)
         except OSError as error:
-            raise OSError(f"cannot serve metrics on {self._listen}, as node.toml says: {error}") from error
+            raise OSError(f"cannot serve metrics on {self._listen} (set in node.toml): {error}") from error
         try:
             await asyncio.Event().wait()
         finally:
@@ -57,7 +57,7 @@ class Metrics(Capability):
             server.server_close()
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
-        """Count the rounds that the block took, its transactions and events."""
+        """Count the block's round changes, transactions and events."""
         header, receipts = self._chain.certified_header(height), self._chain.receipts(height)
         if header is None or receipts is None:
             return
@@ -82,40 +82,41 @@ class Metrics(Capability):
             *_ledger(status, self._counts),
             *_peers(status["peers"]),
             *_training(status, self._counts, awaited),
-            _gauge("certificate_expiry_timestamp_seconds", "End of the TLS certificate", certificate_until_ms / 1000),
+            _gauge(
+                "certificate_expiry_timestamp_seconds", "Expiry of the TLS certificate", certificate_until_ms / 1000
+            ),
             _gauge("disk_free_bytes", "Free space in the member's folder", shutil.disk_usage(self._folder.root).free),
             _gauge("ledger_bytes", "Size of the ledger's database", self._folder.ledger.stat().st_size),
         ]
 
 
 class _Reader(Collector):
-    """Reads the metrics anew for each scrape."""
+    """Collects fresh metrics for each scrape."""
 
     def __init__(self, read: Callable[[], list[Metric]]) -> None:
         self._read = read
 
     def describe(self) -> list[Metric]:
-        """Nothing; otherwise the registry would read the metrics when this is registered."""
+        """Return nothing, so that the registry doesn't call `collect` during registration."""
         return []
 
     def collect(self) -> list[Metric]:
-        """All metrics of the member."""
         return self._read()
 
 
-def _ledger(status: dict[str, Any], counts: Counter[str]) -> Iterator[Metric]:
+def _ledger(status: shapes.Status, counts: Counter[str]) -> Iterator[Metric]:
     votes = not (status["silent_because"] or status["unfit_because"] or status["halted"])
     outcomes = [((outcome,), counts[outcome]) for outcome in ("accepted", "refused")]
     yield _gauge("height", "Height of the newest block", status["height"])
-    yield _gauge("last_block_timestamp_seconds", "When the newest block was made", status["head_time_ms"] / 1000)
+    yield _gauge("last_block_timestamp_seconds", "Timestamp of the newest block", status["head_time_ms"] / 1000)
     yield _gauge("votes", "1 while this member votes on blocks", votes)
-    yield _gauge("quorum", "How many members must agree on a block", (status["agreement"] or {}).get("quorum", 0))
+    yield _gauge("quorum", "Votes needed for a block", (status["agreement"] or {}).get("quorum", 0))
     yield _counter("round_changes", "Rounds that ended without a block", [((), counts["round_changes"])])
-    yield _gauge("transactions_waiting", "Transactions that wait for a block", status["pending"])
+    yield _gauge("transactions_waiting", "Transactions in the mempool", status["pending"])
     yield _counter("transactions", "Transactions in blocks, by outcome", outcomes, "outcome")
 
 
-def _peers(peers: list[dict[str, Any]]) -> Iterator[Metric]:
+def _peers(peers: list[shapes.Peer]) -> Iterator[Metric]:
     linked = [((peer["org"],), peer["connected"]) for peer in peers]
     heights = [((peer["org"],), peer["height"] or 0) for peer in peers]
     faults = [((peer["org"],), (peer["conduct"] or {}).get("faults", 0)) for peer in peers]
@@ -126,30 +127,30 @@ def _peers(peers: list[dict[str, Any]]) -> Iterator[Metric]:
         for direction in ("sent", "received")
     ]
     yield _gauge("peer_linked", "1 while the peer is connected", linked, "peer")
-    yield _gauge("peer_height", "Height that the peer last told; 0 for none", heights, "peer")
-    yield _counter("peer_faults", "Faults of the peer", faults, "peer")
+    yield _gauge("peer_height", "Last height that the peer reported, or 0", heights, "peer")
+    yield _counter("peer_faults", "Protocol violations by the peer", faults, "peer")
     yield _counter("peer_bytes", "Bytes exchanged with the peer", traffic, "peer", "purpose", "direction")
 
 
-def _training(status: dict[str, Any], counts: Counter[str], awaited: list[str]) -> Iterator[Metric]:
+def _training(status: shapes.Status, counts: Counter[str], awaited: list[str]) -> Iterator[Metric]:
     orgs = [status["org"], *(peer["org"] for peer in status["peers"])]
     waits = [((org,), org in awaited) for org in orgs]
-    yield _gauge("training", "1 while this member takes part in a job that trains", status["job"] is not None)
+    yield _gauge("training", "1 while this member participates in a running job", status["job"] is not None)
     yield _gauge("training_awaited", "1 while the training round waits for this organisation", waits, "org")
     yield _counter("training_rounds", "Finished training rounds of all jobs", [((), counts["training_rounds"])])
     yield _counter("fetches", "Data sets that members fetched from each other", [((), counts["fetches"])])
 
 
-def _gauge(name: str, meaning: str, value: float | Samples, *labels: str) -> Metric:
-    family = GaugeMetricFamily(f"lepton_{name}", meaning, labels=labels)
+def _gauge(name: str, help_text: str, value: float | Samples, *labels: str) -> Metric:
+    family = GaugeMetricFamily(f"lepton_{name}", help_text, labels=labels)
     for values, number in [((), value)] if isinstance(value, int | float) else value:
         family.add_metric(values, number)
     return family
 
 
-def _counter(name: str, meaning: str, samples: Samples, *labels: str) -> Metric:
-    """Its name gets the ending `_total`."""
-    family = CounterMetricFamily(f"lepton_{name}", meaning, labels=labels)
+def _counter(name: str, help_text: str, samples: Samples, *labels: str) -> Metric:
+    """Build a counter. The client library appends `_total` to its name."""
+    family = CounterMetricFamily(f"lepton_{name}", help_text, labels=labels)
     for values, number in samples:
         family.add_metric(values, number)
     return family

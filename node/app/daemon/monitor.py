@@ -1,4 +1,4 @@
-"""Measures what this member's machine does, for `lepton resource top`, while somebody looks."""
+"""Measures machine load on demand, for `lepton resource top`."""
 
 import asyncio
 import time
@@ -11,32 +11,31 @@ from node.edge.compute.meter import Measurement, Meter
 from node.engine.capability import Capability
 
 MEASURE_S: Final = 1.0
-LOOKED_S: Final = 10.0
-"""So long after the last look the measuring goes on."""
+IDLE_TIMEOUT_S: Final = 10.0
+"""How long to keep measuring after the last status request."""
 
 
 class Monitor(Capability):
-    """Measures every second."""
+    """Measures the load every second while status requests keep arriving."""
 
     def __init__(self, engine: WorkEngine) -> None:
         self._engine = engine
         self._last: Measurement | None = None
-        self._looked_s = 0.0
-        self._looked = asyncio.Event()
+        self._requested_s = 0.0
+        self._requested = asyncio.Event()
 
     async def run(self) -> None:
-        """See `Capability`."""
         while True:
-            await self._looked.wait()
-            self._looked.clear()
+            await self._requested.wait()
+            self._requested.clear()
             meter = Meter()
-            while time.monotonic() < self._looked_s + LOOKED_S:
+            while time.monotonic() < self._requested_s + IDLE_TIMEOUT_S:
                 await asyncio.sleep(MEASURE_S)
                 self._last = await asyncio.to_thread(meter.measure, self._engine.processes())
             self._last = None
 
     def status(self) -> Mapping[str, Any]:
-        """See `Capability`. The first look gets nothing yet."""
-        self._looked_s = time.monotonic()
-        self._looked.set()
+        """Return the latest measurement and keep measuring. The first call has no measurement yet."""
+        self._requested_s = time.monotonic()
+        self._requested.set()
         return {"load": None if self._last is None else asdict(self._last)}

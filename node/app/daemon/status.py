@@ -1,4 +1,4 @@
-"""Reads the state of a running member from its parts, for `lepton status` and `lepton doctor`."""
+"""Collects a running member's status from its components, for `lepton status` and `lepton doctor`."""
 
 import asyncio
 import dataclasses
@@ -6,7 +6,7 @@ import hashlib
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 import node
 from node.base.types import Digest, OrgId
@@ -15,6 +15,7 @@ from node.edge.telemetry import open_files, resident_mb
 from node.edge.transport import LinkHealth, TransportHealth
 from node.engine.capability import Capability
 from node.engine.loop import Engine
+from node.operator import shapes
 
 FAILURE_CHARACTERS_MAX = 300
 
@@ -28,7 +29,7 @@ class Linked(Protocol):
 
 
 class StatusReader:
-    """Reads the status of one member's parts."""
+    """Builds one member's status document."""
 
     def __init__(
         self,
@@ -55,7 +56,7 @@ class StatusReader:
         self._failures = failures
         self._started_s = time.monotonic()
 
-    def read(self) -> dict[str, Any]:
+    def read(self) -> shapes.Status:
         """The whole status as a JSON object."""
         replica, health = self._engine.replica, self._transport.health()
         return {
@@ -74,13 +75,13 @@ class StatusReader:
             "halt_at": replica.halt_at,
             "halted": replica.is_halted,
             "unfit_because": replica.why_unfit,
-            **{name: value for capability in self._capabilities for name, value in capability.status().items()},
+            **self._capability_status(),
             "failures": {part: repr(error)[:FAILURE_CHARACTERS_MAX] for part, error in self._failures.items()},
             "peers": self._peers(health),
-            "agreement": self._agreement(),
+            "agreement": self._consensus(),
             "refused": dict(health.refused),
             "listening": health.listening,
-            "keys": self._held(),
+            "keys": self._loaded_keys(),
             "uptime_s": round(time.monotonic() - self._started_s, 1),
             "memory_mb": resident_mb(),
             "open_files": open_files(),
@@ -90,7 +91,12 @@ class StatusReader:
             "version": node.__version__,
         }
 
-    def _peers(self, health: TransportHealth) -> list[dict[str, Any]]:
+    def _capability_status(self) -> shapes.CapabilityStatus:
+        # Any capability may add fields, so these cannot be checked statically.
+        fields = {name: value for capability in self._capabilities for name, value in capability.status().items()}
+        return cast(shapes.CapabilityStatus, fields)
+
+    def _peers(self, health: TransportHealth) -> list[shapes.Peer]:
         links = {link.peer: link for link in health.links}
         tips = self._engine.replica.tips
         return [
@@ -98,7 +104,7 @@ class StatusReader:
                 "org": org,
                 "connected": org in links and links[org].connected,
                 "height": tip.height if (tip := tips.get(org)) is not None else None,
-                **(_link(links[org]) if org in links else {}),
+                **_link(links.get(org)),
                 "conduct": self._conduct(org),
             }
             for org in self._members()
@@ -107,18 +113,18 @@ class StatusReader:
 
     def _conduct(self, org: OrgId) -> dict[str, Any] | None:
         """The peer's faults: messages beyond their limits, other faults, and how often it was disconnected."""
-        found = self._engine.conduct(org)
-        return None if found is None else dataclasses.asdict(found)
+        conduct = self._engine.conduct(org)
+        return None if conduct is None else dataclasses.asdict(conduct)
 
-    def _held(self) -> dict[str, list[str]]:
-        """The public keys whose private keys the daemon has opened, newest first; for TLS the certificate's SHA-256."""
-        found: dict[str, list[str]] = {}
+    def _loaded_keys(self) -> dict[str, list[str]]:
+        """The public halves of the loaded keys, newest first. For TLS, the certificate's SHA-256."""
+        keys: dict[str, list[str]] = {}
         for key in self._keys.held:
-            shown = hashlib.sha256(key.public).hexdigest() if key.name is KeyName.TLS else key.public.hex()
-            found.setdefault(key.name.name.lower(), []).append(shown)
-        return found
+            public = hashlib.sha256(key.public).hexdigest() if key.name is KeyName.TLS else key.public.hex()
+            keys.setdefault(key.name.name.lower(), []).append(public)
+        return keys
 
-    def _agreement(self) -> dict[str, Any] | None:
+    def _consensus(self) -> dict[str, Any] | None:
         """The state of consensus on the next block; None before the first step."""
         status = self._engine.replica.height_status
         if status is None:
@@ -138,7 +144,9 @@ class StatusReader:
         }
 
 
-def _link(link: LinkHealth) -> dict[str, Any]:
+def _link(link: LinkHealth | None) -> shapes.Link:
+    if link is None:
+        return {}
     return {
         "bulk": link.bulk,
         "dialled": link.dialled,

@@ -1,7 +1,7 @@
-"""Logs the way of transactions: called by the operator, sent by a peer, in a block.
+"""Traces transactions in the log, from submission through gossip to commit.
 
-Every line has the transaction's id, which is the same at all members, and the id of the job or task that it is about:
-that is the id of the transaction by which it was proposed.
+Each line has the transaction's id, which is the same at all members. If the transaction concerns a job or task, the
+line also has its id, which is that of the transaction that proposed it.
 """
 
 import structlog
@@ -15,41 +15,40 @@ from node.ledger.audit import payload_of
 
 
 class Journal(Capability):
-    """Logs what became of every transaction in its block."""
+    """Logs the outcome of every committed transaction."""
 
     def __init__(self, org: OrgId, chain: ChainReader) -> None:
         self._log = structlog.get_logger().bind(org=org)
         self._chain = chain
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
-        """Log the outcomes of the block's transactions."""
         certified, receipts = self._chain.block(height), self._chain.receipts(height)
         if certified is None or receipts is None:
             return
         for transaction, receipt in zip(certified.block.transactions, receipts, strict=True):
             outcome = {"height": height, "accepted": receipt.accepted, "code": receipt.code}
-            self._log.debug("transaction in a block", **outcome, **_described(transaction))
+            self._log.debug("transaction in a block", **outcome, **_log_fields(transaction))
 
 
 def overhearing(org: OrgId, on_message: OnMessage) -> OnMessage:
-    """Calls `on_message`, after it has logged the transactions that the message brings."""
+    """Wrap `on_message` to log the transactions in each message."""
     log = structlog.get_logger().bind(org=org)
 
     def overhear(peer: OrgId, message: bytes) -> None:
         for transaction in _transactions(message):
-            log.debug("transaction from a peer", peer=peer, **_described(transaction))
+            log.debug("transaction from a peer", peer=peer, **_log_fields(transaction))
         on_message(peer, message)
 
     return overhear
 
 
 def subject(contract: str, method: str, payload: bytes) -> dict[str, str]:
-    """The id of the job or task that a call is about, as a field for the log; empty for any other call."""
+    """Return the log field with the id of the job or task that a call concerns, if any."""
     call = payload_of(contract, method, payload)
-    return {name: found.hex() for name in ("job", "task") if isinstance(found := getattr(call, name, None), bytes)}
+    return {name: id_.hex() for name in ("job", "task") if isinstance(id_ := getattr(call, name, None), bytes)}
 
 
-def _described(transaction: Transaction) -> dict[str, str]:
+def _log_fields(transaction: Transaction) -> dict[str, str]:
     body = transaction.body
     call = f"{body.contract}.{body.method}"
     return {"transaction": transaction.id.hex(), "by": body.org, "call": call} | subject(
@@ -58,7 +57,7 @@ def _described(transaction: Transaction) -> dict[str, str]:
 
 
 def _transactions(message: bytes) -> list[Transaction]:
-    """The transactions that a peer's message brings; none if it cannot be read, which the engine then deals with."""
+    """Decode the transactions in a peer's message. Malformed messages are left to the engine."""
     if kind_of(message) != TRANSACTIONS:
         return []
     try:

@@ -1,8 +1,8 @@
-"""Carries out the operator's calls that fetch other members' data sets and restore own ones from copies."""
+"""Handles operator calls that fetch other members' data sets or restore this member's from replicas."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
-from typing import Any
+from typing import Any, cast
 
 from node.base.codec import encode
 from node.base.ports import StateReader
@@ -14,7 +14,7 @@ from node.ledger.contracts.access import Basis, Fetch, State, store
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.system import head
-from node.operator import OperatorRefusal, Outcome
+from node.operator import OperatorRefusal, Outcome, shapes
 
 FETCH_WAIT_S = 60.0
 REPORT_EVERY_S = 0.2
@@ -33,37 +33,46 @@ class Transfers:
         self._engine = engine
         self._submit = submit
 
-    async def fetch(self, data: str, basis: bytes, version: int) -> dict[str, Any]:
-        """Start to fetch a data set, or return the state of a fetch that was already started. Raises `OperatorRefusal`.
+    async def arrivals(self) -> list[shapes.Arrival]:
+        """Completed, running and stopped downloads."""
+        # The engine's layer cannot import the shapes.
+        return cast("list[shapes.Arrival]", await self._engine.arrivals())
 
-        If the data set is here, and `basis` is another permission than before, it is fetched again: the new permission
-        may allow more. No chunk is downloaded twice.
+    async def fetch(self, data: str, basis: bytes, version: int) -> shapes.Arrival:
+        """Start fetching a data set, or return the state of an existing fetch. Raises `OperatorRefusal`.
+
+        A completed fetch is repeated if `basis` names a different grant, which may permit more. No chunk is downloaded
+        twice.
         """
         if data_owner(data) in (None, self._org):
             raise OperatorRefusal(f"{data!r} is not a data set of another member: write it as OWNER/NAME")
         newest = sharing.data_set(view(self._state, sharing.NAME), data)
         if newest is None:
-            raise OperatorRefusal(f"the ledger has no data set {data}; look with: lepton data list")
+            raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
         number = version or newest.number
-        for known in await self._engine.arrivals():
-            anew = known["state"] == "here" and basis.hex() not in ("", known["basis"])
-            if (known["data"], known["version"]) == (data, number) and known["state"] != "stopped" and not anew:
+        for known in await self.arrivals():
+            has_new_basis = known["state"] == "here" and basis.hex() not in ("", known["basis"])
+            if (
+                (known["data"], known["version"]) == (data, number)
+                and known["state"] != "stopped"
+                and not has_new_basis
+            ):
                 return known
-        found = self._basis(data, Digest(basis) if basis else None)
-        arrival = await self._announce(found, number)
+        grant = self._basis(data, Digest(basis) if basis else None)
+        arrival = await self._announce(grant, number)
         try:
             await self._engine.begin(arrival)
         except VaultError as error:
             raise OperatorRefusal(str(error)) from error
         fetch = arrival.fetch.hex()
-        return next(known for known in await self._engine.arrivals() if known["fetch"] == fetch)
+        return next(known for known in await self.arrivals() if known["fetch"] == fetch)
 
     async def restore(self, name: str, version: int) -> AsyncGenerator[dict[str, Any], None]:
-        """Restore a version of an own data set; yields the progress. Raises `OperatorRefusal`."""
+        """Restore a version of one of this member's data sets, yielding progress. Raises `OperatorRefusal`."""
         data = f"{self._org}/{name}"
         newest = sharing.data_set(view(self._state, sharing.NAME), data)
         if newest is None:
-            raise OperatorRefusal(f"the ledger has no data set {data}; look with: lepton data list")
+            raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
         number, goals = version or newest.number, list[Goal]()
         work = asyncio.ensure_future(self._engine.restore(name, number, goals.append))
         try:
@@ -80,27 +89,27 @@ class Transfers:
             await asyncio.gather(work, return_exceptions=True)
         yield {"data": data, "version": number, **shown_goal(goals[-1]), "place": restored.place}
 
-    async def _announce(self, found: Basis, number: int) -> Download:
-        outcome = await self._submit(access.NAME, "fetch", encode(Fetch(found.id, number)), FETCH_WAIT_S)
+    async def _announce(self, grant: Basis, number: int) -> Download:
+        outcome = await self._submit(access.NAME, "fetch", encode(Fetch(grant.id, number)), FETCH_WAIT_S)
         if not outcome.final:
             raise OperatorRefusal("the fetch is not in a block yet: run the command again when new blocks are made")
         if not outcome.accepted:
             raise OperatorRefusal(f"refused at height {outcome.height}: {outcome.reason} ({outcome.code})")
-        operation = "" if found.operation is None else found.operation.name.lower()
-        return Download(Digest(outcome.transaction), found.id, found.data, number, operation)
+        operation = "" if grant.operation is None else grant.operation.name.lower()
+        return Download(Digest(outcome.transaction), grant.id, grant.data, number, operation)
 
     def _basis(self, data: str, id_: Digest | None) -> Basis:
         """The permission with this id, or the best valid one. Raises `OperatorRefusal`."""
         if id_ is not None:
-            found = access.basis(self._state, id_)
-            if found is None or found.data != data:
+            grant = access.basis(self._state, id_)
+            if grant is None or grant.data != data:
                 raise OperatorRefusal(f"{id_.hex()} is not a request or authorisation for {data}")
-            if not access.releases_rows(found):
-                raise _not_fetchable(found)
-            return found
-        valid = [basis for basis in bases_of(self._state, self._org, data) if self._stands(basis)]
-        standing = [basis for basis in valid if access.releases_rows(basis)]
-        if not standing:
+            if not access.releases_rows(grant):
+                raise _not_fetchable(grant)
+            return grant
+        valid = [basis for basis in bases_of(self._state, self._org, data) if self._is_valid(basis)]
+        fetchable = [basis for basis in valid if access.releases_rows(basis)]
+        if not fetchable:
             waiting = self._waiting(data)
             if valid and waiting is None:
                 raise _not_fetchable(valid[0])
@@ -113,33 +122,33 @@ class Transfers:
                 )
             )
         # Prefer a permission that also allows extracting the data.
-        return min(standing, key=lambda basis: basis.operation not in (Operation.DOWNLOAD, None))
+        return min(fetchable, key=lambda basis: basis.operation not in (Operation.DOWNLOAD, None))
 
     def _waiting(self, data: str) -> Digest | None:
         """A request by this member that the owner has not decided yet."""
         return next(_open_requests(self._state, self._org, data, State.WAITING), None)
 
-    def _stands(self, basis: Basis) -> bool:
+    def _is_valid(self, basis: Basis) -> bool:
         return access.refusal_of_basis(self._state, basis.id, time_ms=head(self._state).time_ms) is None
 
 
-def _not_fetchable(found: Basis) -> OperatorRefusal:
-    assert found.operation is not None, "an authorization releases rows"
+def _not_fetchable(grant: Basis) -> OperatorRefusal:
+    assert grant.operation is not None, "an authorization releases rows"
     return OperatorRefusal(
-        f"a grant for {found.operation.name.lower()} does not allow fetching {found.data}: only download and train do. "
-        f"Ask its owner: lepton data request {found.data} --operation download --purpose ..."
+        f"a grant for {grant.operation.name.lower()} does not allow fetching {grant.data}: only download and train do. "
+        f"Ask its owner: lepton data request {grant.data} --operation download --purpose ..."
     )
 
 
 def bases_of(state: StateReader, org: OrgId, data: str) -> list[Basis]:
     """Grants and authorisations of the organisation for a data set, whether or not they are still valid."""
     ids = _open_requests(state, org, data, State.GRANTED)
-    given = sharing.authorized_by(view(state, sharing.NAME), data, org)
-    found = (access.basis(state, id_) for id_ in (*ids, *(() if given is None else (given,))))
-    return [basis for basis in found if basis is not None]
+    authorization = sharing.authorized_by(view(state, sharing.NAME), data, org)
+    bases = (access.basis(state, id_) for id_ in (*ids, *(() if authorization is None else (authorization,))))
+    return [basis for basis in bases if basis is not None]
 
 
 def _open_requests(state: StateReader, org: OrgId, data: str, wanted: State) -> Iterator[Digest]:
     entries = view(state, access.NAME)
-    asked = ((id_, store.request(entries, id_)) for id_ in store.open_requests(entries, f"{data}/{org}"))
-    return (id_ for id_, request in asked if request is not None and request.state is wanted)
+    requests = ((id_, store.request(entries, id_)) for id_ in store.open_requests(entries, f"{data}/{org}"))
+    return (id_ for id_, request in requests if request is not None and request.state is wanted)

@@ -1,7 +1,8 @@
-"""Functions that read the ledger for the operator, one module for each topic.
+"""Ledger queries for the operator, one module per topic.
 
-Each takes the committed state and the caller's arguments, and returns what the command prints with `--json`. They run
-in the event loop that also votes, so they must limit how many entries they read. Add new ones to `QUERIES`.
+A query takes the committed state and the caller's arguments, and returns what the command prints with `--json`. Queries
+share the event loop with consensus, so they must bound how many entries they read. Add new ones to `QUERIES`, and to
+`node.operator.topics` to give clients a typed result.
 """
 
 import inspect
@@ -18,35 +19,35 @@ from node.app.daemon.queries.schemas import read_schema, read_schemas
 from node.app.daemon.queries.sharing import read_sharing
 from node.app.daemon.queries.tasks import read_basis, read_resources, read_tasks
 from node.base.ports import StateReader
-from node.operator import OperatorRefusal
+from node.operator import OperatorRefusal, topics
 
 Query = Callable[..., Any]
-"""Called as `reading(state, **arguments)`; raises `OperatorRefusal` if the requested entry does not exist."""
+"""Called as `query(state, **arguments)`. Raises `OperatorRefusal` if the requested entry does not exist."""
 
 QUERIES: Mapping[str, Query] = {
-    "access": read_access,
-    "agreements": read_agreements,
-    "contract": read_contract,
-    "contracts": read_contracts,
-    "grants": read_grants,
-    "ids": read_ids,
-    "membership": read_membership,
-    "schema": read_schema,
-    "schemas": read_schemas,
-    "sharing": read_sharing,
-    "resources": read_resources,
-    "task-basis": read_basis,
-    "tasks": read_tasks,
+    **topics.ACCESS.bind(read_access),
+    **topics.AGREEMENTS.bind(read_agreements),
+    **topics.CONTRACT.bind(read_contract),
+    **topics.CONTRACTS.bind(read_contracts),
+    **topics.GRANTS.bind(read_grants),
+    **topics.IDS.bind(read_ids),
+    **topics.MEMBERSHIP.bind(read_membership),
+    **topics.SCHEMA.bind(read_schema),
+    **topics.SCHEMAS.bind(read_schemas),
+    **topics.SHARING.bind(read_sharing),
+    **topics.RESOURCES.bind(read_resources),
+    **topics.TASK_BASIS.bind(read_basis),
+    **topics.TASKS.bind(read_tasks),
 }
 
 
 def read(topic: str, state: StateReader, arguments: Mapping[str, Any]) -> Any:
     """Read a topic. Raises `OperatorRefusal` for an unknown topic or wrong arguments."""
-    reading = QUERIES.get(topic)
-    if reading is None:
+    query = QUERIES.get(topic)
+    if query is None:
         raise OperatorRefusal(f"this daemon does not know the topic {topic!r}; it has {', '.join(sorted(QUERIES))}")
     try:
-        inspect.signature(reading).bind(state, **arguments)
+        inspect.signature(query).bind(state, **arguments)
     except TypeError as error:
         raise OperatorRefusal(f"wrong arguments for the topic {topic!r}: {error}") from error
-    return reading(state, **arguments)
+    return query(state, **arguments)

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import Any
 
 from node.app.common.timestamps import iso, now_ms
 from node.app.daemon.queries.ids import only_one
@@ -11,15 +10,15 @@ from node.base.types import Digest, data_owner
 from node.ledger.contracts import access
 from node.ledger.contracts.access import Request, State, refusal_of_basis, store
 from node.ledger.contracts.contract import View, view
-from node.operator import LISTED_MAX
+from node.operator import LISTED_MAX, shapes
 
 _OPEN = (State.WAITING, State.GRANTED)
 """The ledger limits the number of open requests. Closed ones can be made without limit, by asking and cancelling."""
 LOOKED_MAX = 10 * LISTED_MAX
-"""How many entries are searched for those to show."""
+"""The maximum number of entries to scan for a listing."""
 
 
-def read_access(state: StateReader, request: str = "", org: str = "", data: str = "") -> list[dict[str, Any]]:
+def read_access(state: StateReader, request: str = "", org: str = "", data: str = "") -> list[shapes.Request]:
     """Requests, newest first: all, or those by or to the organisation `org`, or those for the data set `data`.
 
     Returns at most `LISTED_MAX`, preferring open requests. `request` selects the only one whose id begins so; raises
@@ -30,17 +29,17 @@ def read_access(state: StateReader, request: str = "", org: str = "", data: str 
         ids = {only_one(state, "request", request, "lepton data requests")}
     else:
         ids = set(newest_requests(entries, org, data))
-    found = ((id_, store.request(entries, id_)) for id_ in ids)
+    requests = ((id_, store.request(entries, id_)) for id_ in ids)
     chosen = [
-        (id_, one)
-        for id_, one in found
-        if one is not None
-        and (not org or org in (one.requester, data_owner(one.data)))
-        and (not data or data == one.data)
+        (id_, entry)
+        for id_, entry in requests
+        if entry is not None
+        and (not org or org in (entry.requester, data_owner(entry.data)))
+        and (not data or data == entry.data)
     ]
-    first = sorted(chosen, key=lambda one: (one[1].state not in _OPEN, -one[1].asked_ms, one[0]))[:LISTED_MAX]
-    newest = sorted(first, key=lambda one: (-one[1].asked_ms, one[0]))
-    return [_request(state, entries, id_, found) for id_, found in newest]
+    listed = sorted(chosen, key=lambda entry: (entry[1].state not in _OPEN, -entry[1].asked_ms, entry[0]))[:LISTED_MAX]
+    newest = sorted(listed, key=lambda entry: (-entry[1].asked_ms, entry[0]))
+    return [_request(state, entries, id_, requests) for id_, requests in newest]
 
 
 def newest_requests(entries: View, org: str, data: str) -> Iterator[Digest]:
@@ -52,23 +51,23 @@ def newest_requests(entries: View, org: str, data: str) -> Iterator[Digest]:
         yield from (Digest(bytes.fromhex(id_)) for id_ in entries.listed(name, LOOKED_MAX))
 
 
-def _request(state: StateReader, entries: View, id_: Digest, found: Request) -> dict[str, Any]:
+def _request(state: StateReader, entries: View, id_: Digest, request: Request) -> shapes.Request:
     refusal = refusal_of_basis(state, id_, time_ms=now_ms(state))
     return {
         "id": id_.hex(),
-        "data": found.data,
-        "requester": found.requester,
-        "purpose": found.purpose,
-        "operation": found.operation.name.lower(),
-        "agreement": None if found.agreement is None else found.agreement.hex(),
-        "words": found.words,
-        "state": found.state.name.lower(),
+        "data": request.data,
+        "requester": request.requester,
+        "purpose": request.purpose,
+        "operation": request.operation.name.lower(),
+        "agreement": None if request.agreement is None else request.agreement.hex(),
+        "words": request.words,
+        "state": request.state.name.lower(),
         "stands": refusal is None,
         "why_not": "" if refusal is None else refusal.reason,
-        "why": found.why,
-        "rule_line": found.rule_line or None,
-        "asked": iso(found.asked_ms),
-        "changed": iso(found.changed_ms),
+        "why": request.why,
+        "rule_line": request.rule_line or None,
+        "asked": iso(request.asked_ms),
+        "changed": iso(request.changed_ms),
         "sealed_versions": store.sealed_versions(entries, id_),
         "fetches": store.fetches(entries, id_),
     }

@@ -1,7 +1,5 @@
 """Reads agreements: their terms, who signed them, and whether they are in force now."""
 
-from typing import Any
-
 from node.app.common.timestamps import iso, now_ms
 from node.app.daemon.queries.ids import only_one
 from node.base.ports import StateReader
@@ -9,12 +7,12 @@ from node.base.types import Digest
 from node.ledger.contracts import agreements
 from node.ledger.contracts.agreements import Agreement, why_not_in_force
 from node.ledger.contracts.contract import view
-from node.operator import LISTED_MAX
+from node.operator import LISTED_MAX, shapes
 
 IN_FORCE = "in force"
 
 
-def read_agreements(state: StateReader, agreement: str = "") -> list[dict[str, Any]]:
+def read_agreements(state: StateReader, agreement: str = "") -> list[shapes.Agreement]:
     """The newest `LISTED_MAX` agreements, newest first, or the only one whose id begins with `agreement`.
 
     Raises `OperatorRefusal` if there is none or several.
@@ -24,21 +22,21 @@ def read_agreements(state: StateReader, agreement: str = "") -> list[dict[str, A
         ids = [only_one(state, "agreement", agreement, "lepton agreement list")]
     else:
         ids = [Digest(bytes.fromhex(id_)) for id_ in entries.listed("all", LISTED_MAX)]
-    found = ((id_, agreements.agreement(entries, id_)) for id_ in ids)
-    return [_agreement(id_, one, now) for id_, one in found if one is not None]
+    entries_by_id = ((id_, agreements.agreement(entries, id_)) for id_ in ids)
+    return [_agreement(id_, entry, now) for id_, entry in entries_by_id if entry is not None]
 
 
-def _agreement(id_: Digest, found: Agreement, now: int) -> dict[str, Any]:
-    terms, withdrawn = found.terms, found.withdrawn
-    refusal = why_not_in_force(found, time_ms=now)
+def _agreement(id_: Digest, agreement: Agreement, now: int) -> shapes.Agreement:
+    terms, withdrawn = agreement.terms, agreement.withdrawn
+    refusal = why_not_in_force(agreement, time_ms=now)
     return {
         "id": id_.hex(),
         "title": terms.title,
         "state": IN_FORCE if refusal is None else refusal.code.replace("-", " "),
         "parties": list(terms.parties),
-        "drafter": found.drafter,
-        "signed": [{"org": signature.org, "at": iso(signature.time_ms)} for signature in found.signed],
-        "missing": list(found.missing),
+        "drafter": agreement.drafter,
+        "signed": [{"org": signature.org, "at": iso(signature.time_ms)} for signature in agreement.signed],
+        "missing": list(agreement.missing),
         "data": list(terms.data),
         "purposes": list(terms.purposes),
         "operations": [operation.name.lower() for operation in terms.operations],

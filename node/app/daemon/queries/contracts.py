@@ -14,13 +14,13 @@ from node.operator import LISTED_MAX, OperatorRefusal
 def read_contracts(state: StateReader) -> dict[str, Any]:
     """What `lepton contract list --json` prints."""
     entries, height = view(state, rules.NAME), head(state).height
-    found = [_listed(name, schedule, height) for name, schedule in rules.contracts(entries)]
-    for contract in found:
+    contracts = [_listed(name, schedule, height) for name, schedule in rules.contracts(entries)]
+    for contract in contracts:
         version = rules.version_of(entries, contract["contract"], contract["in_force"] or contract["versions"])
         assert version is not None, "a schedule names versions that are there"
         contract["data"] = _data(version)
         contract["lines"] = len(version.rules.lines)
-    return {"height": height, "contracts": found}
+    return {"height": height, "contracts": contracts}
 
 
 def read_contract(state: StateReader, contract: str, version: int | None = None) -> dict[str, Any]:
@@ -33,10 +33,10 @@ def read_contract(state: StateReader, contract: str, version: int | None = None)
     if schedule is None:
         raise OperatorRefusal(f"there is no contract {contract}; to list them: lepton contract list")
     if version is None:
-        found = list(rules.history(entries, contract, LISTED_MAX))
+        versions = list(rules.history(entries, contract, LISTED_MAX))
     else:
-        found = [one for one in [rules.version_of(entries, contract, version)] if one is not None]
-    return {"height": height, **_listed(contract, schedule, height), "history": [_version(one) for one in found]}
+        versions = [entry for entry in [rules.version_of(entries, contract, version)] if entry is not None]
+    return {"height": height, **_listed(contract, schedule, height), "history": [_version(entry) for entry in versions]}
 
 
 def _listed(contract: str, schedule: Schedule, height: Height) -> dict[str, Any]:
@@ -46,9 +46,9 @@ def _listed(contract: str, schedule: Schedule, height: Height) -> dict[str, Any]
         "versions": schedule.versions,
         "in_force": None if current is None else current.number,
         "to_come": [
-            {"version": one.number, "from_height": one.from_height}
-            for one in schedule.planned
-            if one.from_height > height
+            {"version": planned.number, "from_height": planned.from_height}
+            for planned in schedule.planned
+            if planned.from_height > height
         ],
     }
 
@@ -69,11 +69,11 @@ def _version(version: Version) -> dict[str, Any]:
     }
 
 
-def shown_rules(found: RuleSet) -> dict[str, Any]:
+def shown_rules(rule_set: RuleSet) -> dict[str, Any]:
     """A rule set as a JSON object."""
     return {
-        "name": found.name,
-        "dates": {date.name: date.time_ms for date in found.dates},
-        "lines": [{"when": line.when, "then": line.then.name.lower(), "words": line.words} for line in found.lines],
-        "otherwise": {"then": found.otherwise.then.name.lower(), "words": found.otherwise.words},
+        "name": rule_set.name,
+        "dates": {date.name: date.time_ms for date in rule_set.dates},
+        "lines": [{"when": line.when, "then": line.then.name.lower(), "words": line.words} for line in rule_set.lines],
+        "otherwise": {"then": rule_set.otherwise.then.name.lower(), "words": rule_set.otherwise.words},
     }

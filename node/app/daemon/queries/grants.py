@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any
 
 from node.app.common.timestamps import now_ms
 from node.app.daemon.queries.access import LOOKED_MAX, newest_requests
@@ -13,6 +12,7 @@ from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, State, store
 from node.ledger.contracts.contract import view
+from node.operator import shapes
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,10 +28,10 @@ class Exposure:
     fetches: int
 
 
-def read_grants(state: StateReader, org: str) -> list[dict[str, Any]]:
+def read_grants(state: StateReader, org: str) -> list[shapes.DataGrant]:
     """Grants and authorizations that `org` gave or received, valid or ended, sorted by data set and recipient."""
     entries, time_ms = view(state, access.NAME), now_ms(state)
-    grants = []
+    grants: list[shapes.DataGrant] = []
     for id_ in {*newest_requests(entries, org, ""), *_authorizations(state, org)}:
         basis = access.basis(state, id_)
         if basis is None or org not in (basis.recipient, data_owner(basis.data)):

@@ -1,4 +1,4 @@
-"""Finds entries of the ledger by the first digits of their ids."""
+"""Resolves id prefixes to ledger entries."""
 
 from itertools import islice
 
@@ -9,21 +9,21 @@ from node.operator import OperatorRefusal
 
 FOUND_MAX = 10
 """Enough to tell the user that several ids match."""
-_KEYS = {kind: f"{one.name}/{keys}" for one in CONTRACTS.values() for kind, keys in one.ids.items()}
+_KEYS = {kind: f"{contract.name}/{keys}" for contract in CONTRACTS.values() for kind, keys in contract.ids.items()}
 
 
 def read_ids(state: StateReader, kind: str, begin: str) -> list[str]:
     """The first `FOUND_MAX` ids that begin with `begin`. `kind` is one of a contract's `ids`."""
     if kind not in _KEYS:
         raise OperatorRefusal(f"there is no kind of id {kind!r}; choose one of: {', '.join(_KEYS)}")
-    found = islice(state.scan((_KEYS[kind] + begin.lower()).encode()), FOUND_MAX)
-    return [key.decode().rpartition("/")[2] for key, _ in found]
+    entries = islice(state.scan((_KEYS[kind] + begin.lower()).encode()), FOUND_MAX)
+    return [key.decode().rpartition("/")[2] for key, _ in entries]
 
 
-def only_one(state: StateReader, kind: str, begin: str, look: str) -> Digest:
-    """The only id that begins with `begin`; `look` is the command that lists ids. Raises `OperatorRefusal`."""
+def only_one(state: StateReader, kind: str, begin: str, list_command: str) -> Digest:
+    """Resolve a unique id prefix, or raise `OperatorRefusal`. `list_command` is suggested in the error."""
     ids = read_ids(state, kind, begin)
     if len(ids) != 1:
-        which = f"no {kind} id begins" if not ids else f"at least {len(ids)} {kind} ids begin"
-        raise OperatorRefusal(f"{which} with {begin!r}; to list them: {look}")
+        problem = f"no {kind} id begins" if not ids else f"at least {len(ids)} {kind} ids begin"
+        raise OperatorRefusal(f"{problem} with {begin!r}; to list them: {list_command}")
     return Digest(bytes.fromhex(ids[0]))

@@ -1,12 +1,13 @@
 """Reads the membership: members, open motions, changes that are not in force yet, and proven faults."""
 
+from collections.abc import Mapping
 from itertools import islice
-from typing import Any, assert_never
+from typing import Any, assert_never, cast
 
 from node.app.common.timestamps import iso
 from node.base.codec import encode
 from node.base.ports import StateReader
-from node.base.types import MemberSet
+from node.base.types import MemberSet, OrgId
 from node.edge.storage import readable_card
 from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import View, view
@@ -28,13 +29,24 @@ from node.ledger.contracts.membership import (
     Upgrade,
 )
 from node.ledger.system import head, quorums
+from node.operator import shapes
 
 FAULTS_SHOWN_MAX = 8
 """How many faults of each organisation are read. A faulty member can cause thousands, and reading them all would delay
 this member's votes."""
+MOTION_KINDS: Mapping[type[Motion], str] = {
+    Admit: "admit",
+    Suspend: "suspend",
+    Remove: "remove",
+    Revoke: "revoke",
+    Replace: "replace",
+    Adopt: "adopt",
+    Upgrade: "upgrade",
+}
+"""A motion's `kind` in JSON. Scripts depend on these values, so they must not follow the class names."""
 
 
-def read_membership(state: StateReader) -> dict[str, Any]:
+def read_membership(state: StateReader) -> shapes.Membership:
     """What `lepton network members --json` and `lepton network motions --json` print."""
     entries, members = view(state, membership.NAME), quorums(state).next
     now = head(state)
@@ -42,9 +54,11 @@ def read_membership(state: StateReader) -> dict[str, Any]:
         "height": now.height,
         "quorum": members.quorum,
         "members": [
-            _member(entries, members, org, standing, now.time_ms) for org, standing in membership.statuses(entries)
+            _member(entries, members, org, status, now.time_ms) for org, status in membership.statuses(entries)
         ],
-        "motions": [_motion(id_.hex(), found, members, now.time_ms) for id_, found in membership.open_motions(entries)],
+        "motions": [
+            _motion(id_.hex(), motion, members, now.time_ms) for id_, motion in membership.open_motions(entries)
+        ],
         "waiting": [
             {"change": _change(queued.change), "org": queued.change.org, "accepted": queued.accepted}
             for _, queued in membership.queue(entries)
@@ -58,47 +72,47 @@ def read_membership(state: StateReader) -> dict[str, Any]:
 
 
 def _fault(fault: Fault) -> dict[str, Any]:
-    said = fault.first
+    statement = fault.first
     return {
-        "org": said.org,
-        "signed_twice": said.kind.name.lower().replace("_", " "),
-        "height": said.height,
-        "round": said.round,
+        "org": statement.org,
+        "signed_twice": statement.kind.name.lower().replace("_", " "),
+        "height": statement.height,
+        "round": statement.round,
         "reporter": fault.reporter,
         "time": iso(fault.time_ms),
         "suspended": fault.suspends,
     }
 
 
-def _member(entries: View, members: MemberSet, org: Any, standing: MemberStatus, time_ms: int) -> dict[str, Any]:
+def _member(entries: View, members: MemberSet, org: OrgId, status: MemberStatus, time_ms: int) -> shapes.Standing:
     card = membership.card_of(entries, org)
-    assert card is not None, "an organisation with a standing has a card"
+    assert card is not None, "an organisation with a status has a card"
     in_force = members.keys.get(org)
     return {
-        **readable_card(card),
-        "state": standing.state.name.lower(),
-        "since": standing.since,
+        **cast(shapes.Card, readable_card(card)),
+        "state": status.state.name.lower(),
+        "since": status.since,
         "votes": in_force is not None,
         "node_key_in_force": None if in_force is None else in_force.hex(),
-        "tls_until": iso(standing.tls_until_ms),
-        "tls_over": standing.tls_until_ms < time_ms,
+        "tls_until": iso(status.tls_until_ms),
+        "tls_over": status.tls_until_ms < time_ms,
     }
 
 
-def _motion(id_: str, found: OpenMotion, members: MemberSet, time_ms: int) -> dict[str, Any]:
-    counted = [org for org in found.supporters if org in members.keys]
+def _motion(id_: str, pending: OpenMotion, members: MemberSet, time_ms: int) -> shapes.Motion:
+    counted = [org for org in pending.supporters if org in members.keys]
     return {
         "id": id_,
-        "kind": type(found.motion).__name__.lower(),
-        "org": _subject(found.motion),
-        "about": _about(found.motion),
-        "opener": found.opener,
-        "supporters": list(found.supporters),
+        "kind": MOTION_KINDS[type(pending.motion)],
+        "org": _subject(pending.motion),
+        "about": _about(pending.motion),
+        "opener": pending.opener,
+        "supporters": list(pending.supporters),
         "counted": len(counted),
         "needed": members.quorum,
-        "until": iso(found.until_ms),
-        "run_out": found.until_ms < time_ms,
-        "support": encode(found.motion, Motion).hex(),
+        "until": iso(pending.until_ms),
+        "run_out": pending.until_ms < time_ms,
+        "support": encode(pending.motion, Motion).hex(),
     }
 
 

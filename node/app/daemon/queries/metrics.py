@@ -1,30 +1,34 @@
-"""How good a job's models are: what the members report on the ledger, and this member's own figures in full."""
+"""Reads a job's model metrics: those that members report on the ledger, and this member's detailed ones."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import asdict
+from pathlib import Path
 from typing import Any
 
 from node.base.metrics import STEPS, Evaluation
 from node.base.types import OrgId
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobView, Phase, figures_of, training_round
+from node.operator import shapes
 
 ROUNDS_SHOWN_MAX = 200
-"""The newest training rounds whose figures are read: a job may have a hundred thousand."""
+"""How many recent rounds to read. A job may have 100,000."""
 
 
-def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) -> list[dict[str, Any]]:
-    """One entry for each model that was judged, in the training rounds' order.
+def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) -> list[shapes.Figures]:
+    """Return the metrics of each evaluated model, in round order.
 
-    `own` has this member's own figures by training round; nobody else sees them.
+    `own` holds this member's private, detailed metrics by round.
     """
     rows = {approval.org: approval.rows for approval in job.approvals}
-    entries = []
+    entries: list[shapes.Figures] = []
     for number in sorted({*_newest(job), *(() if job.best is None else (job.best.training_round,))}):
         reported, here = figures_of(training, job.id, number), own.get(number)
         if reported is None and here is None:
             continue
-        members = {} if reported is None else {one.org: one.steps / STEPS for one in reported.reported}
+        members: dict[str, float] = (
+            {} if reported is None else {report.org: report.steps / STEPS for report in reported.reported}
+        )
         entries.append(
             {
                 "training_round": number,
@@ -37,28 +41,31 @@ def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) ->
     return entries
 
 
-def read_versions(training: View, job: JobView, own: Mapping[int, Evaluation]) -> list[dict[str, Any]]:
-    """One entry for each training round that left a model: its digest, who contributed which rows, and its figures."""
+def read_versions(
+    training: View, job: JobView, own: Mapping[int, Evaluation], path_of: Callable[[int], Path | None]
+) -> list[shapes.ModelVersion]:
+    """Return each round's model with its digest, contributors and metrics. `path_of` locates a round's file."""
     figures = {entry["training_round"]: entry for entry in read_figures(training, job, own)}
     approvals = {approval.org: approval for approval in job.approvals}
     numbers = {*_newest(job), *(() if job.best is None else (job.best.training_round,))}
-    entries = []
+    entries: list[shapes.ModelVersion] = []
     for number in sorted(numbers):
         record = training_round(training, job.id, number)
         if record is None or record.model is None:
             continue
-        judged = figures.get(number, {})
+        evaluated, path = figures.get(number), path_of(number)
         entries.append(
             {
                 "training_round": number,
                 "model": record.model.hex(),
                 "is_result": job.result is not None and job.result.training_round == number,
-                "together": judged.get("together"),
-                "members": judged.get("members", {}),
-                "here": judged.get("here"),
+                "together": None if evaluated is None else evaluated["together"],
+                "members": {} if evaluated is None else evaluated["members"],
+                "here": None if evaluated is None else evaluated["here"],
                 "contributors": {
                     org: {"rows": approvals[org].rows, "data": approvals[org].data.hex()} for org in record.candidates
                 },
+                "path": None if path is None else str(path),
             }
         )
     return entries
@@ -79,17 +86,21 @@ def _newest(job: JobView) -> range:
 
 
 def _is_complete(job: JobView, number: int) -> bool:
-    """Whether no member may report on this model any more: they do when they commit in the training round after it."""
+    """Whether reporting on this model is over. Members report on it when they commit in the next round."""
     if not job.active or number < job.training_round - 1:
         return True
     return job.phase is not Phase.COMMITTING
 
 
 def _mean(members: Mapping[Any, float], rows: Mapping[Any, int]) -> float | None:
-    """Weighted by the members' rows."""
+    """The mean of the members' metrics, weighted by row count."""
     total = sum(rows[org] for org in members)
-    return sum(figure * rows[org] for org, figure in members.items()) / total if total else None
+    return sum(value * rows[org] for org, value in members.items()) / total if total else None
 
 
-def _own(figures: Evaluation) -> dict[str, Any]:
-    return asdict(figures) | {"rows": figures.rows, "headline": figures.headline, "auc_error": figures.auc_error}
+def _own(evaluation: Evaluation) -> dict[str, Any]:
+    return asdict(evaluation) | {
+        "rows": evaluation.rows,
+        "headline": evaluation.headline,
+        "auc_error": evaluation.auc_error,
+    }

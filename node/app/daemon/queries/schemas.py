@@ -13,34 +13,34 @@ from node.operator import LISTED_MAX, OperatorRefusal
 
 def read_schemas(state: StateReader, owner: str | None = None) -> list[dict[str, Any]]:
     """At most `LISTED_MAX` versions of schemas, without columns: the newest first, or an owner's sorted by name."""
-    held = view(state, schemas.NAME)
+    entries = view(state, schemas.NAME)
     if owner is None:
-        newest = (schemas.schema(held, reference) for reference in held.listed("all", LISTED_MAX))
-        found = [made for made in newest if made is not None]
+        newest = (schemas.schema(entries, reference) for reference in entries.listed("all", LISTED_MAX))
+        versions = [version for version in newest if version is not None]
     else:
-        found = list(islice(schemas.registered(held, OrgId(owner)), LISTED_MAX))
+        versions = list(islice(schemas.registered(entries, OrgId(owner)), LISTED_MAX))
     return [
         {
-            "schema": made.reference,
-            "about": made.about,
-            "columns": len(made.columns),
-            "registered_ms": made.registered_ms,
+            "schema": version.reference,
+            "about": version.about,
+            "columns": len(version.columns),
+            "registered_ms": version.registered_ms,
         }
-        for made in found
+        for version in versions
     ]
 
 
 def read_schema(state: StateReader, schema: str) -> dict[str, Any]:
     """A version with its columns; `owner/name` selects the newest one. Raises `OperatorRefusal`."""
-    held = view(state, schemas.NAME)
-    found = schemas.newest(held, schema) if schema.count("/") == 1 else schemas.schema(held, schema)
-    if found is None:
+    entries = view(state, schemas.NAME)
+    version = schemas.newest(entries, schema) if schema.count("/") == 1 else schemas.schema(entries, schema)
+    if version is None:
         raise OperatorRefusal(
             f"there is no schema {schema!r}; write owner/name or owner/name/version. To list them: lepton schema list"
         )
     return {
-        "schema": found.reference,
-        "about": found.about,
-        "registered_ms": found.registered_ms,
-        "columns": [asdict(column) for column in found.columns],
+        "schema": version.reference,
+        "about": version.about,
+        "registered_ms": version.registered_ms,
+        "columns": [asdict(column) for column in version.columns],
     }

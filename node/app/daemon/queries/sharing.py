@@ -9,13 +9,13 @@ from node.base.ports import StateReader
 from node.ledger.contracts import access, replicas, sharing
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.sharing import DataSet, Grant
-from node.operator import LISTED_MAX
+from node.operator import LISTED_MAX, shapes
 
 VERSIONS_LISTED_MAX = 20
 """How many versions of each data set a list contains, newest first."""
 
 
-def read_sharing(state: StateReader, data: str = "", owner: str = "") -> list[dict[str, Any]]:
+def read_sharing(state: StateReader, data: str = "", owner: str = "") -> list[shapes.DataSet]:
     """The data set `data` (`owner/name`), if it exists; without `data` the newest `LISTED_MAX` data sets, newest first.
 
     `owner` puts up to `LISTED_MAX` data sets of this organisation before the others.
@@ -28,8 +28,10 @@ def read_sharing(state: StateReader, data: str = "", owner: str = "") -> list[di
         names = [key.removeprefix("data/") for key, _ in own]
         names = list(dict.fromkeys((*names, *entries.listed("all", LISTED_MAX))))
         versions_max = VERSIONS_LISTED_MAX
-    found = ((name, sharing.data_set(entries, name)) for name in names)
-    return [_data_set(state, entries, name, one, versions_max) for name, one in found if one is not None]
+    data_sets = ((name, sharing.data_set(entries, name)) for name in names)
+    return [
+        _data_set(state, entries, name, data_set, versions_max) for name, data_set in data_sets if data_set is not None
+    ]
 
 
 def read_copies(state: StateReader, data: str, version: int) -> list[dict[str, Any]]:
@@ -45,16 +47,16 @@ def read_copies(state: StateReader, data: str, version: int) -> list[dict[str, A
         for holder, copy in replicas.copies(entries, data, version)
     ]
     dropped = [
-        {"holder": holder, "state": "dropped", "since_ms": found.time_ms, "why": found.why}
-        for holder, found in replicas.dropped(entries, data, version)
+        {"holder": holder, "state": "dropped", "since_ms": drop.time_ms, "why": drop.why}
+        for holder, drop in replicas.dropped(entries, data, version)
     ]
     return sorted([*asked, *dropped], key=lambda copy: str(copy["holder"]))
 
 
-def _data_set(state: StateReader, entries: View, name: str, data: DataSet, versions_max: int) -> dict[str, Any]:
+def _data_set(state: StateReader, entries: View, name: str, data: DataSet, versions_max: int) -> shapes.DataSet:
     grants = {key.rsplit("/", 1)[1]: decode(Grant, value) for key, value in entries.scan(f"grant/{name}/")}
-    handed = islice(entries.scan(f"share/{name}/"), LISTED_MAX)
-    shares = [key.removeprefix(f"share/{name}/").split("/") for key, _ in handed]
+    share_entries = islice(entries.scan(f"share/{name}/"), LISTED_MAX)
+    shares = [key.removeprefix(f"share/{name}/").split("/") for key, _ in share_entries]
     numbers = range(max(1, data.number - versions_max + 1), data.number + 1)
     versions = [version for number in numbers if (version := sharing.version(entries, name, number)) is not None]
     return {

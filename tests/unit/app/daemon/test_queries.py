@@ -1,16 +1,17 @@
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import get_args
 
 import pytest
 
 from node.app.common.timestamps import iso
 from node.app.daemon.queries import read
 from node.app.daemon.queries.ids import FOUND_MAX
-from node.app.daemon.queries.membership import FAULTS_SHOWN_MAX
+from node.app.daemon.queries.membership import FAULTS_SHOWN_MAX, MOTION_KINDS
 from node.base.codec import encode
 from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId, Signature, Statement, VoteKind, statement_signing_bytes
-from node.ledger.contracts import schemas
+from node.ledger.contracts import membership, schemas
 from node.ledger.contracts.access import ACCESS, Ask, Cancel, Grant
 from node.ledger.contracts.agreements import AGREEMENTS, Operation, Sign, Terms
 from node.ledger.contracts.contract import view
@@ -167,3 +168,16 @@ def test_who_contradicts_itself_without_end_hides_nobody_and_makes_no_endless_an
     shown = [(fault["org"], fault["round"]) for fault in read("membership", society.state, {})["faults"]]
 
     assert shown == [*(("cid", round_) for round_ in range(FAULTS_SHOWN_MAX)), ("dot", 0)]
+
+
+def test_every_motion_has_its_released_kind_in_json():
+    assert dict(MOTION_KINDS) == {
+        membership.Admit: "admit",
+        membership.Suspend: "suspend",
+        membership.Remove: "remove",
+        membership.Revoke: "revoke",
+        membership.Replace: "replace",
+        membership.Adopt: "adopt",
+        membership.Upgrade: "upgrade",
+    }
+    assert set(MOTION_KINDS) == set(get_args(membership.Motion))

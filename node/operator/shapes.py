@@ -1,0 +1,475 @@
+"""The types of the JSON documents that the daemon returns and that commands print with `--json`.
+
+Times are ISO 8601 strings in UTC, unless the key ends in `_ms`. Ids and keys are hexadecimal. A document may have
+additional fields. `node.api.shapes` re-exports the public types.
+"""
+
+from typing import Any, TypedDict
+
+
+class Link(TypedDict, total=False):
+    """The connection to a peer. The fields are absent until the transport has a link to it."""
+
+    bulk: bool
+    dialled: bool | None
+    since_s: float | None
+    heard_s: float | None
+    clock_ahead_ms: int | None
+    version: int | None
+    software: str | None
+    failure: str | None
+    refused: dict[str, int]
+    traffic: dict[str, int]
+
+
+class Peer(Link):
+    """Another member and the connection to it."""
+
+    org: str
+    connected: bool
+    height: int | None
+    conduct: dict[str, Any] | None
+
+
+class CapabilityStatus(TypedDict):
+    """The status fields that the daemon's capabilities report, such as training and tasks."""
+
+    job: str | None
+    """The training job that this member is participating in."""
+    training_round: int | None
+    phase: str | None
+    loss: float | None
+    progress: dict[str, str]
+    """What each member is doing for the training round."""
+    trouble: str | None
+    """Why this member cannot train on the job `worked_on`."""
+    failing_jobs: dict[str, str]
+    """By job id, why this member cannot train in a running job."""
+    notes: list[str]
+    worked_on: str | None
+    machines: dict[str, int]
+    """The local capacity available to tasks and leases."""
+    load: dict[str, Any] | None
+    """The load of this machine and of each lease; None before the first measurement."""
+    warnings: list[str]
+    """Warnings about the member's keys."""
+
+
+class Status(CapabilityStatus):
+    """The state of a member's daemon."""
+
+    org: str
+    network: str
+    chain: str
+    height: int
+    head_digest: str
+    head_time_ms: int
+    state_root: str
+    protocol: int
+    """The ledger's protocol version."""
+    failures: dict[str, str]
+    """The last unexpected error of each daemon component that had one."""
+    round: int
+    pending: int
+    """The number of transactions in the mempool."""
+    peers: list[Peer]
+    silent_until: int | None
+    silent_because: str | None
+    unfit_because: str | None
+    halt_at: int | None
+    halted: bool
+    agreement: dict[str, Any] | None
+    """The state of consensus on the next block; None before the first step."""
+    refused: dict[str, int]
+    """The number of refused and dropped connections since startup, by kind."""
+    listening: int
+    keys: dict[str, list[str]]
+    """The public halves of the loaded keys, newest first."""
+    uptime_s: float
+    memory_mb: float
+    open_files: int
+    tasks: int
+    calls: int
+    pid: int
+    version: str
+
+
+class Figures(TypedDict):
+    """The metrics of a training round's model on held-out data."""
+
+    training_round: int
+    is_complete: bool
+    """Whether reporting on this model is over."""
+    together: float | None
+    """The mean of the members' metrics, weighted by row count."""
+    members: dict[str, float]
+    here: dict[str, Any] | None
+    """This member's detailed metrics, which are not shared."""
+
+
+class JobSummary(TypedDict):
+    """An entry in the list of training jobs."""
+
+    id: str
+    name: str
+    purpose: str
+    state: str
+    """proposed, preparing, training, done, or why it ended."""
+    reason: str
+    proposer: str
+    rounds: int
+    patience: int | None
+    minimum: int
+    deadline_ms: int
+    weight_cap: float
+    participants: list[str]
+    approved: list[str]
+    rows: dict[str, int]
+    """The count of training rows of each member that approved."""
+    weights: dict[str, int]
+    training_round: int
+    phase: str | None
+    cohort: list[str]
+    awaited: list[str]
+    """The members that the current phase is waiting for."""
+    upgrade_helps: bool
+    """Whether the job would continue without them after a protocol upgrade."""
+    contributors: list[str]
+    absent: list[str]
+    left_out: dict[str, str]
+    """The members that no longer participate, with the reasons."""
+    used: dict[str, list[dict[str, Any]]]
+    """The registered data sets that each member trains on."""
+    model: str | None
+    """The SHA-256 of the best model's file."""
+    model_round: int | None
+    model_path: str | None
+    """Where that file is on this machine; None if it is not here."""
+
+
+class Job(JobSummary):
+    """A training job with its recipe and metrics."""
+
+    notes: list[str]
+    """Notes on this member's data, which are not shared."""
+    unused_rounds: list[int]
+    """The rounds, among the last 200, that closed without this participant's update."""
+    figures: list[Figures]
+    recipe: dict[str, Any] | None
+
+
+class ModelVersion(TypedDict):
+    """The model of one training round."""
+
+    training_round: int
+    model: str
+    is_result: bool
+    together: float | None
+    members: dict[str, float]
+    here: dict[str, Any] | None
+    contributors: dict[str, dict[str, Any]]
+    path: str | None
+
+
+class Request(TypedDict):
+    """A request to use another organisation's data set."""
+
+    id: str
+    data: str
+    requester: str
+    purpose: str
+    operation: str
+    agreement: str | None
+    words: str
+    state: str
+    """waiting, granted, refused, revoked or cancelled."""
+    stands: bool
+    """Whether the grant is currently valid."""
+    why_not: str
+    why: str
+    rule_line: int | None
+    """The line of the owner's contract that decided."""
+    asked: str
+    changed: str
+    sealed_versions: list[int]
+    fetches: int
+
+
+class Agreement(TypedDict):
+    """An agreement on the use of data."""
+
+    id: str
+    title: str
+    state: str
+    """`in force`, or why it is not."""
+    parties: list[str]
+    drafter: str
+    signed: list[dict[str, str]]
+    missing: list[str]
+    """The parties that have not signed."""
+    data: list[str]
+    purposes: list[str]
+    operations: list[str]
+    expires: str
+    expires_ms: int
+    conditions: str
+    withdrawn: dict[str, str] | None
+
+
+class DataSet(TypedDict):
+    """A registered data set."""
+
+    data: str
+    """owner/name."""
+    owner: str
+    commitment: str
+    """The fingerprint of the latest version, which reveals nothing about the rows."""
+    registered_ms: int
+    version: int
+    description: dict[str, Any] | None
+    history: list[dict[str, Any]]
+    authorized: list[str]
+    revoked: list[str]
+    shares: list[dict[str, str]]
+    access: dict[str, dict[str, int]]
+    """For each member, how many of its requests were ever granted (`grants`), and its `fetches`."""
+
+
+class DataGrant(TypedDict):
+    """A granted request for a data set, or an authorization."""
+
+    id: str
+    data: str
+    recipient: str
+    operation: str
+    """`any` for an authorization."""
+    purpose: str
+    state: str
+    """granted, lapsed, revoked or cancelled."""
+    releases_rows: bool
+    """Whether it allows fetching the data set and its key."""
+    sealed_versions: list[int]
+    """The versions whose keys were released."""
+    fetches: int
+
+
+class ListedDataSet(DataSet):
+    """A registered data set with this member's downloads and grants for it."""
+
+    here: list["Arrival"]
+    grants: list[DataGrant]
+    """Those that this member gave or received."""
+
+
+class Arrival(TypedDict):
+    """A download of another member's data set."""
+
+    fetch: str
+    """The id of the transaction that recorded the fetch."""
+    data: str
+    version: int
+    basis: str
+    operation: str | None
+    state: str
+    """waiting, fetching, here or stopped."""
+    doing: str
+    why: str
+    done: int
+    chunks: int
+    sources: list[str]
+
+
+class Card(TypedDict):
+    """An organisation's public keys and addresses."""
+
+    org: str
+    sequence: int
+    organisation_key: str
+    node_key: str
+    data_key: str
+    certificate_sha256: str
+    certificate_until: str
+    addresses: list[str]
+
+
+class Standing(Card):
+    """A current or former member."""
+
+    state: str
+    since: int
+    votes: bool
+    node_key_in_force: str | None
+    tls_until: str
+    tls_over: bool
+
+
+class Motion(TypedDict):
+    """An open motion."""
+
+    id: str
+    kind: str
+    """admit, suspend, remove, revoke, replace, adopt or upgrade."""
+    org: str | None
+    about: dict[str, Any]
+    """The card, key or version that it is about."""
+    opener: str
+    supporters: list[str]
+    counted: int
+    needed: int
+    until: str
+    run_out: bool
+    support: str
+
+
+class Membership(TypedDict):
+    """The network's members, open motions and pending changes."""
+
+    height: int
+    quorum: int
+    members: list[Standing]
+    motions: list[Motion]
+    waiting: list[dict[str, Any]]
+    """Accepted changes that are not in force yet."""
+    faults: list[dict[str, Any]]
+    """Proven equivocations: members that signed two conflicting messages."""
+
+
+class LedgerTask(TypedDict):
+    """A task as the ledger records it."""
+
+    id: str
+    name: str
+    owner: str
+    state: str
+    why: str
+    """Why it was stopped."""
+    proposed: str
+    program: str
+    inputs: str
+    data: list[str]
+    purpose: str
+    items: int
+    taken: int
+    accepted: int
+    item_ms: int
+    runners: dict[str, int]
+    """How many items of each member were accepted."""
+    left_out: dict[str, str]
+    """The excluded members, with the reasons."""
+
+
+class Task(LedgerTask):
+    """A task with its local outcome."""
+
+    error: str | None
+    """As in `TaskResult`. Only the task's owner knows it."""
+
+
+class ItemFailure(TypedDict):
+    """A task item that failed."""
+
+    item: int
+    runner: str
+    why: str
+
+
+class TaskResult(TypedDict):
+    """The result of one of this member's tasks."""
+
+    task: str
+    name: str
+    state: str
+    why: str
+    value: Any
+    """The return value of the program's `combine`."""
+    combining_failed: str | None
+    items: dict[str, int]
+    """The number of items in total (`all`) and that returned a value (`done`)."""
+    failures: list[ItemFailure]
+    runners: dict[str, int]
+    left_out: dict[str, str]
+    failed: int
+    """The number of failed items."""
+    error: str | None
+    """None only if every item gave a value and `combine` succeeded."""
+    unreproducible: bool
+    """Whether an item gave different results when the owner repeated it, so that it could not be verified."""
+
+
+class Amount(TypedDict):
+    """An amount of compute resources."""
+
+    cpu: int
+    memory_mb: int
+    gpu: int
+    storage_mb: int
+
+
+class LedgerOffer(TypedDict):
+    """The resources that a member offers, as the ledger records them."""
+
+    org: str
+    total: Amount
+    free: Amount
+    most: Amount
+    """The limit for a single lease."""
+    length_ms_max: int
+    orgs: list[str]
+    """The eligible members; empty for all."""
+    from_minute: int
+    until_minute: int
+    """With `from_minute`, the daily hours of the offer, in minutes after midnight UTC."""
+    open_now: bool
+    why_not: str | None
+    """Why this member cannot lease from the offer now."""
+
+
+class Offer(LedgerOffer):
+    """An offer with the state of the connection to its provider."""
+
+    stale: bool
+    """Whether the provider is disconnected."""
+
+
+class Lease(Amount):
+    """Resources that a provider has reserved for a holder until a deadline."""
+
+    id: str
+    holder: str
+    provider: str | None
+    until: str
+    until_ms: int
+    ended_because: str
+
+
+class Application(Lease):
+    """A lease that no provider has granted yet."""
+
+    why_not: dict[str, str | None]
+    """Each provider's reason for not granting it now."""
+
+
+class Account(TypedDict):
+    """The work that a member has provided and consumed."""
+
+    gave: int
+    used: int
+    balance: int
+
+
+class LedgerLending(TypedDict):
+    """`Lending` as the ledger records it, without the state of connections."""
+
+    offers: list[LedgerOffer]
+    leases: list[Lease]
+    waiting: list[Application]
+    accounts: dict[str, Account]
+
+
+class Lending(TypedDict):
+    """The network's offers, leases and accounts."""
+
+    offers: list[Offer]
+    leases: list[Lease]
+    waiting: list[Application]
+    accounts: dict[str, Account]

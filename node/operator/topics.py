@@ -1,0 +1,39 @@
+"""The ledger queries that the daemon serves, with their result types.
+
+The daemon binds its query functions to these topics and clients read through them, so mypy checks both ends of the
+socket against the same type.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from node.operator import shapes
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Topic(Generic[T]):
+    """A query whose result has type `T`."""
+
+    name: str
+
+    def bind(self, query: Callable[..., T]) -> dict[str, Callable[..., Any]]:
+        """Return the entry of the daemon's query table that serves this topic with `query`."""
+        return {self.name: query}
+
+
+ACCESS = Topic[list[shapes.Request]]("access")
+AGREEMENTS = Topic[list[shapes.Agreement]]("agreements")
+CONTRACT = Topic[dict[str, Any]]("contract")
+CONTRACTS = Topic[dict[str, Any]]("contracts")
+GRANTS = Topic[list[shapes.DataGrant]]("grants")
+IDS = Topic[list[str]]("ids")
+MEMBERSHIP = Topic[shapes.Membership]("membership")
+RESOURCES = Topic[shapes.LedgerLending]("resources")
+SCHEMA = Topic[dict[str, Any]]("schema")
+SCHEMAS = Topic[list[dict[str, Any]]]("schemas")
+SHARING = Topic[list[shapes.DataSet]]("sharing")
+TASK_BASIS = Topic[str | None]("task-basis")
+TASKS = Topic[list[shapes.LedgerTask]]("tasks")
