@@ -55,7 +55,7 @@ class Keys:
         self._session = session
 
     async def show(self) -> HeldKeys:
-        """List the keys on the ledger and those that the daemon has loaded. Raises `InvalidArgument` before admission."""
+        """List the keys on the ledger and those loaded by the daemon. Raises `InvalidArgument` before admission."""
         status, card = await self._session.client.status(), await self._session.client.card()
         if not card:
             raise InvalidArgument(

@@ -29,6 +29,7 @@ from node.engine.transfer import TransferEngine
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import JobState, JobView, awaited, newest_jobs, training_round, upgrade_helps
 from node.ledger.contracts.training import job as read_job
+from node.ledger.messages import refusal_message
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, shapes
 
 log = structlog.get_logger()
@@ -154,7 +155,8 @@ class Backend:
             else:
                 receipt = record.receipt
                 call_log.info("transaction final", height=record.height, accepted=receipt.accepted, code=receipt.code)
-                return Outcome(id_, True, record.height, receipt.accepted, receipt.code, receipt.reason)
+                reason = refusal_message(contract, receipt.code, receipt.reason)
+                return Outcome(id_, True, record.height, receipt.accepted, receipt.code, reason)
         return Outcome(id_, False, 0, False, "", "")
 
     async def submit_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Outcome]:

@@ -19,6 +19,7 @@ from node.ledger.contracts import sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Approve, JobView, Used, why_not_used
+from node.ledger.messages import refusal_message
 from node.ledger.system import head
 from node.operator import OperatorRefusal
 
@@ -168,7 +169,7 @@ class Approvals:
 
     def _why_not(self, used: Used, purpose: str) -> str | None:
         refusal = why_not_used(self._state, (used,), self._org, purpose, time_ms=head(self._state).time_ms)
-        return None if refusal is None else refusal.reason
+        return None if refusal is None else refusal_message("training", *refusal)
 
     def _resolve_in_folder(self, data: str) -> Path:
         root = self._folder.root.resolve()

@@ -10,6 +10,7 @@ from node.base.types import Digest, data_owner
 from node.ledger.contracts import access
 from node.ledger.contracts.access import Request, State, refusal_of_basis, store
 from node.ledger.contracts.contract import View, view
+from node.ledger.messages import refusal_message
 from node.operator import LISTED_MAX, shapes
 
 _OPEN = (State.WAITING, State.GRANTED)
@@ -63,7 +64,7 @@ def _request(state: StateReader, entries: View, id_: Digest, request: Request) -
         "words": request.words,
         "state": request.state.name.lower(),
         "stands": refusal is None,
-        "why_not": "" if refusal is None else refusal.reason,
+        "why_not": "" if refusal is None else refusal_message("access", *refusal),
         "why": request.why,
         "rule_line": request.rule_line or None,
         "asked": iso(request.asked_ms),

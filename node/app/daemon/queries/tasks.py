@@ -8,6 +8,7 @@ from node.ledger.contracts import access, resources, sharing, tasks
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.resources import Amount, Lease, Offer
 from node.ledger.contracts.tasks import Propose, Source, Task
+from node.ledger.messages import refusal_message
 from node.operator import LISTED_MAX, OperatorRefusal, shapes
 
 
@@ -36,7 +37,7 @@ def read_basis(state: StateReader, org: str, data: str, purpose: str) -> str | N
         refusal = tasks.why_not_used(state, Task(requester, terms, 0), Source(data, basis), time_ms=now_ms(state))
         if refusal is None:
             return basis.hex()
-        why = f" ({refusal.reason})"
+        why = f" ({refusal_message(tasks.NAME, *refusal)})"
     raise OperatorRefusal(
         f"you may not compute on {data}{why}: ask {owner} with lepton data request {data} --operation compute "
         f"--purpose {purpose or 'PURPOSE'!r}, and wait until it is granted"

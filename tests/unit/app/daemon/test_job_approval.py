@@ -69,7 +69,7 @@ class Desk:
 
 
 async def test_a_grant_to_download_is_none_to_train():
-    with pytest.raises(OperatorRefusal, match="for the operation download"):
+    with pytest.raises(OperatorRefusal, match="for the operation 'download'"):
         await Desk().used()
 
 
@@ -95,10 +95,10 @@ async def test_the_grant_for_the_jobs_purpose_is_found_among_others():
         for purpose in ("q", "p", "r")
     ]
     desk.bench.call("ada", "grant", Grant(asked[0]))
-    with pytest.raises(OperatorRefusal, match="for the operation download"):
+    with pytest.raises(OperatorRefusal, match="for the operation 'download'"):
         await desk.used()
     desk.kept.received.basis = asked[0]
-    with pytest.raises(OperatorRefusal, match=r"granted for the purpose q, .* --purpose p$"):
+    with pytest.raises(OperatorRefusal, match=r"granted for the purpose 'q', .* --purpose p$"):
         await desk.used()
     for one in asked[1:]:
         desk.bench.call("ada", "grant", Grant(one))
