@@ -4,7 +4,7 @@ from node.base.work import ItemResult, Resources, WorkProgram, WorkRange
 from node.edge.compute.local import LocalEngine
 
 LIMIT_MIB = 100
-EXCEEDED = f"It took more memory than the {LIMIT_MIB} MiB that it may."
+EXCEEDED = f"The item exceeded its memory limit of {LIMIT_MIB} MiB."
 PRELUDE = """
 import ctypes, mmap, os, tempfile, threading, time
 MIB = 1 << 20

@@ -13,7 +13,7 @@ from node.edge.compute.local import LocalEngine
 
 @pytest.fixture
 async def engine():
-    engine = LocalEngine(Resources(2, 2 << 30), confines=lambda _program: False)
+    engine = LocalEngine(Resources(2, 2 << 30), needs_sandbox=lambda _program: False)
     yield engine
     await engine.close()
     assert psutil.Process().children(recursive=True) == []
@@ -51,14 +51,14 @@ async def test_items_run_side_by_side_in_processes_that_stay_warm(engine, tmp_pa
     ("body", "words"),
     [
         ("if item == 2: raise ValueError('no')", "The program failed in run, line 4: ValueError: no"),
-        ("if item == 2: os.abort()", "ended by SIGABRT"),
+        ("if item == 2: os.abort()", "killed by SIGABRT"),
         ("if item == 2: raise SystemExit(3)", "line 4: SystemExit: 3"),
         ("while item == 2: pass", "longer than 1 s"),
         ("while item == 2: print('x' * 1000)", "longer than 1 s"),
-        ("return {item} if item == 2 else None", "run returned what is no JSON: .*set"),
-        ("return float('nan') if item == 2 else None", "run returned what is no JSON: "),
+        ("return {item} if item == 2 else None", "run returned a value that is not JSON serializable: .*set"),
+        ("return float('nan') if item == 2 else None", "run returned a value that is not JSON serializable: "),
         ("return 'x' * (item == 2) * (1 << 20)", "use files"),
-        ("open(config['out'] + '/x', 'w').close() if item == 2 else None", "this task takes none"),
+        ("open(config['out'] + '/x', 'w').close() if item == 2 else None", "this task does not accept"),
         ("return bytearray(1 << 30)[:0] if item == 2 else None", "MemoryError"),
     ],
 )
@@ -75,7 +75,7 @@ async def test_memory_is_limited_for_all_processes_of_an_item_together(engine):
 
     found = await results(engine, program(body), [1], needs=Resources(1, 300 << 20))
 
-    assert found[0].failure == "It took more memory than the 300 MiB that it may."
+    assert found[0].failure == "The item exceeded its memory limit of 300 MiB."
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ async def test_memory_is_limited_for_all_processes_of_an_item_together(engine):
         ("def run(item, data, config)", "The program failed in the file, line 1: SyntaxError"),
         ("import nothing", "ModuleNotFoundError: No module named 'nothing'"),
         ("x = 1", r"no function run\(item, data, config\)"),
-        ("import os; os._exit(1)", "ended by itself with status 1"),
+        ("import os; os._exit(1)", "exited with status 1"),
     ],
 )
 async def test_a_program_that_cannot_run_fails_once(engine, source, words):
@@ -93,7 +93,7 @@ async def test_a_program_that_cannot_run_fails_once(engine, source, words):
 
 
 async def test_an_item_larger_than_the_machine_is_refused(engine):
-    with pytest.raises(WorkError, match=r"An item needs 3 cores.*there are 2 cores and 2048 MiB"):
+    with pytest.raises(WorkError, match=r"An item needs 3 cores.*its pool has 2 cores and 2048 MiB"):
         await results(engine, program("pass"), needs=Resources(3))
 
 

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="shared memory i
 
 @pytest.fixture
 async def engine():
-    engine = LocalEngine(Resources(1, 1 << 30), confines=lambda _program: False)
+    engine = LocalEngine(Resources(1, 1 << 30), needs_sandbox=lambda _program: False)
     yield engine
     await engine.close()
 

@@ -161,7 +161,7 @@ async def test_a_killed_process_is_told_and_replaced(learner, data):
 
     psutil.Process(process).kill()
 
-    with pytest.raises(LearnerError, match="ended by SIGKILL, as happens when memory runs out"):
+    with pytest.raises(LearnerError, match="killed by SIGKILL, possibly because it ran out of memory"):
         await training
     assert (await learner.statistics(JOB, recipe(), data)).rows == 30
     assert learner.process_id(JOB) != process
@@ -171,9 +171,7 @@ async def test_memory_running_out_is_told_and_the_next_request_gets_a_new_proces
     learner = ProcessLearner(A, memory_mb=700)
     plan = await prepared(learner, data, recipe([4096, 6000], optimiser="adam", momentum=0))
 
-    with pytest.raises(
-        LearnerError, match=r"training process (ended by itself|was ended|was killed).*(memory|allocate|Memory|MEM|SIG)"
-    ):
+    with pytest.raises(LearnerError, match=r"training process (exited|was killed).*(memory|allocate|Memory|MEM|SIG)"):
         await learner.train(JOB, plan.preparation, data, 1, plan.initial, ignore)
 
     assert (await learner.statistics(JOB, recipe(), data)).rows == 30
@@ -225,12 +223,12 @@ async def test_a_hundred_megabytes_pass_unharmed(learner, data):
 @pytest.mark.parametrize(
     ("program", "words"),
     [
-        ("import sys; sys.exit('it broke ' + 'x' * 100_000)", "ended by itself with status 1: xxx|it broke"),
-        ("import os; os.write(1, b'x' * 5)", "ended by itself with status 0"),
+        ("import sys; sys.exit('it broke ' + 'x' * 100_000)", "exited with status 1: xxx|it broke"),
+        ("import os; os.write(1, b'x' * 5)", "exited with status 0"),
         ("import os; os.write(1, b'\\0\\0\\0\\2' + bytes(8) + b'{}'); input()", "invalid reply"),
         ("import os; os.write(1, b'\\xff' * 100); input()", "invalid reply.*larger than allowed"),
         # Between the first and the last real-time signal, which alone have names.
-        ("import os; os.kill(os.getpid(), 40)", "ended by signal 40"),
+        ("import os; os.kill(os.getpid(), 40)", "killed by signal 40"),
     ],
 )
 async def test_a_process_that_does_not_speak_the_protocol_is_ended(data, program, words):

@@ -173,7 +173,7 @@ async def is_served(net, source, request):
     try:
         return bool(await net.cluster[GRANTEE].up.fetcher.ask(source, request, 1 << 24))
     except PeerRefused as refusal:
-        if "answers already" in str(refusal):
+        if "already relaying" in str(refusal):
             # A busy relay has decided nothing.
             raise
         return False

@@ -240,7 +240,7 @@ async def test_who_takes_nothing_of_what_is_relayed_to_it_does_not_stop_relays_f
 
         answers.append(cluster["m4"].up.transport.fetch(OrgId("m3"), asked))
         assert await anext(answers[-1])
-        with pytest.raises(LinkError, match="refused: this member relays 4 answers to m4 already"):
+        with pytest.raises(LinkError, match="refused: this member is already relaying 4 responses to m4"):
             await anext(cluster["m4"].up.transport.fetch(OrgId("m3"), asked))
 
 
@@ -256,7 +256,7 @@ async def test_a_removed_member_gets_nothing_through_one_that_stayed(tmp_path: P
 
         asked = (ChunksRequest(Fetching(fetch), 0, 1), EnvelopeRequest(fetch), KeyRequest(request, 1))
         for inner in asked:
-            with pytest.raises(LinkError, match="refused: nothing is relayed to m2"):
+            with pytest.raises(LinkError, match="refused: m2 cannot receive relayed responses"):
                 await anext(cluster["m4"].up.transport.fetch(M1, encode(replace(ask_for(inner), asker=M2))))
 
 
@@ -275,7 +275,7 @@ async def test_copies_of_an_owner_that_is_no_member_any_more_are_not_served_for_
         await cluster["m1"].submit("membership", "leave", encode(Leave()))
         await cluster.until(lambda: M1 not in cluster["m3"].up.transport.connected())
 
-        with pytest.raises(LinkError, match="refused: m1, whose data it is, is no member"):
+        with pytest.raises(LinkError, match="refused: the data's owner m1 is no longer a member"):
             await anext(cluster["m2"].up.transport.fetch(OrgId("m3"), asked))
 
 
@@ -293,7 +293,7 @@ async def test_what_was_sealed_before_its_owner_left_is_fetched_from_copies(tmp_
         own = await say(cluster, "m3", "access", "request", Ask(DATA, "tests", Operation.DOWNLOAD, None, ""))
         await say(cluster, "m1", "access", "grant", Grant(own))
         await cluster.until(lambda: store.sealed(view(cluster["m3"].up.store.state, "access"), own, 1) is not None)
-        for org, basis, why in (("m3", own, "keeps a copy"), ("m4", request, "sealed nothing to m4")):
+        for org, basis, why in (("m3", own, "stored a copy"), ("m4", request, "sealed no key to m4")):
             with pytest.raises(LinkError, match=f"refused: .*{why}"):
                 await anext(cluster[org].up.transport.fetch(M1, encode(ask_for(KeyRequest(basis, 1)))))
 
@@ -337,7 +337,7 @@ async def test_who_dropped_a_copy_gets_no_key_without_a_fetch(tmp_path: Path) ->
         await cluster.until(lambda: store.sealed(view(cluster["m2"].up.store.state, "access"), request, 1) is not None)
         # A modified client says so and keeps the chunks.
         await say(cluster, "m2", "replicas", "drop", Drop(DATA, 1, "no room"))
-        with pytest.raises(LinkError, match=r"refused: .*keeps a copy, or did"):
+        with pytest.raises(LinkError, match=r"refused: .*stores or has stored a copy"):
             await anext(cluster["m2"].up.transport.fetch(M1, encode(ask_for(KeyRequest(request, 1)))))
 
         await cluster["m2"].up.backend.fetch_data(DATA, b"", 0)

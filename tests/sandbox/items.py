@@ -56,6 +56,6 @@ async def test_limits_hold_behind_walls(engine):
         )
     ]
 
-    assert endless == "It took longer than 5 s and was stopped."
-    assert memory.startswith("It took more memory")
-    assert forks.startswith("It started more than 200 processes") or "BlockingIOError" in forks
+    assert endless == "The program took longer than 5 s and was stopped."
+    assert memory.startswith("The item exceeded its memory limit")
+    assert forks.startswith("The item started more than 200 processes") or "BlockingIOError" in forks

@@ -178,7 +178,7 @@ class Village:
         """Fetch the result, and run one item again where the owner is to."""
         due = what.due
         if self.now_ms >= self.machines[due.runner].lost_ms:
-            self._at(self.now_ms + 10_000, lambda: machine.owner.judged(due, None))
+            self._at(self.now_ms + 10_000, lambda: machine.owner.record_verdict(due, None))
             return
         done = machine.accepted.setdefault(due.task, {}).setdefault(due.runner, [])
         chosen = self.random.randrange(due.start, due.start + what.count)
@@ -188,11 +188,11 @@ class Village:
         def judge() -> None:
             if what.is_checked and chosen in self.lies[what.result]:
                 fault = f"item {chosen} of {due.runner} differs from {org}'s"
-                machine.owner.judged(due, Verdict(due.start, due.runner, own_ms, fault, tuple(done)))
+                machine.owner.record_verdict(due, Verdict(due.start, due.runner, own_ms, fault, tuple(done)))
                 return
             done.append((due.start, what.count))
             item_ms = own_ms if what.is_checked else usual_ms
-            machine.owner.judged(due, Verdict(due.start, due.runner, item_ms, ""))
+            machine.owner.record_verdict(due, Verdict(due.start, due.runner, item_ms, ""))
 
         if what.is_checked:
             self._at(self.now_ms + FETCH_MS, lambda: None)

@@ -18,17 +18,19 @@ TRAINING_PROGRAMS: Final = Catalog(
     {
         "adapters": [
             "79461ed96a2828b52a876ef3b8b4d24f9cafb385de7f5c0929e94655fc3521a6",
+            "69a1260e175cad38d915cb9f03dc218a8c52224cb4a09867b64c95a55fbb76d4",
         ],
         "digits": [
             "3b69add93679f97f50ea9f45b787b0310bc427481c79e0440cb43be8e3d87f2f",
-            "a8c21cfa28315c52d3a23e2de1a00692c2eb5f675f5f5a58b001470d068ea3ba",
+            "c86a6fab8c453a7fd4dcf4e862689e1849ac54fc2444275fce4c3be228f32e1b",
         ],
         "perceptron": [
             "7459f775d58796a4119b4c4175964f999a0e0e219ecacf92c7a931ff811be828",
+            "63ae44097c3df1cd733cdf5eba8943b5cf643b9dd13a224de9fc692bec8d513b",
         ],
         "resnet": [
             "08e29a88bf61b86c3df1c7c656f6b914008f2fd977422ff42f675fe318136f29",
-            "509dd9de2dd4c03aac987479394d4f3b4b99fcd249d21ce2d7df372e675aeac3",
+            "b88ef14b6b2906226a8a7e9e10c5d4e87af427fdc109344b77a54a9c277b750c",
         ],
     },
 )

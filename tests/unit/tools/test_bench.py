@@ -151,7 +151,7 @@ def test_without_bubblewrap_a_part_that_needs_it_is_skipped_with_the_reason(monk
 
     assert asyncio.run(_run(options)) == 0
 
-    reason = "its program runs in the sandbox, and there is no bubblewrap"
+    reason = "its program runs in the sandbox, and bubblewrap is not installed"
     assert f"skipping training-mlp: {reason}" in capsys.readouterr().out
     assert json.loads(options.json.read_text())["skipped"] == {"training-mlp": reason}
 

@@ -16,23 +16,23 @@ TASK_PROGRAMS: Final = Catalog(
     {
         "search": [
             "f8140ab19b24fbe76d836a3e2e72fc9efeed77680bb1385fda944d26b780a84c",
-            "e61a127b455c001cdbdb2fd1abf7f36b9e817e4d94b77a718132a9baef7c758d",
+            "4f771ef4d60b72be50a2040dffa5fbe3fceeda58366ca45972299c9f3853b3a9",
         ],
         "validate": [
             "798089e03f3cf79f11f3af886e846a71cf608280a59d7518be80a2a402cabe5e",
-            "5f32732f6d01a6dc25429def60103e38999a6320dd9ab9b592bcc6c12bf71188",
+            "d8003074a7e5857849854eddcc5b2c9c929de11af51ff7ad1c0c4f56031613c9",
         ],
         "predict": [
             "1abf7c2263adc5555627faa3d1f609af141373dc5552b8498b17aaee00e5be66",
-            "17ac1af501c04d4d7997df5d603df8a1b08cf538592c2e771fb16cde5826c08c",
+            "7f371f8a857fcaeed3f142750f2eb715bf36b97e54184e21e587b75e402ad6c6",
         ],
         "statistics": [
             "d2c1f68040b910f630bd496053a95ff26b0f1ca26425224ecce6c122f3e07b74",
-            "b7bbcd67b2d75c034524b56b4b794e3a097722d34123f420dbbe54c30061a90c",
+            "9336058fef674a7c0bedad0ae0ef339eb90f4dde026f92a219ad64a81caf0bb8",
         ],
         "check": [
             "a8044b9de7ebf2b8f7e8ac9b60836e73d2f2edff42dde014094ac5570af2dbb0",
-            "feb20de4a64bf796ca499e59dc3874060c5f56a4418fbe13aae711a302a0bc6a",
+            "d8b6fafc59a9fd50ca4e35a0c9cfa1fd1561aaa37f5900fae944e83b63219b9d",
         ],
     },
 )
