@@ -5,6 +5,7 @@ ciphertext and the number and sizes of chunks.
 """
 
 import os
+import re
 import secrets
 from collections.abc import Container, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -22,6 +23,7 @@ from node.edge.vault.errors import VaultError
 
 SYNCING_MAX = 8
 """Number of concurrent fsyncs. A disk syncs several files about as fast as one."""
+_CHUNK_NAME = re.compile("[0-9a-fA-F]{64}")
 
 
 S3 = frozenset({"s3", "s3a"})
@@ -116,10 +118,10 @@ class ChunkPlace:
                 draft.unlink(missing_ok=True)
 
     def keep_only(self, wanted: Container[Digest]) -> None:
-        """Delete all other chunks, and temporary files of interrupted writes."""
+        """Delete all other chunks, temporary files of interrupted writes, and stray files."""
         for path in self._fs.find(self._root):
             name = str(path).rsplit("/", 1)[-1]
-            if len(name) != 64 or Digest(bytes.fromhex(name)) not in wanted:
+            if not _CHUNK_NAME.fullmatch(name) or Digest(bytes.fromhex(name)) not in wanted:
                 self._fs.rm_file(path)
 
     @contextmanager

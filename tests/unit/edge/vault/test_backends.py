@@ -332,3 +332,15 @@ def key_of(digest: bytes) -> str:
 def test_a_place_of_no_known_kind_is_refused_in_words() -> None:
     with pytest.raises(VaultError, match="nowhere://x is not a valid storage location"):
         ChunkPlace("nowhere://x")
+
+
+@pytest.mark.parametrize("name", ["z" * 64, "é" * 64, "notes.txt"])
+def test_keep_only_deletes_a_stray_file(tmp_path: Path, name: str) -> None:
+    place, wanted = ChunkPlace(str(tmp_path)), Digest(bytes(32))
+    place.put(wanted, b"wanted")
+    place.put(Digest(b"\x01" * 32), b"unwanted")
+    (tmp_path / name).write_bytes(b"stray")
+
+    place.keep_only({wanted})
+
+    assert [path.name for path in chunks_in(tmp_path)] == [wanted.hex()]
