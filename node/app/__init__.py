@@ -1,5 +1,5 @@
-"""The application: builds a member from its folder, runs it as a daemon, and does what the operator asks.
+"""The application layer: assembles a member from its folder, runs it as a daemon, and serves the operator.
 
-Begin with `assembly`, which creates and connects all parts of a member, and `daemon`, the process around it. `backend`
-answers the operator's calls; `settings` describes the member's folder.
+Start with `daemon.assembly`, which wires up a member's components, and `daemon.main`, the process around them.
+`folder.settings` describes the member's folder.
 """

@@ -1,4 +1,4 @@
-"""Tools to test your own code against Lepton.
+"""Tools for testing your own code against Lepton.
 
 | to test | use |
 |---|---|

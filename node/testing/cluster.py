@@ -8,8 +8,8 @@
         await cluster.kill("m2")
         await cluster.restart("m2")
 
-The members are those of production, with real keys, TLS, SQLite files, vote logs and learning processes, connected over
-gRPC or a network in memory. Only the encryption of key files is left out.
+Members run the production code, with real keys, TLS, SQLite files, vote logs and training processes. They connect over
+gRPC or an in-memory network. The only difference is that keys are not stored in encrypted files.
 """
 
 import asyncio
@@ -143,7 +143,7 @@ class Cluster:
         """`members` is their number (then they are named m1, m2, ...) or their names.
 
         `refuses` blocks traffic between members. `tls_until_ms` is when the founders' TLS certificates expire.
-        `settings` are further contents of every member's `node.toml`, such as `{"learning": {"threads": 1}}`.
+        `settings` are extra entries for every member's `node.toml`, such as `{"learning": {"threads": 1}}`.
         `protocol` is the ledger's protocol version at the genesis.
         """
         names = [f"m{number}" for number in range(1, members + 1)] if isinstance(members, int) else list(members)
@@ -151,7 +151,7 @@ class Cluster:
         root = Path(self._scratch.name)
         self.members = {OrgId(name): ClusterMember(OrgId(name), root / name, tls_until_ms) for name in sorted(names)}
         self.memory = MemoryNetwork() if network == "memory" else None
-        self.genesis = self._found(parameters or Parameters(), protocol)
+        self.genesis = self._create_genesis(parameters or Parameters(), protocol)
         self.clock = AheadClock()
         self._refuses = refuses
         self._settings = {
@@ -166,7 +166,7 @@ class Cluster:
     async def __aenter__(self) -> Self:
         try:
             await asyncio.gather(*(self._start(member) for member in self.members.values()))
-            await self.until(self._linked)
+            await self.until(self._fully_connected)
         except BaseException:
             await self._close()
             raise
@@ -183,9 +183,9 @@ class Cluster:
         return [member for member in self.members.values() if member.node is not None]
 
     async def kill(self, org: str) -> None:
-        """Stop the member without notice to the others, and without writing anything more."""
+        """Simulate a crash: stop the member without notifying its peers or writing anything more."""
         member = self[org]
-        await self._end(member)
+        await self._stop(member)
 
     async def restart(self, org: str) -> ClusterMember:
         """Start a stopped member again with its files."""
@@ -214,7 +214,7 @@ class Cluster:
         """Wait until every running member has committed this height."""
         await self.until(lambda: all(member.height >= height for member in self.running), timeout_s)
 
-    def _found(self, parameters: Parameters, protocol: int) -> Genesis:
+    def _create_genesis(self, parameters: Parameters, protocol: int) -> Genesis:
         cards = [member.card for member in self.members.values()]
         body = draft_genesis("cluster", time.time_ns() // 1_000_000, cards, parameters, protocol)
         message = genesis_signing_bytes(body)
@@ -239,10 +239,10 @@ class Cluster:
         member.node = node
         member.work = asyncio.create_task(node.run())
 
-    async def _end(self, member: ClusterMember) -> None:
+    async def _stop(self, member: ClusterMember) -> None:
         node, work = member.up, member.work
         member.node = member.work = None
-        assert work is not None, "a member that is up runs"
+        assert work is not None, "a running member has a task"
         work.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await work
@@ -250,24 +250,24 @@ class Cluster:
 
     async def _close(self) -> None:
         for member in self.running:
-            await self._end(member)
+            await self._stop(member)
         self._scratch.cleanup()
 
     def _transport(self, member: ClusterMember, wiring: Wiring) -> RunningTransport:
         inner: RunningTransport
         if self.memory is not None:
-            inner = _MemoryLinks(self.memory, member.org, wiring)
+            inner = _InMemoryTransport(self.memory, member.org, wiring)
         else:
             inner = grpc_transport(member.org, self.genesis, member.keys, member.listen, wiring)
-        return inner if self._refuses is None else _Cut(inner, member.org, self._refuses)
+        return inner if self._refuses is None else _FilteredTransport(inner, member.org, self._refuses)
 
-    def _linked(self) -> bool:
+    def _fully_connected(self) -> bool:
         others = len(self.members) - 1
         return all(len(member.up.transport.connected()) == others for member in self.running)
 
 
-class _MemoryLinks:
-    """A member's transport over the network in memory."""
+class _InMemoryTransport:
+    """A member's transport over the in-memory network."""
 
     def __init__(self, network: MemoryNetwork, org: OrgId, wiring: Wiring) -> None:
         self._network = network
@@ -291,7 +291,7 @@ class _MemoryLinks:
 
     @property
     def _joined(self) -> MemoryTransport:
-        assert self._inner is not None, "started"
+        assert self._inner is not None, "the transport has not been started"
         return self._inner
 
     def send(self, peer: OrgId, message: bytes) -> None:
@@ -304,7 +304,7 @@ class _MemoryLinks:
         return self._joined.connected() if self._inner is not None else frozenset()
 
     def health(self) -> TransportHealth:
-        """Says only which members are connected."""
+        """Reports only which members are connected."""
         up = self.connected()
         links = (
             LinkHealth(org, org in up, org in up, None, None, None, None, None, None, None, {}, Traffic())
@@ -317,7 +317,7 @@ class _MemoryLinks:
         self._joined.cut(peer, seconds, reason)
 
 
-class _Cut(Shaped):
+class _FilteredTransport(Shaped):
     """A member's transport that blocks some traffic."""
 
     def __init__(self, inner: RunningTransport, org: OrgId, refuses: Refuses) -> None:
@@ -337,5 +337,4 @@ class _Cut(Shaped):
         self._running.renew(tls)
 
     def health(self) -> TransportHealth:
-        """The state of the links."""
         return self._running.health()

@@ -1,4 +1,4 @@
-"""Tests a contract's methods on a state in memory, without blocks, nonces or signatures.
+"""Tests a contract's methods against in-memory state, without blocks, nonces or signatures.
 
 A test sets the state, makes a call, and names the writes and events that it expects: see `ContractBench.expect` and
 `ContractBench.refused`. `node/ledger/contracts/README.md` explains how to write a contract and its test.
@@ -51,10 +51,10 @@ class ContractBench:
         before = dict(self.state.values)
         id_, emitted = self.call(org, method, payload)
         after = self.state.values
-        found = {key: after.get(key) for key in before.keys() | after.keys() if before.get(key) != after.get(key)}
-        assert found == dict(self._stored(writes)), f"it wrote {sorted(found)}, or other values there"
-        wanted = [Event(self.contract.name, name, _bytes(body)) for name, body in events]
-        assert list(emitted) == wanted, f"it emitted {[(event.contract, event.name) for event in emitted]}"
+        written = {key: after.get(key) for key in before.keys() | after.keys() if before.get(key) != after.get(key)}
+        assert written == dict(self._stored(writes)), f"unexpected keys or values; the call wrote {sorted(written)}"
+        expected = [Event(self.contract.name, name, _bytes(body)) for name, body in events]
+        assert list(emitted) == expected, f"unexpected events: {[(event.contract, event.name) for event in emitted]}"
         return id_
 
     def refused(self, org: str, method: str, payload: Any) -> str:
@@ -63,12 +63,12 @@ class ContractBench:
         try:
             self.call(org, method, payload)
         except Rejected as refusal:
-            found = refusal
+            rejection = refusal
         else:
             raise AssertionError(f"{self.contract.name}.{method} was accepted")
         assert self.state.values == before, "a refused call changed the state"
-        assert len(found.reason) > 10, "a refusal says in a sentence what to do"
-        return found.code
+        assert len(rejection.reason) > 10, "the reason for a refusal must be longer than 10 characters"
+        return rejection.code
 
     def call(
         self, org: str, method: str, payload: Any, *, contract: Contract | None = None
@@ -77,7 +77,7 @@ class ContractBench:
 
         `contract` calls another contract on the same state, to prepare entries that the tested one reads.
         """
-        asked = contract or self.contract
+        target = contract or self.contract
         id_ = self.next_id(org, payload)
         self.height += 1
         self.time_ms += 1_000
@@ -91,11 +91,11 @@ class ContractBench:
             parameters=Parameters(),
             verify=verify_hash,
         )
-        context = Context(overlay, asked.name, frame, org=OrgId(org), transaction=id_)
-        chosen = asked.methods[method]
-        if chosen.since > context.protocol:
+        context = Context(overlay, target.name, frame, org=OrgId(org), transaction=id_)
+        handler = target.methods[method]
+        if handler.since > context.protocol:
             raise Rejected("unknown-method", NO_METHOD)
-        chosen.run(context, decode(chosen.payload, encode(payload, chosen.payload)))
+        handler.run(context, decode(handler.payload, encode(payload, handler.payload)))
         self.state.apply(Writes(tuple(overlay.changes()), ()))
         return id_, context.events
 
@@ -109,9 +109,9 @@ class ContractBench:
         return View(self.state, self.contract.name)
 
     def _stored(self, values: Mapping[str, Any]) -> tuple[tuple[bytes, bytes | None], ...]:
-        """Keys with the contract's prefix, sorted, and values in canonical bytes."""
-        found = {f"{self.contract.name}/{key}".encode(): value for key, value in values.items()}
-        return tuple((key, None if found[key] is None else _bytes(found[key])) for key in sorted(found))
+        """Keys with the contract's prefix, sorted, and values in canonical encoding."""
+        prefixed = {f"{self.contract.name}/{key}".encode(): value for key, value in values.items()}
+        return tuple((key, None if prefixed[key] is None else _bytes(prefixed[key])) for key in sorted(prefixed))
 
 
 def _bytes(value: Any) -> bytes:

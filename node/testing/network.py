@@ -1,7 +1,8 @@
-"""A network in memory that implements the transport's port: no sockets, no TLS, links that can be cut at will.
+"""An in-memory network that implements the `Transport` port, without sockets or TLS, and with links that tests can cut.
 
-What it keeps of the real one: messages of one pair keep their order, a message to a peer that is away is dropped,
-links are announced before their first message, bulk is refused in words and ends in `LinkError` when a peer vanishes.
+As with the real transport, messages between two members arrive in order, messages to an offline peer are dropped, and a
+link is announced before its first message. A bulk fetch raises `PeerRefused` with the reason if the peer refuses it,
+and `LinkError` if the peer disconnects.
 """
 
 import asyncio
@@ -16,14 +17,14 @@ from node.edge.transport.limits import CHUNK_BYTES_MAX
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """Bytes from one member to another."""
+    """Bytes sent from one member to another."""
 
     control: int
     bulk: int
 
 
 class MemoryNetwork:
-    """Everybody's links. A member is up from `join` until `take_down`."""
+    """The links between all members. A member is up from `join` until `take_down`."""
 
     def __init__(self) -> None:
         self._members: dict[OrgId, MemoryTransport] = {}
@@ -35,7 +36,7 @@ class MemoryNetwork:
         self._moved: Counter[tuple[OrgId, OrgId, bool]] = Counter()
 
     def join(self, org: OrgId, on_message: OnMessage, on_link: OnLink, bulk_server: BulkServer) -> "MemoryTransport":
-        """Put the member (anew) on the network; links to all others come up."""
+        """Add or replace a member and bring up its links."""
         if org in self._members:
             self.take_down(org)
         transport = MemoryTransport(self, org, on_message, on_link, bulk_server)
@@ -44,13 +45,13 @@ class MemoryNetwork:
         return transport
 
     def take_down(self, org: OrgId) -> None:
-        """The member vanishes: its links go down, what it was sending or answering ends."""
-        gone = self._members.pop(org)
-        gone.ended.set()
+        """Remove a member, closing its links and aborting its transfers."""
+        transport = self._members.pop(org)
+        transport.ended.set()
         self._update_links()
 
     def block(self, source: OrgId, target: OrgId, *, control: bool, bulk: bool, both_ways: bool = True) -> None:
-        """Cut a link. Control is cut both ways always, as a connection is; bulk by the way that chunks travel."""
+        """Block a link. Control traffic is always blocked both ways; bulk direction is that of the chunks."""
         if control:
             self._no_control.add(frozenset((source, target)))
         if bulk:
@@ -58,13 +59,13 @@ class MemoryNetwork:
         self._update_links()
 
     def unblock(self, source: OrgId, target: OrgId) -> None:
-        """Let everything between the two through again."""
+        """Unblock all traffic between two members."""
         self._no_control.discard(frozenset((source, target)))
         self._no_bulk -= {(source, target), (target, source)}
         self._update_links()
 
     def moved(self, source: OrgId, target: OrgId) -> Moved:
-        """The bytes that went from one to the other: messages, and chunks of answers."""
+        """The bytes of control messages and bulk chunks sent from `source` to `target`."""
         return Moved(self._moved[source, target, False], self._moved[source, target, True])
 
     def linked(self, org: OrgId) -> frozenset[OrgId]:
@@ -72,7 +73,7 @@ class MemoryNetwork:
         return frozenset(peer for link in self._linked if org in link for peer in link if peer != org)
 
     def cut(self, org: OrgId, peer: OrgId, seconds: float) -> None:
-        """No link between the two for so long, because `org` wants none."""
+        """Disconnect `org` from `peer` for `seconds`."""
         pair = frozenset((org, peer))
         loop = asyncio.get_running_loop()
         self._cut_until[pair] = loop.time() + seconds
@@ -80,32 +81,32 @@ class MemoryNetwork:
         self._update_links()
 
     def know(self, org: OrgId, peers: Iterable[OrgId]) -> None:
-        """From now on the member links with these and nobody else."""
+        """Restrict the member's links to these peers."""
         self._known[org] = frozenset(peers)
         self._update_links()
 
     def deliver(self, source: "MemoryTransport", peer: OrgId, message: bytes) -> None:
-        """Hand over one message at the loop's next turn; dropped where there is no link now or then."""
+        """Deliver a message in the next event loop iteration, or drop it if the link is down now or by then."""
         target = self._members.get(peer)
-        if target is None or not self._open(source, target):
+        if target is None or not self._is_connected(source, target):
             return
         self._moved[source.org, peer, False] += len(message)
         asyncio.get_running_loop().call_soon(self._arrive, source, target, message)
 
     async def answer(self, asker: "MemoryTransport", peer: OrgId, request: bytes) -> AsyncIterator[bytes | memoryview]:
-        """The chunks of the peer's answer. Raises `LinkError`."""
+        """Yield the chunks of the peer's response. Raises `LinkError`."""
         target = self._members.get(peer)
-        if target is None or not self._open(asker, target):
+        if target is None or not self._is_connected(asker, target):
             raise LinkError(f"{peer} is not connected")
         self._check_bulk(peer, asker)
         chunks = target.bulk_server(asker.org, request)
         try:
             while (chunk := await self._next(chunks, asker, target)) is not None:
                 if len(chunk) > CHUNK_BYTES_MAX:
-                    raise ValueError(f"a chunk has {CHUNK_BYTES_MAX} bytes at most, not {len(chunk)}")
+                    raise ValueError(f"a chunk of {len(chunk)} bytes exceeds the limit of {CHUNK_BYTES_MAX}")
                 self._check_bulk(peer, asker)
                 self._moved[peer, asker.org, True] += len(chunk)
-                # The answerer may use its memory again.
+                # Copy, because the sender may reuse its buffer.
                 yield bytes(chunk)
         except BulkRefused as refusal:
             raise PeerRefused(f"{peer} refused: {refusal}") from refusal
@@ -116,14 +117,14 @@ class MemoryNetwork:
     async def _next(
         self, chunks: AsyncIterator[bytes | memoryview], asker: "MemoryTransport", target: "MemoryTransport"
     ) -> bytes | memoryview | None:
-        """The next chunk, None at the end. Raises `LinkError` when either member vanishes first."""
+        """The next chunk, None at the end. Raises `LinkError` if either member goes down first."""
         loop = asyncio.get_running_loop()
-        chunk = loop.create_task(_take(chunks))
+        chunk = loop.create_task(_next_or_none(chunks))
         ends = [loop.create_task(asker.ended.wait()), loop.create_task(target.ended.wait())]
         try:
             await asyncio.wait([chunk, *ends], return_when=asyncio.FIRST_COMPLETED)
             if asker.ended.is_set() or target.ended.is_set():
-                raise LinkError(f"{target.org} went away")
+                raise LinkError(f"{target.org} disconnected")
             return chunk.result()
         finally:
             for task in (chunk, *ends):
@@ -132,18 +133,18 @@ class MemoryNetwork:
 
     def _check_bulk(self, source: OrgId, asker: "MemoryTransport") -> None:
         if (source, asker.org) in self._no_bulk:
-            raise LinkError(f"{source} cannot be reached in bulk: the link is cut")
+            raise LinkError(f"{source} is unreachable for bulk transfers: the link is cut")
 
-    def _open(self, source: "MemoryTransport", target: "MemoryTransport") -> bool:
+    def _is_connected(self, source: "MemoryTransport", target: "MemoryTransport") -> bool:
         both_run = self._members.get(source.org) is source and self._members.get(target.org) is target
         return both_run and frozenset((source.org, target.org)) in self._linked
 
     def _arrive(self, source: "MemoryTransport", target: "MemoryTransport", message: bytes) -> None:
-        if self._open(source, target):
+        if self._is_connected(source, target):
             target.on_message(source.org, message)
 
     def _update_links(self) -> None:
-        """Bring links up and down as members and cuts are now, telling both ends at the loop's next turn."""
+        """Recompute the links, and notify both ends of each change in the next event loop iteration."""
         orgs, now = sorted(self._members), asyncio.get_running_loop().time()
         cut = {pair for pair, until in self._cut_until.items() if until > now}
         pairs = {frozenset((a, b)) for a in orgs for b in orgs if a < b and self._may_link(a, b)}
@@ -153,7 +154,7 @@ class MemoryNetwork:
         self._linked = wanted
 
     def _may_link(self, a: OrgId, b: OrgId) -> bool:
-        """Both must know each other, where they said whom they know."""
+        """Whether each member accepts the other. One that never called `know` accepts all peers."""
         return all(peer in self._known.get(org, {peer}) for org, peer in ((a, b), (b, a)))
 
     def _announce(self, links: Iterable[frozenset[OrgId]], up: bool) -> None:
@@ -164,7 +165,7 @@ class MemoryNetwork:
 
 
 class MemoryTransport:
-    """One member's end; implements the port `Transport`."""
+    """One member's endpoint; implements the port `Transport`."""
 
     def __init__(
         self, network: MemoryNetwork, org: OrgId, on_message: OnMessage, on_link: OnLink, bulk_server: BulkServer
@@ -181,7 +182,7 @@ class MemoryTransport:
         self._network.deliver(self, peer, message)
 
     def fetch(self, peer: OrgId, request: bytes) -> AsyncIterator[bytes | memoryview]:
-        """Ask in bulk; yields the chunks of the answer. Raises `LinkError`."""
+        """Send a bulk request and yield the response's chunks. Raises `LinkError`."""
         return self._network.answer(self, peer, request)
 
     def connected(self) -> frozenset[OrgId]:
@@ -189,48 +190,48 @@ class MemoryTransport:
         return self._network.linked(self.org)
 
     def cut(self, peer: OrgId, seconds: float, reason: str) -> None:
-        """No link to the peer for so long."""
+        """Disconnect the peer for `seconds`."""
         self._network.cut(self.org, peer, seconds)
 
 
 class Shaped:
-    """Any transport with some of its traffic refused; implements the port `Transport`.
+    """Wraps a transport and blocks some of its traffic; implements the port `Transport`.
 
-    For cuts in front of the real transport: messages that `refuses` names are dropped, fetches end in `LinkError`.
+    Blocked messages are dropped, and blocked fetches raise `LinkError`.
     """
 
     def __init__(self, inner: Transport, refuses: Callable[[OrgId, bool], bool]) -> None:
-        """`refuses(peer, bulk)` says whether that traffic to the peer is cut now."""
+        """`refuses(peer, bulk)` returns whether that traffic to the peer is currently blocked."""
         self._inner = inner
         self._refuses = refuses
 
     def send(self, peer: OrgId, message: bytes) -> None:
-        """Send unless it is cut."""
+        """Send a message unless it is blocked."""
         if not self._refuses(peer, False):
             self._inner.send(peer, message)
 
     async def fetch(self, peer: OrgId, request: bytes) -> AsyncIterator[bytes | memoryview]:
-        """Fetch unless it is cut; also cut between two chunks. Raises `LinkError`."""
+        """Fetch unless blocked, checking again at each chunk. Raises `LinkError`."""
         if self._refuses(peer, True):
-            raise LinkError(f"{peer} cannot be reached in bulk: the link is cut")
+            raise LinkError(f"{peer} is unreachable for bulk transfers: the link is cut")
         chunks = self._inner.fetch(peer, request)
         try:
             async for chunk in chunks:
                 if self._refuses(peer, True):
-                    raise LinkError(f"{peer} cannot be reached in bulk: the link was cut")
+                    raise LinkError(f"{peer} is unreachable for bulk transfers: the link was cut")
                 yield chunk
         finally:
             if isinstance(chunks, AsyncGenerator):
                 await chunks.aclose()
 
     def connected(self) -> frozenset[OrgId]:
-        """What the inner transport says."""
+        """The peers with a live link."""
         return self._inner.connected()
 
     def cut(self, peer: OrgId, seconds: float, reason: str) -> None:
-        """Cut the inner transport's links."""
+        """Disconnect the peer for `seconds`."""
         self._inner.cut(peer, seconds, reason)
 
 
-async def _take(chunks: AsyncIterator[bytes | memoryview]) -> bytes | memoryview | None:
+async def _next_or_none(chunks: AsyncIterator[bytes | memoryview]) -> bytes | memoryview | None:
     return await anext(chunks, None)

@@ -1,6 +1,6 @@
-"""Signatures that cost nothing, for tests and simulations: a keyed hash in the place of Ed25519.
+"""Fast, insecure signatures for tests and simulations: a keyed hash instead of Ed25519.
 
-Whoever knows the public key could forge one; in a simulation nobody does that by accident, because messages differ.
+Anyone who knows the public key can forge them, which does not happen by accident in a simulation.
 """
 
 from collections.abc import Iterable
@@ -18,22 +18,22 @@ class HashSigner:
 
     @property
     def public_key(self) -> bytes:
-        """32 bytes."""
+        """The 32-byte public key."""
         return self._public
 
     def sign(self, message: bytes) -> bytes:
-        """64 bytes."""
+        """Return a 64-byte signature."""
         return blake2b(message, digest_size=64, key=self._public).digest()
 
 
 class HeldSigners:
-    """Implements the port `Keyring` with the signers that it is given."""
+    """Implements the port `Keyring` with a fixed set of signers."""
 
     def __init__(self, signers: Iterable[Signer]) -> None:
         self._signers = {signer.public_key: signer for signer in signers}
 
     def signer(self, public_key: PublicKey) -> Signer | None:
-        """The one of this public key."""
+        """The signer for this public key, or None."""
         return self._signers.get(public_key)
 
 

@@ -1,4 +1,4 @@
-"""Makes an audit from a member's ledger on disk, in its own process, so that the daemon is not slowed down.
+"""Builds an audit from a member's ledger on disk. Runs outside the daemon, so that it doesn't slow it down.
 
 The database finds blocks that may be relevant by searching their bytes; only those are decoded. A large audit is
 divided into parts by time, so that nobody can hide an access behind thousands of other transactions.
@@ -19,8 +19,8 @@ from node.ledger.light_client import build_path, kept_header
 from node.ledger.tree import prove_key
 
 PART_BYTES_MAX = 3 << 20
-"""Transactions and proofs in one part; a single block may have more. The limit keeps the part's file readable: JSON may
-need six bytes for one, and contains the texts twice."""
+"""Size limit for the transactions and proofs in one part; a single block may exceed it. It keeps the file below
+`FILE_BYTES_MAX`: JSON escaping can take six bytes per byte, and each text appears twice."""
 
 
 def gather(
@@ -31,13 +31,13 @@ def gather(
     until_ms: int | None = None,
     progress: Callable[[int], None] = lambda height: None,
 ) -> Iterator[Audit]:
-    """Everything that this member's ledger has about the subject, in one or more parts that follow each other in time.
+    """Yield all of the ledger's records about the subject, in one or more chronological parts.
 
     `reader` must be frozen. `progress` is called with heights. Raises `Unprovable` if there is no block yet.
     """
     head = reader.height()
     if head == 0:
-        raise Unprovable("there is no block yet, so there is nothing to audit")
+        raise Unprovable("nothing to audit: the chain has no blocks yet")
     members = list(system.set_history(reader))
     path = build_path(members, reader.certified_header, head)
 
@@ -48,46 +48,48 @@ def gather(
         return replace(audit, statuses=statuses)
 
     since_ms, blocks, size = from_ms, list[AuditedBlock](), 0
-    for height, indices in sorted(_places(reader, subject, progress).items()):
+    for height, indices in sorted(_find_transactions(reader, subject, progress).items()):
         certified, receipts = _block(reader, height)
         time_ms = certified.block.header.time_ms
         if time_ms < from_ms or (until_ms is not None and time_ms >= until_ms):
             continue
         entries = entries_of(certified.block.transactions, receipts, sorted(indices))
-        more = sum(len(encode(entry)) for entry in entries)
-        if blocks and size + more > PART_BYTES_MAX:
+        block_bytes = sum(len(encode(entry)) for entry in entries)
+        if blocks and size + block_bytes > PART_BYTES_MAX:
             yield part(since_ms, time_ms, blocks)
             since_ms, blocks, size = time_ms, [], 0
         blocks.append(AuditedBlock(kept_header(reader.certified_header, height, _members_at(members, height)), entries))
-        size += more
+        size += block_bytes
     yield part(since_ms, until_ms, blocks)
 
 
-def _places(reader: SqliteReader, subject: Subject, progress: Callable[[int], None]) -> dict[Height, set[int]]:
+def _find_transactions(
+    reader: SqliteReader, subject: Subject, progress: Callable[[int], None]
+) -> dict[Height, set[int]]:
     """Find transactions about the subject: the heights, and the positions in their blocks.
 
     This includes blocks before the requested time, because an old request may explain a later fetch.
     """
     concern = Concern(subject)
-    found: dict[Height, set[int]] = {}
+    positions: dict[Height, set[int]] = {}
     for height in reader.heights_holding([encode(name) for name in AUDITED]):
         certified, receipts = _block(reader, height)
         for index, (transaction, receipt) in enumerate(zip(certified.block.transactions, receipts, strict=True)):
             if concern.takes(transaction, receipt):
-                found.setdefault(height, set()).add(index)
+                positions.setdefault(height, set()).add(index)
         progress(height)
     # Also transactions that these refer to, such as a job's proposal.
     for id_ in concern.named:
         record = reader.transaction(Digest(id_))
         if record is not None:
-            found.setdefault(record.height, set()).add(record.index)
-    return found
+            positions.setdefault(record.height, set()).add(record.index)
+    return positions
 
 
 def _block(reader: SqliteReader, height: Height) -> tuple[CertifiedBlock, tuple[Receipt, ...]]:
     certified, receipts = reader.block(height), reader.receipts(height)
-    assert certified is not None, "the database has just named this height"
-    assert receipts is not None, "a block that is kept whole has its receipts"
+    assert certified is not None, "the height came from the database"
+    assert receipts is not None, "an unpruned block has receipts"
     return certified, receipts
 
 

@@ -43,23 +43,23 @@ Progress = Callable[[int], None]
 
 
 def export_chain(folder: Folder, genesis: Genesis, target: Path, progress: Callable[[int, int], None]) -> Height:
-    """Write the member's chain to one file. The daemon may run. Raises `OSError`."""
+    """Write the member's chain to one file. Safe while the daemon is running. Raises `OSError`."""
     reader = SqliteReader(folder.ledger, frozen=True)
     try:
         if reader.height() == 0:
-            raise SettingsError("there is nothing to export: the chain has no block yet")
+            raise SettingsError("nothing to export: the chain has no blocks yet")
         return write_backup(target, reader, chain_id(genesis.body), progress)
     finally:
         reader.close()
 
 
 def verify_backup(file: Path, genesis: Genesis, progress: Progress) -> Verified:
-    """Verify an exported file with nothing but the genesis. Raises `FileError`, `LedgerError`."""
+    """Verify an exported file using only the genesis. Raises `FileError`, `LedgerError`."""
     verify_genesis(genesis)
     frames = read_backup(file, chain_id(genesis.body))
     first = next(frames, None)
     if first is not None and first[0] is FrameKind.HEAD:
-        head = _checked_head(genesis, first[1])
+        head = _verified_head(genesis, first[1])
         for done, _ in enumerate(all_writes(head.parts, _chunks(file, frames)), start=1):
             progress(done)
         header = head.certified.block.header
@@ -79,27 +79,27 @@ def verify_backup(file: Path, genesis: Genesis, progress: Progress) -> Verified:
 def import_chain(folder: Folder, genesis: Genesis, file: Path, progress: Progress) -> Verified:
     """Create the member's database from an exported file, verifying everything in it. Raises as `verify_backup`.
 
-    The database gets its final name at the end, so that a crash leaves no incomplete one.
+    The database is renamed into place at the end, so that a crash leaves no incomplete one.
     """
     with only_daemon(folder):
         if folder.ledger.exists():
-            raise SettingsError(f"{folder.root} already has a chain; import one only into a folder without a chain")
+            raise SettingsError(f"{folder.root} already has a chain; import into a folder that has none")
         draft = folder.ledger.with_name("importing.sqlite")
         remove_database(draft)
         try:
-            found = asyncio.run(_import(draft, genesis, file, progress))
+            verified = asyncio.run(_import(draft, genesis, file, progress))
             # SQLite would apply a leftover log of a deleted database to the new one.
             remove_database(folder.ledger)
             os.rename(draft, folder.ledger)
         finally:
             remove_database(draft)
-        return found
+        return verified
 
 
 def prune_chain(folder: Folder, genesis: Genesis, keep: int) -> tuple[Height, Height]:
-    """Reduce all but the last `keep` blocks to header and certificate. Returns the old and the new first whole height.
+    """Prune all but the last `keep` blocks to header and certificate. Returns the old and new first unpruned height.
 
-    Makes a snapshot first if none reaches the kept blocks: if all members pruned without one, a member that is behind
+    Takes a snapshot first if none is recent enough: if all members pruned without one, a member that is behind
     could never catch up. Raises `SettingsError` while the daemon runs, `OSError`.
     """
 
@@ -121,7 +121,7 @@ def prune_chain(folder: Folder, genesis: Genesis, keep: int) -> tuple[Height, He
             shrink(folder.ledger)
         except StoreError as error:
             # Shrinking the file writes a new copy, for which a nearly full disk may lack space.
-            done = "the chain was pruned, but the file did not become smaller; new blocks will use its free space"
+            done = "the chain was pruned, but the file could not be compacted; new blocks will reuse its free space"
             raise StoreError(f"{done}: {error}") from error
         return pruned
 
@@ -156,13 +156,13 @@ def set_aside(folder: Folder) -> Path:
     """
     with only_daemon(folder):
         number = 1
-        while (place := folder.root / f"damaged-{number}").exists():
+        while (destination := folder.root / f"damaged-{number}").exists():
             number += 1
-        place.mkdir(mode=0o700)
+        destination.mkdir(mode=0o700)
         for part in database_files(folder.ledger):
             if part.exists():
-                part.rename(place / part.name)
-        return place
+                part.rename(destination / part.name)
+        return destination
 
 
 def database_files(database: Path) -> tuple[Path, Path, Path]:
@@ -186,7 +186,7 @@ async def _import(draft: Path, genesis: Genesis, file: Path, progress: Progress)
     first = next(frames, None)
     async with _store(draft, genesis) as store:
         if first is not None and first[0] is FrameKind.HEAD:
-            head = _checked_head(genesis, first[1])
+            head = _verified_head(genesis, first[1])
             headers = tuple(step.certified for step in head.path.steps)
             await store.replace(
                 NewBase(head.certified, head.receipts, headers, lambda: all_writes(head.parts, _chunks(file, frames)))
@@ -211,7 +211,7 @@ async def _store(path: Path, genesis: Genesis) -> AsyncIterator[SqliteStore]:
         yield store
 
 
-def _checked_head(genesis: Genesis, content: bytes) -> SnapshotHead:
+def _verified_head(genesis: Genesis, content: bytes) -> SnapshotHead:
     head = decode_head(content)
     verify_head(genesis, head)
     return head
@@ -220,7 +220,7 @@ def _checked_head(genesis: Genesis, content: bytes) -> SnapshotHead:
 def _chunks(file: Path, frames: Iterator[tuple[FrameKind, bytes]]) -> Iterator[bytes]:
     for kind, content in frames:
         if kind is not FrameKind.CHUNK:
-            raise Untrusted(f"{file} is damaged: it has a {kind.name.lower()} among the parts of the state")
+            raise Untrusted(f"{file} is damaged: expected a state chunk, found a {kind.name.lower()}")
         yield content
 
 
@@ -232,7 +232,7 @@ def _blocks(
         height += 1
         kind, content = first
         if kind is not FrameKind.BLOCK:
-            raise ChainBroken(height, f"{file} has a {kind.name.lower()} where a block should be")
+            raise ChainBroken(height, f"expected a block in {file}, found a {kind.name.lower()}")
         try:
             yield backup_block(content)
         except DecodeError as error:

@@ -1,7 +1,7 @@
-"""Makes this organisation's next card, with new keys or new addresses.
+"""Creates this organisation's next card, with new keys or new addresses.
 
-A new key is written to disk, encrypted, before a card names it. If a command is interrupted, repeating it continues: it
-uses the key that exists, and numbers the card after the one on the ledger.
+A new key is written to disk, encrypted, before a card names it. An interrupted command can be repeated:
+it reuses the existing key and takes the sequence number from the card on the ledger.
 """
 
 import time
@@ -30,7 +30,7 @@ class NextCard:
 
     card: Card
     endorsement: Signature | None
-    """The old organisation key's signature under a card with a new one; None if that key did not change or is lost."""
+    """The old organisation key's signature on a card with a new one; None if that key is unchanged or lost."""
     has_new_organisation_key: bool
     """Whether the organisation key is new. Without an endorsement, the members must then vote for the card."""
 
@@ -38,8 +38,8 @@ class NextCard:
 def rotate_keys(root: Path, names: Collection[KeyName], card: Card, passphrase: str, *, tls_days: int) -> NextCard:
     """The card that follows `card`, the newest on the ledger, with new keys. Raises `FileError`, `OSError`.
 
-    `names` must include all revoked keys, because the ledger accepts no card with a revoked key. `tls_days` says how
-    long a new TLS certificate is valid.
+    `names` must include all revoked keys, because the ledger accepts no card with a revoked key. `tls_days` is the
+    lifetime of a new TLS certificate.
     """
     old = card.body
     # Loaded first, so that no key is created if the card cannot be signed.
@@ -47,13 +47,13 @@ def rotate_keys(root: Path, names: Collection[KeyName], card: Card, passphrase: 
     try:
         organisation = load_organisation_key(root, passphrase, old.organisation_key)
     except FileMissing:
-        # The key was lost, or a thief has replaced it on the ledger. The members must vote for a new one.
+        # The key was lost, or an attacker has replaced it on the ledger. The members must vote for a new one.
         if KeyName.ORGANISATION not in names:
             raise
     signer = organisation
     body = replace(old, sequence=old.sequence + 1)
     for name in names:
-        key = create_next_key(root, name, old.org, passphrase, _named(old, name))
+        key = create_next_key(root, name, old.org, passphrase, _public_key(old, name))
         match name:
             case KeyName.NODE:
                 body = replace(body, node_key=PublicKey(key.public))
@@ -67,7 +67,7 @@ def rotate_keys(root: Path, names: Collection[KeyName], card: Card, passphrase: 
                 signer = Ed25519Signer(key.secret)
             case _:
                 assert_never(name)
-    assert signer is not None, "a card is signed with the organisation key that was there, or with the new one"
+    assert signer is not None, "either the old or the new organisation key is loaded"
     has_new_organisation_key = body.organisation_key != old.organisation_key
     endorsement = None
     if has_new_organisation_key and organisation is not None:
@@ -89,7 +89,7 @@ def change_addresses(root: Path, card: Card, passphrase: str, addresses: Sequenc
     return NextCard(sign_card(organisation, body), None, has_new_organisation_key=False)
 
 
-def _named(body: CardBody, name: KeyName) -> bytes:
+def _public_key(body: CardBody, name: KeyName) -> bytes:
     """The card's public key, or certificate, of this kind."""
     match name:
         case KeyName.NODE:

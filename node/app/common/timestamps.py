@@ -10,12 +10,12 @@ DAY_MS = 24 * 3_600_000
 
 
 def now_ms(state: StateReader) -> int:
-    """The time by which this member decides whether something has expired: see `later_ms`."""
+    """The current time for expiry checks: see `later_ms`."""
     return later_ms(state, time.time_ns() // 1_000_000)
 
 
 def iso(time_ms: int) -> str:
-    """A time as `2026-01-31T08:00:00Z`. Contracts may contain times that no calendar has; these stay numbers."""
+    """Format a time as `2026-01-31T08:00:00Z`. Out-of-range times, which contracts may contain, stay numeric."""
     try:
         moment = datetime.datetime.fromtimestamp(time_ms / 1000, datetime.UTC)
     except (ValueError, OverflowError):

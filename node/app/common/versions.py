@@ -1,4 +1,4 @@
-"""Versions of installed packages that must be the same at all members."""
+"""Versions of installed packages that must match across all members."""
 
 from importlib import metadata
 

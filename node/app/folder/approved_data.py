@@ -1,7 +1,7 @@
 """Gives the training process the rows that the operator approved for a job: a plain file, or a data set in the vault.
 
-A data set of the vault is never decrypted to the disk, but to a file that exists only in memory. The training process
-reads it through a symbolic link, which is deleted when the job ends, or the right to train on the data.
+A data set in the vault is decrypted to an in-memory file, never to disk. The training process reads it through a
+symbolic link, which is deleted when the job ends or the right to train on the data does.
 """
 
 import asyncio
@@ -42,20 +42,19 @@ class Chosen:
     number: int
     """The version's number in the vault."""
     root: Digest | None = None
-    """The version's fingerprint, since its number may be another one after the vault was restored. None in old
-    files."""
+    """The version's fingerprint, since version numbers can change when the vault is restored. None in old files."""
     notes: tuple[str, ...] = field(default=(), compare=False)
-    """Remarks about the rows that the operator saw when approving the job."""
+    """Warnings about the rows that the operator saw when approving the job."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Open:
+class _DecryptedFile:
     descriptor: int
     link: Path
 
 
 class ApprovedRows:
-    """Implements the port `Rows` of training."""
+    """Implements the training engine's `Rows` port."""
 
     def __init__(
         self, org: OrgId, folder: Folder, state: StateReader, clock: Clock, vault: Callable[[], Vault]
@@ -66,13 +65,13 @@ class ApprovedRows:
         self._state = state
         self._clock = clock
         self._vault = vault
-        self._open: dict[Digest, _Open] = {}
+        self._open: dict[Digest, _DecryptedFile] = {}
         self._checked: dict[Digest, tuple[int, int, int]] = {}
-        """For each job with a plain file: the file's inode, size and time when its contents were last checked."""
+        """For each job with a plain file: the file's inode, size and mtime when its contents were last checked."""
         self._lock = threading.Lock()
 
     def why_not(self, job: JobView) -> str | None:
-        """See `Rows`. Uses this machine's clock too, so that a right ends on time even if no block is made."""
+        """Why this member may not train, or None. Also uses the local clock, so that grants expire between blocks."""
         if left := [left.why for left in job.left_out if left.org == self._org]:
             return left[0]
         now_ms = later_ms(self._state, self._clock.now().wall_ms)
@@ -81,69 +80,67 @@ class ApprovedRows:
         return None if refusal is None else refusal.reason
 
     async def path(self, job: Digest) -> Path:
-        """See `Rows`."""
-        found = training.job(view(self._state, training.CONTRACT), job)
-        approvals = () if found is None else found.approvals
+        job_view = training.job(view(self._state, training.CONTRACT), job)
+        approvals = () if job_view is None else job_view.approvals
         approved = next((approval.data for approval in approvals if approval.org == self._org), None)
         return await asyncio.to_thread(self._path, job, approved)
 
     async def release(self, job: Digest) -> None:
-        """See `Rows`."""
         await asyncio.to_thread(self._release, job)
 
     async def close(self) -> None:
-        """Release all."""
+        """Release the data of all jobs."""
         for job in tuple(self._open):
             await self.release(job)
 
     async def choose(self, job: Digest, chosen: Chosen) -> Path:
         """Use this data set for the job. Returns the path for the learner. Raises `LearnerError`, `OSError`."""
         await self.release(job)
-        return await asyncio.to_thread(self._opened, job, chosen)
+        return await asyncio.to_thread(self._decrypted_path, job, chosen)
 
     async def keep(self, job: Digest, chosen: Chosen) -> None:
-        """Write the choice to a file, for later starts of the daemon. Raises `OSError`."""
+        """Persist the choice across daemon restarts. Raises `OSError`."""
         root = None if chosen.root is None else chosen.root.hex()
         content = json.dumps(
             {"data": chosen.data, "number": chosen.number, "root": root, "notes": chosen.notes}
         ).encode()
-        place = self._folder.approvals
-        await asyncio.to_thread(make_private_folder, place)
-        await asyncio.to_thread(put_by, place, job)
-        await asyncio.to_thread(write_atomically, place / f"{job.hex()}.json", content, mode=PRIVATE_MODE)
+        directory = self._folder.approvals
+        await asyncio.to_thread(make_private_folder, directory)
+        await asyncio.to_thread(put_by, directory, job)
+        await asyncio.to_thread(write_atomically, directory / f"{job.hex()}.json", content, mode=PRIVATE_MODE)
 
     def _path(self, job: Digest, approved: Digest | None) -> Path:
-        found = chosen_for(self._folder.approvals, job, approved)
-        match found:
+        choice = chosen_for(self._folder.approvals, job, approved)
+        match choice:
             case None:
-                raise LearnerError("no data are chosen for this job: approve it with some")
+                raise LearnerError("no data is selected for this job: approve the job with a data file or data set")
             case FileCommitment():
-                return self._approved(job, found)
+                return self._verified_path(job, choice)
             case Chosen():
-                return self._opened(job, found)
+                return self._decrypted_path(job, choice)
 
-    def _approved(self, job: Digest, committed: FileCommitment) -> Path:
+    def _verified_path(self, job: Digest, committed: FileCommitment) -> Path:
         """The path of a plain file. Raises `LearnerError` if it has changed since the job was approved."""
         path = self._folder.root / committed.path
         try:
-            found = path.stat()
-            facts = (found.st_ino, found.st_size, found.st_mtime_ns)
-            if self._checked.get(job) != facts:
+            status = path.stat()
+            signature = (status.st_ino, status.st_size, status.st_mtime_ns)
+            if self._checked.get(job) != signature:
                 if commit_file(path, committed.path, committed.salt) != committed:
-                    raise LearnerError(f"{committed.path} was changed since it was approved for this job: put it back")
-                self._checked[job] = facts
+                    raise LearnerError(f"{committed.path} has changed since it was approved for this job: restore it")
+                self._checked[job] = signature
         except OSError as error:
-            raise LearnerError(f"{path} cannot be read: {error.strerror}.") from error
+            raise LearnerError(f"cannot read {path}: {error.strerror}") from error
         return path
 
-    def _opened(self, job: Digest, chosen: Chosen) -> Path:
+    def _decrypted_path(self, job: Digest, chosen: Chosen) -> Path:
         with self._lock:
-            known = self._open.get(job)
-            if known is None:
-                known = self._open[job] = self._decrypted(chosen)
-            return known.link
+            opened = self._open.get(job)
+            if opened is None:
+                opened = self._open[job] = self._decrypt(chosen)
+            return opened.link
 
-    def _decrypted(self, chosen: Chosen) -> _Open:
+    def _decrypt(self, chosen: Chosen) -> _DecryptedFile:
         """Decrypt the data set to a file in memory. Raises `LearnerError`, `OSError`."""
         try:
             vault = self._vault()
@@ -155,35 +152,35 @@ class ApprovedRows:
             descriptor = memory_file(name)
             if descriptor is None:
                 raise LearnerError(
-                    "a data set is opened in memory alone, and this system has no files there: approve the job with a "
-                    "plain file of the member's folder, or run the member on Linux"
+                    "cannot decrypt the data set: this system has no in-memory files. Approve the job with a plain "
+                    "file in the member's folder, or run the member on Linux"
                 )
             try:
                 with vault.open(version) as source, os.fdopen(os.dup(descriptor), "wb") as rows:
                     shutil.copyfileobj(source, rows, 1 << 20)
                 seal_memory_file(descriptor)
-                place = Path(tempfile.mkdtemp(prefix="lepton-rows-"))
-                link = place / f"{name}.{version.kind}"
-                # Only processes that may read the daemon's memory can open this, and it ends with the daemon.
+                directory = Path(tempfile.mkdtemp(prefix="lepton-rows-"))
+                link = directory / f"{name}.{version.kind}"
+                # Only processes that may read the daemon's memory can open this, and it closes when the daemon exits.
                 link.symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}")
             except BaseException:
                 os.close(descriptor)
                 raise
         except VaultError as error:
             raise LearnerError(str(error)) from error
-        return _Open(descriptor, link)
+        return _DecryptedFile(descriptor, link)
 
     def _release(self, job: Digest) -> None:
         self._checked.pop(job, None)
         with self._lock:
-            known = self._open.pop(job, None)
-        if known is not None:
-            os.close(known.descriptor)
-            shutil.rmtree(known.link.parent, ignore_errors=True)
+            opened = self._open.pop(job, None)
+        if opened is not None:
+            os.close(opened.descriptor)
+            shutil.rmtree(opened.link.parent, ignore_errors=True)
 
 
 def split_key(path: Path, entropy: Entropy) -> bytes:
-    """This member's secret for choosing held-out rows, made at the first start. Raises `OSError`."""
+    """This member's secret for choosing held-out rows, created on first start. Raises `OSError`."""
     try:
         return path.read_bytes()[:SPLIT_KEY_BYTES]
     except FileNotFoundError:
@@ -193,32 +190,32 @@ def split_key(path: Path, entropy: Entropy) -> bytes:
 
 
 def chosen_for(approvals: Path, job: Digest, approved: Digest | None = None) -> FileCommitment | Chosen | None:
-    """What the operator chose for the job. If there were several approvals, `approved` says which one is on the ledger.
+    """The data chosen for the job. If there were several approvals, `approved` identifies the one on the ledger.
 
     Raises `LearnerError` if the file with the choice is damaged.
     """
-    earlier = None if approved is None else _noted(approvals, _name_of(job, approved))
-    return earlier or _noted(approvals, job.hex())
+    earlier = None if approved is None else _read_choice(approvals, _choice_name(job, approved))
+    return earlier or _read_choice(approvals, job.hex())
 
 
 def put_by(approvals: Path, job: Digest) -> None:
-    """Rename the file with the job's last choice before a new one is written.
+    """Archive the job's previous choice before a new one is written.
 
-    It is still needed if the approval with the last choice gets into a block.
+    It is still needed if the previous approval is the one that gets committed.
 
     Raises `OSError`, `LearnerError`.
     """
-    known = _noted(approvals, job.hex())
-    data = known.commitment if isinstance(known, FileCommitment) else None if known is None else known.root
+    choice = _read_choice(approvals, job.hex())
+    data = choice.commitment if isinstance(choice, FileCommitment) else None if choice is None else choice.root
     if data is not None:
-        (approvals / f"{job.hex()}.json").replace(approvals / f"{_name_of(job, data)}.json")
+        (approvals / f"{job.hex()}.json").replace(approvals / f"{_choice_name(job, data)}.json")
 
 
-def _name_of(job: Digest, data: Digest) -> str:
+def _choice_name(job: Digest, data: Digest) -> str:
     return f"{job.hex()}-{data.hex()}"
 
 
-def _noted(approvals: Path, name: str) -> FileCommitment | Chosen | None:
+def _read_choice(approvals: Path, name: str) -> FileCommitment | Chosen | None:
     """Read a choice; None if there is no such file. Raises `LearnerError` if it is damaged."""
     path = approvals / f"{name}.json"
     try:
@@ -232,16 +229,16 @@ def _noted(approvals: Path, name: str) -> FileCommitment | Chosen | None:
         return None
     except (KeyError, TypeError, ValueError) as error:
         raise LearnerError(
-            f"{path} says which rows are for this job, and is damaged: restore it from a backup, or delete it and "
+            f"{path} (the record of this job's approved data) is damaged: restore it from a backup, or delete it and "
             "approve the job again"
         ) from error
 
 
 def _require_table(version: Version) -> None:
     if version.kind not in TABLE_KINDS.values():
-        raise LearnerError(f"{version.data} is of the kind {version.kind}; models are trained on tables")
+        raise LearnerError(f"{version.data} has type {version.kind}, but training requires a table")
     if version.plain_bytes > OPEN_BYTES_MAX:
         raise LearnerError(
-            f"{version.data} has {version.plain_bytes} bytes, {OPEN_BYTES_MAX} at most are opened in memory for a job: "
+            f"{version.data} is too large to decrypt in memory ({version.plain_bytes} bytes, limit {OPEN_BYTES_MAX}): "
             "add a smaller version"
         )

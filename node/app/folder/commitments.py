@@ -1,7 +1,7 @@
 """Salted digests (commitments) of data files. The digest goes to the ledger, the salt stays with the member.
 
-From a plain digest, others could find out the contents of a file by trying all likely ones; the secret salt prevents
-that. Somebody who is later given file and salt can check the commitment.
+The secret salt prevents a dictionary attack on the file's contents. Anyone who is later given the file and the salt
+can verify the commitment.
 """
 
 import hashlib
@@ -27,15 +27,15 @@ class FileCommitment:
     salt: bytes
     commitment: Digest
     notes: tuple[str, ...] = field(default=(), compare=False)
-    """Remarks on the rows, made when they were approved for a job."""
+    """Warnings about the rows, from when they were approved for a job."""
 
 
 def commit_file(path: Path, shown_as: str, salt: bytes) -> FileCommitment:
-    """The commitment over the salt and the file's SHA-256. Reads the file in pieces. Raises `OSError`."""
+    """The commitment over the salt and the file's SHA-256. Streams the file. Raises `OSError`."""
     hasher = hashlib.sha256()
     with path.open("rb") as file:
-        while piece := file.read(CHUNK_BYTES):
-            hasher.update(piece)
+        while chunk := file.read(CHUNK_BYTES):
+            hasher.update(chunk)
     return FileCommitment(shown_as, salt, Digest(digest("lepton/data", salt, hasher.digest())))
 
 
@@ -58,5 +58,5 @@ def committed_in(content: Mapping[str, Any]) -> FileCommitment:
 
 
 def notes_in(content: Mapping[str, Any]) -> tuple[str, ...]:
-    """The notes in such a file; files by older versions have none. Raises `TypeError`."""
+    """The notes in a commitment file; files from older versions have none. Raises `TypeError`."""
     return tuple(str(note) for note in content.get("notes", ()))

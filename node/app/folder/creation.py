@@ -29,10 +29,10 @@ from node.edge.storage import (
 from node.ledger.genesis import verify_genesis
 
 PEERS_MAX = 1_024
-"""The most cards of peers that are read from a member's folder."""
+"""The maximum number of peer cards read from a member's folder."""
 
 TLS_DAYS = 730
-"""How long a new TLS certificate is valid, by block time."""
+"""The lifetime of a new TLS certificate, checked against block time."""
 
 
 def create_member(
@@ -51,13 +51,15 @@ def create_member(
     the card names `listen`. An empty vote log is created, which records that these keys have signed nothing yet.
     """
     if not is_org_id(org):
-        raise SettingsError(f"{org!r} cannot name an organisation: use 1 to 63 characters of a-z, 0-9, '-' and '_'")
+        raise SettingsError(
+            f"{org!r} is not a valid organisation name: use 1 to 63 characters of a-z, 0-9, '-' and '_'"
+        )
     folder = Folder(root)
     if folder.settings.exists():
         raise SettingsError(f"{root} is already a member's folder; choose another, or delete it to start over")
     host, _, port = listen.rpartition(":")
     if not host or not port.isdigit():
-        raise SettingsError(f"{listen!r} is not host:port, as in 0.0.0.0:7400")
+        raise SettingsError(f"{listen!r} is not a valid address: use host:port, such as 0.0.0.0:7400")
     if port == "0":
         # Imported here because it loads gRPC, which would slow down every command.
         from node.edge.transport import free_port
@@ -72,11 +74,11 @@ def create_member(
         raise SettingsError(str(error)) from error
     write_card(folder.card, card)
     write_atomically(folder.votes, b"", mode=PRIVATE_MODE)
-    write_settings(root, Settings(org=org, listen=listen, passphrase_file=_kept(root, passphrase_file)))
+    write_settings(root, Settings(org=org, listen=listen, passphrase_file=_passphrase_setting(root, passphrase_file)))
     return card
 
 
-def _kept(root: Path, passphrase_file: Path | None) -> str | None:
+def _passphrase_setting(root: Path, passphrase_file: Path | None) -> str | None:
     if passphrase_file is None:
         return None
     resolved = passphrase_file.resolve()
@@ -92,7 +94,7 @@ def member_passphrase(root: Path, settings: Settings, prompt: Callable[[], str] 
 def draft_network(name: str, cards: Sequence[Path], out: Path, parameters: Parameters) -> GenesisDraft:
     """Write an unsigned genesis file for the founders with these cards. Raises `FileError`, `SettingsError`."""
     if out.exists():
-        raise SettingsError(f"{out} already exists, and signatures in it would be lost; name another file with --out")
+        raise SettingsError(f"{out} already exists, and signatures in it would be lost; choose another file with --out")
     body = draft_genesis(name, time.time_ns() // 1_000_000, [read_card(card) for card in cards], parameters)
     write_genesis_draft(out, body)
     return GenesisDraft(body, {})
@@ -114,7 +116,7 @@ def install_network(root: Path, genesis_file: Path) -> tuple[Genesis, Digest, bo
     organisation connects to the founders until they admit its card.
 
     If the vote log that was created with the keys is missing, the keys come from a backup and may have signed votes
-    that nobody remembers. Then no log is started, so that the daemon does not vote until it cannot contradict them. If
+    that are no longer recorded. No log is started then, so the daemon abstains until it cannot contradict them. If
     the folder already has this network's chain, only the missing genesis file is restored.
     Raises `FileError`, `SettingsError`.
     """
@@ -122,45 +124,45 @@ def install_network(root: Path, genesis_file: Path) -> tuple[Genesis, Digest, bo
     folder = Folder(root)
     genesis = read_genesis(genesis_file)
     verify_genesis(genesis)
-    mine = next((card for card in genesis.body.cards if card.body.org == settings.org_id), None)
+    founder_card = next((card for card in genesis.body.cards if card.body.org == settings.org_id), None)
     card = read_card(folder.card)
     # A later card may have a new organisation key. The members decide whether it is valid, not the genesis file.
-    is_later = mine is not None and card.body.sequence > mine.body.sequence
-    if mine is not None and mine.body.organisation_key != card.body.organisation_key and not is_later:
+    is_later = founder_card is not None and card.body.sequence > founder_card.body.sequence
+    if founder_card is not None and founder_card.body.organisation_key != card.body.organisation_key and not is_later:
         raise SettingsError(
-            f"{genesis_file} has another organisation with the name {settings.org}: ask the founders to draft it again "
+            f"{genesis_file} lists a different organisation named {settings.org}: ask the founders to draft it again "
             f"with {folder.card}, or join under another name"
         )
     has_votes = folder.votes.exists() and folder.votes.stat().st_size > 0
     chain = chain_id(genesis.body)
-    has_lost_it = folder.ledger.exists() and not folder.genesis.exists() and _chain_of(folder.ledger) == chain
-    if (has_votes or folder.genesis.exists() or folder.ledger.exists()) and not has_lost_it:
+    lost_genesis = folder.ledger.exists() and not folder.genesis.exists() and _chain_of(folder.ledger) == chain
+    if (has_votes or folder.genesis.exists() or folder.ledger.exists()) and not lost_genesis:
         raise SettingsError(f"{root} already belongs to a network; use another folder for another network")
-    begun = folder.votes.with_name("votes.begun")
-    begun.unlink(missing_ok=True)
-    if folder.votes.exists() and not has_lost_it:
-        FileVoteLog.create(begun, chain)
+    new_log = folder.votes.with_name("votes.begun")
+    new_log.unlink(missing_ok=True)
+    if folder.votes.exists() and not lost_genesis:
+        FileVoteLog.create(new_log, chain)
     # If the disk is full, this or an earlier write fails, and the command can be repeated.
     write_atomically(folder.genesis, genesis_file.read_bytes(), mode=PUBLIC_MODE)
-    if begun.exists():
-        begun.rename(folder.votes)
-    return genesis, chain, mine is not None
+    if new_log.exists():
+        new_log.rename(folder.votes)
+    return genesis, chain, founder_card is not None
 
 
 def found_alone(root: Path, name: str, parameters: Parameters, prompt: Callable[[], str] | None) -> Genesis:
-    """Found a network of this organisation alone.
+    """Create a network with this organisation as its only founder.
 
     Raises the same errors as `sign_network` and `install_network`.
     """
-    with tempfile.TemporaryDirectory(dir=root) as place:
-        draft = Path(place, "genesis.json")
+    with tempfile.TemporaryDirectory(dir=root) as directory:
+        draft = Path(directory, "genesis.json")
         draft_network(name, [Folder(root).card], draft, parameters)
         sign_network(root, draft, prompt)
         return install_network(root, draft)[0]
 
 
 def open_join_port(root: Path) -> str:
-    """Where others can ask to join, host:port. If the settings name no such port, one is written into them.
+    """Return the host:port for join requests, adding `join_listen` to the settings if it is missing.
 
     The daemon opens it within seconds, or when it starts. Raises `SettingsError`, `OSError`.
     """
@@ -171,7 +173,7 @@ def open_join_port(root: Path) -> str:
     from node.edge.transport import free_port
 
     listen = f"{settings.listen.rpartition(':')[0]}:{free_port()}"
-    # At the top, because a line after the first table would belong to that.
+    # Prepend it: in TOML, a key after a table header belongs to that table.
     write_atomically(file, f'join_listen = "{listen}"\n'.encode() + file.read_bytes(), mode=PUBLIC_MODE)
     return listen
 
@@ -185,28 +187,28 @@ def _chain_of(ledger: Path) -> bytes:
 
 
 def keep_peers(root: Path, files: Sequence[Path]) -> None:
-    """Store newer cards of peers after checking them. Raises `FileError`, `OSError`."""
+    """Verify peer cards and store those that are newer. Raises `FileError`, `OSError`."""
     keep_cards(root, [read_card(file) for file in files])
 
 
 def keep_cards(root: Path, cards: Sequence[Card]) -> None:
-    """Store newer cards of peers that were checked. Raises `FileError`, `OSError`.
+    """Store already verified peer cards if they are newer. Raises `FileError`, `OSError`.
 
-    A stored card with another organisation key is always replaced, because it may be from somebody who used the name.
+    A stored card with another organisation key is always replaced, because it may be from an impostor.
     """
-    place = Folder(root).peers
+    directory = Folder(root).peers
     if cards:
-        make_private_folder(place)
+        make_private_folder(directory)
     for card in cards:
-        path = place / f"{card.body.org}.json"
-        kept = read_card(path).body if path.exists() else None
-        is_same = kept is not None and kept.organisation_key == card.body.organisation_key
-        if kept is None or not is_same or kept.sequence < card.body.sequence:
+        path = directory / f"{card.body.org}.json"
+        stored = read_card(path).body if path.exists() else None
+        is_same = stored is not None and stored.organisation_key == card.body.organisation_key
+        if stored is None or not is_same or stored.sequence < card.body.sequence:
             write_card(path, card)
 
 
 def kept_peers(root: Path) -> dict[OrgId, Card]:
     """The peers' cards that the operator has stored. Raises `FileError`."""
-    place = Folder(root).peers
-    found = sorted(place.glob("*.json"))[:PEERS_MAX] if place.exists() else []
-    return {card.body.org: card for card in map(read_card, found)}
+    directory = Folder(root).peers
+    paths = sorted(directory.glob("*.json"))[:PEERS_MAX] if directory.exists() else []
+    return {card.body.org: card for card in map(read_card, paths)}

@@ -1,4 +1,4 @@
-"""A lock, so that only one process at a time works on a member's chain."""
+"""The lock that gives one process exclusive access to a member's chain."""
 
 import os
 from collections.abc import Iterator

@@ -31,7 +31,7 @@ def write_private(path: Path, content: bytes) -> None:
 
 def registration(version: Version, schema: str | None = None) -> Register:
     """The call that registers a version on the ledger. `schema` is the schema that its rows were checked against."""
-    # The type of a nested Parquet column names all its parts and can exceed the ledger's limit, so it is cut.
+    # The type of a nested Parquet column names all its parts and can exceed the ledger's limit, so it is truncated.
     columns = tuple(
         Column(column.name, column.type[: max(0, COLUMN_CHARACTERS_MAX - len(column.name))])
         for column in version.columns[:COLUMNS_MAX]

@@ -1,4 +1,4 @@
-"""Reads and writes audit files: readable JSON that also contains the audit's exact bytes.
+"""Reads and writes audit files: human-readable JSON that also contains the audit's exact bytes.
 
 `node.ledger.audit` verifies the bytes. The readable part is compared with them, character by character, so its texts
 must never change: files that were exported earlier would no longer verify.
@@ -46,9 +46,9 @@ def check_readable(path: Path, shown: dict[str, Any], audit: Audit) -> None:
 
 
 def readable_audit(audit: Audit) -> dict[str, Any]:
-    """The contents of an audit. It must be verified or made here: nothing else in it can be trusted."""
+    """The contents of an audit. The audit must have been verified or built locally."""
     header = audit.head.header
-    found = rows(audit)
+    audit_rows = rows(audit)
     return {
         "format": FORMAT,
         "chain": header.chain.hex(),
@@ -58,24 +58,24 @@ def readable_audit(audit: Audit) -> dict[str, Any]:
         "until_ms": audit.until_ms,
         "lowest_block": audit.base,
         "head": {"height": header.height, "time_ms": header.time_ms, "block": header_digest(header).hex()},
-        "access": [_use(use) for use in uses(audit, found)],
-        "transactions": [_row(row) for row in found],
+        "access": [_use(use) for use in uses(audit, audit_rows)],
+        "transactions": [_row(row) for row in audit_rows],
         "whole": [
             {"what": claim.what, "counted": claim.counted, "shown": claim.shown, "whole": claim.is_whole}
-            for claim in claims(audit, found)
+            for claim in claims(audit, audit_rows)
         ],
         "not_proven": list(not_proven(audit)),
     }
 
 
 def not_proven(audit: Audit) -> tuple[str, ...]:
-    """What the audit cannot show, in sentences."""
-    lacks = []
+    """The limits of what the audit proves. These sentences are part of the file format."""
+    gaps = []
     if audit.base > 1:
-        lacks.append(f"The member that exported this holds no block below height {audit.base}: all of it is missing.")
+        gaps.append(f"The member that exported this holds no block below height {audit.base}: all of it is missing.")
     if audit.is_windowed:
-        lacks.append("Only the times that were asked for are here; nothing is said of what was before or after them.")
-    return (*lacks, *UNPROVEN)
+        gaps.append("Only the times that were asked for are here; nothing is said of what was before or after them.")
+    return (*gaps, *UNPROVEN)
 
 
 def _row(row: Row) -> dict[str, Any]:
@@ -113,13 +113,13 @@ def _use(use: Use) -> dict[str, Any]:
         "operation": use.operation,
         "agreement": use.agreement.hex(),
         "words": use.words,
-        "asked": _place(use.asked),
-        "decided": _place(use.decided),
+        "asked": _location(use.asked),
+        "decided": _location(use.decided),
         "outcome": "" if use.decided is None else _outcome(use.decided),
-        "ended": _place(use.ended),
+        "ended": _location(use.ended),
         "at_head": use.now,
-        "fetched": [_place(row) for row in use.fetched],
-        "trained": [{**(_place(row) or {}), "job": row.job.hex()} for row in use.trained],
+        "fetched": [_location(row) for row in use.fetched],
+        "trained": [{**(_location(row) or {}), "job": row.job.hex()} for row in use.trained],
     }
 
 
@@ -135,7 +135,7 @@ def _outcome(row: Row) -> str:
     return ""
 
 
-def _place(row: Row | None) -> dict[str, Any] | None:
+def _location(row: Row | None) -> dict[str, Any] | None:
     if row is None:
         return None
     return {"height": row.height, "time_ms": row.time_ms, "transaction": row.transaction.hex()}

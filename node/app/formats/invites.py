@@ -1,7 +1,7 @@
-"""Invites: one line of text with which an organisation finds the network that it is to join.
+"""Invites: one-line strings that tell an organisation how to reach the network it wants to join.
 
-An invite gives no right: the members still vote on the newcomer. It names the chain, so that whoever answers at its
-addresses cannot pass off another network as this one.
+An invite grants nothing: the members still vote on the applicant. It includes the chain id, so that a server at its
+addresses cannot substitute another network.
 """
 
 import base64
@@ -19,67 +19,67 @@ PREFIX = "lepton-"
 CHARACTERS_MAX = 1_024
 ADDRESSES_MAX = 4
 DAYS_MAX = 90
-"""The longest time for which an invite is valid. Addresses and certificates change."""
-_CHECK_BYTES = 4
+"""The maximum lifetime of an invite, limited because addresses and certificates change."""
+_CHECKSUM_BYTES = 4
 
 
 class InviteError(ExplainedError):
-    """The invite cannot be used. The text says what to do."""
+    """The invite is malformed or has expired."""
 
 
 @dataclass(frozen=True, slots=True)
 class Invite:
-    """Where to ask for a network."""
+    """A network's id and the addresses at which to apply."""
 
     chain: Digest
     """The network's id."""
     certificate: Digest
-    """The SHA-256 of the TLS certificate that the member shows at these addresses."""
+    """The SHA-256 of the TLS certificate that the member presents at these addresses."""
     addresses: tuple[str, ...]
     """host:port of the member's `join_listen`, best first."""
     until_ms: int
 
     def __str__(self) -> str:
-        """The line of text."""
+        """Encode the invite as one line."""
         content = encode(self)
-        return PREFIX + base64.urlsafe_b64encode(_check(content) + content).decode().rstrip("=")
+        return PREFIX + base64.urlsafe_b64encode(_checksum(content) + content).decode().rstrip("=")
 
 
 def parse_invite(text: str, now_ms: int) -> Invite:
-    """Read the line. Raises `InviteError` if it is damaged, has run out, or says what no invite may."""
+    """Parse an invite. Raises `InviteError` if it is malformed or has expired."""
     line = "".join(text.split())
     if not line.startswith(PREFIX) or len(line) > CHARACTERS_MAX:
-        raise InviteError(f"this is no invite: one begins with {PREFIX} and is made by lepton network invite")
+        raise InviteError(f"not a valid invite: invites start with {PREFIX} and come from lepton network invite")
     try:
         raw = base64.urlsafe_b64decode(line.removeprefix(PREFIX) + "=" * (-(len(line) - len(PREFIX)) % 4))
-        invite = decode(Invite, raw[_CHECK_BYTES:])
+        invite = decode(Invite, raw[_CHECKSUM_BYTES:])
     except (binascii.Error, ValueError, DecodeError) as error:
         raise InviteError("this invite is damaged: copy the whole line again") from error
-    if raw[:_CHECK_BYTES] != _check(raw[_CHECK_BYTES:]):
+    if raw[:_CHECKSUM_BYTES] != _checksum(raw[_CHECKSUM_BYTES:]):
         raise InviteError("this invite is damaged: copy the whole line again")
     if not 0 < len(invite.addresses) <= ADDRESSES_MAX or not all(map(is_address, invite.addresses)):
-        raise InviteError("this invite names no address at which a member could be: ask for another one")
+        raise InviteError("this invite has no valid address: ask for a new one")
     if not now_ms < invite.until_ms <= now_ms + (DAYS_MAX + 1) * DAY_MS:
-        raise InviteError("this invite has run out, or a clock is wrong: ask the member for another one")
+        raise InviteError("this invite has expired, or a clock is wrong: ask the member for a new one")
     return invite
 
 
-def _check(content: bytes) -> bytes:
-    """Finds a line that was not copied whole."""
-    return hashlib.sha256(content).digest()[:_CHECK_BYTES]
+def _checksum(content: bytes) -> bytes:
+    """A checksum that detects copy-and-paste errors."""
+    return hashlib.sha256(content).digest()[:_CHECKSUM_BYTES]
 
 
 def code_of(key: PublicKey | Digest) -> str:
-    """Twelve letters and digits that two people can compare by phone instead of a whole key or chain id.
+    """A 12-character code that two people can compare by phone instead of a full key or chain id.
 
-    They carry 60 bits, so that nobody finds another key with the same code.
+    It has 60 bits, which makes it impractical to find another key with the same code.
     """
     letters = base64.b32encode(hashlib.sha256(b"lepton/code\x00" + key).digest()).decode().lower()[:12]
     return "-".join(letters[at : at + 4] for at in (0, 4, 8))
 
 
 def invite_to(card: CardBody, port: int, chain: Digest, until_ms: int) -> Invite:
-    """An invite to the member with this card, which takes newcomers at this port."""
+    """Create an invite from the member with this card, which accepts join requests on `port`."""
     # Others reach this member at the hosts on its card; it may listen at 0.0.0.0.
     hosts = dict.fromkeys(address.rpartition(":")[0] for address in card.addresses)
     addresses = tuple(f"{host}:{port}" for host in hosts)[:ADDRESSES_MAX]

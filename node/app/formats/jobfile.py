@@ -1,7 +1,6 @@
-"""The job file that an operator proposes, as the ledger's terms.
+"""Parses a job file into the terms that are proposed on the ledger.
 
-It is TOML or JSON with `name`, `purpose`, `rounds` and `recipe`; it may have `participants`, `minimum` and
-`deadline_ms`.
+The file is TOML or JSON. `name`, `purpose`, `rounds` and `recipe` are required; `FIELDS` lists all fields.
 """
 
 import hashlib
@@ -32,15 +31,15 @@ FILE_BYTES_MAX = 1 << 20
 FIELDS = frozenset(
     ("name", "purpose", "rounds", "patience", "recipe", "participants", "minimum", "deadline_ms", "members")
 )
-"""`members` is a scenario's own: it names the data file of each organisation."""
+"""`members` is only used by scenarios, where it names each organisation's data file."""
 DEADLINE_MS = 5_000
-"""Where nobody says otherwise."""
+"""The default for `deadline_ms`."""
 CONTRIBUTORS_MIN = 2
-"""Where nobody says otherwise, half of the participants must contribute, and two where there are two."""
+"""By default, half of the participants must contribute, but at least this many if the job has that many."""
 
 
 class JobFileError(ExplainedError):
-    """A job file that cannot be proposed; the text says what to mend."""
+    """The job file is invalid."""
 
 
 def terms_from_file(
@@ -55,35 +54,35 @@ def terms_from_file(
 ) -> JobTerms:
     """The terms of the job that `file` describes. Raises `JobFileError`, `LearnerError`.
 
-    What is given here wins over the file. `count` is how many take part where nobody says who; `warn` hears of fields
-    that have no effect.
+    Arguments override the file. `count` is the number of participants if none are named. `warn` is called for each
+    unknown field.
     """
-    described = read_job_file(file)
-    for field in sorted(described.keys() - FIELDS):
+    job = read_job_file(file)
+    for field in sorted(job.keys() - FIELDS):
         (closest,) = get_close_matches(field, sorted(FIELDS), n=1, cutoff=0)
-        warn(f"{file}: `{field}` is no field of a job and has no effect; the closest one is `{closest}`")
+        warn(f"{file}: ignoring unknown field `{field}`; did you mean `{closest}`?")
     for field in ("name", "purpose"):
-        if not isinstance(described[field], str):
-            raise JobFileError(f"{file}: `{field}` is a text, not {described[field]!r}")
+        if not isinstance(job[field], str):
+            raise JobFileError(f"{file}: `{field}` must be a string, not {job[field]!r}")
     if rounds is None:
-        rounds = _whole_number(file, described, "rounds", 1, ROUNDS_MAX)
-    if minimum is None and "minimum" in described:
-        minimum = _whole_number(file, described, "minimum", 1, PARTICIPANTS_MAX)
-    if deadline_ms is None and "deadline_ms" in described:
-        deadline_ms = _whole_number(file, described, "deadline_ms", DEADLINE_MS_MIN, DEADLINE_MS_MAX)
-    named = participants or described.get("participants", [])
-    if not isinstance(named, Sequence) or isinstance(named, str):
-        raise JobFileError(f"{file}: `participants` is a list of organisations, not {named!r}")
-    strangers = [org for org in named if not isinstance(org, str) or not is_org_id(org)]
-    if strangers:
-        raise JobFileError(f"{strangers[0]!r} is no organisation's name")
-    orgs = {OrgId(org) for org in named}
+        rounds = _integer_field(file, job, "rounds", 1, ROUNDS_MAX)
+    if minimum is None and "minimum" in job:
+        minimum = _integer_field(file, job, "minimum", 1, PARTICIPANTS_MAX)
+    if deadline_ms is None and "deadline_ms" in job:
+        deadline_ms = _integer_field(file, job, "deadline_ms", DEADLINE_MS_MIN, DEADLINE_MS_MAX)
+    names = participants or job.get("participants", [])
+    if not isinstance(names, Sequence) or isinstance(names, str):
+        raise JobFileError(f"{file}: `participants` must be a list of organisations, not {names!r}")
+    invalid = [org for org in names if not isinstance(org, str) or not is_org_id(org)]
+    if invalid:
+        raise JobFileError(f"{invalid[0]!r} is not a valid organisation name")
+    orgs = {OrgId(org) for org in names}
     count = len(orgs) or count
-    recipe = json.dumps(with_program(file, described["recipe"]), sort_keys=True, separators=(",", ":")).encode()
+    recipe = json.dumps(with_program(file, job["recipe"]), sort_keys=True, separators=(",", ":")).encode()
     parse_recipe(recipe)
     return JobTerms(
-        name=described["name"],
-        purpose=described["purpose"],
+        name=job["name"],
+        purpose=job["purpose"],
         participants=tuple(sorted(orgs)),
         rounds=rounds,
         minimum=minimum if minimum is not None else max(min(count, CONTRIBUTORS_MIN), count // 2),
@@ -93,23 +92,23 @@ def terms_from_file(
 
 
 def proposal(file: Path, terms: JobTerms, patience: int | None = None) -> tuple[str, bytes]:
-    """Method and payload that propose a job. Without `patience` the file's counts. Raises `JobFileError`."""
-    described = read_job_file(file)
-    if patience is None and "patience" in described:
-        patience = _whole_number(file, described, "patience", 1, ROUNDS_MAX)
+    """The method and payload of a job proposal. `patience` defaults to the file's. Raises `JobFileError`."""
+    job = read_job_file(file)
+    if patience is None and "patience" in job:
+        patience = _integer_field(file, job, "patience", 1, ROUNDS_MAX)
     return proposing(terms, patience)
 
 
 def proposing(terms: JobTerms, patience: int | None) -> tuple[str, bytes]:
-    """Method and payload that propose a job, which ends early only with `patience`."""
-    holds_out = bool(parse_recipe(terms.recipe).held_out)
-    return "propose-with-leaves", encode(LeafTerms(terms, LEAF_VALUES_MAX, patience, holds_out))
+    """The method and payload of a job proposal. `patience` enables early stopping."""
+    has_holdout = bool(parse_recipe(terms.recipe).held_out)
+    return "propose-with-leaves", encode(LeafTerms(terms, LEAF_VALUES_MAX, patience, has_holdout))
 
 
 def with_program(file: Path, recipe: Any) -> Any:
-    """The recipe with the program itself where the job file names one: `file` beside it, or one that is shipped.
+    """Inline the source of the program that `model.file` names: a file next to the job file, or a built-in program.
 
-    Its further files lie there too, and are named by their digests.
+    The program's extra files, also next to the job file, are listed with their SHA-256 digests.
 
     Raises `JobFileError`.
     """
@@ -118,15 +117,15 @@ def with_program(file: Path, recipe: Any) -> Any:
         return recipe
     path = file.parent / name
     try:
-        known = shipped().get(name.removesuffix(".py"))
-        source = known if known is not None and not path.exists() else path.read_text("utf-8-sig")
+        builtin = shipped().get(name.removesuffix(".py"))
+        source = builtin if builtin is not None and not path.exists() else path.read_text("utf-8-sig")
         files = model.get("files", [])
         if isinstance(files, list):
-            files = {str(other): _digest_of(file.parent / str(other)) for other in files}
+            files = {str(filename): _digest_of(file.parent / str(filename)) for filename in files}
     except (OSError, ValueError) as error:
-        raise JobFileError(f"{file} names the program {name}, and a file cannot be read: {error}") from error
-    described = {field: value for field, value in model.items() if field != "file"}
-    return {**recipe, "model": {"kind": "program", **described, "files": files, "source": source}}
+        raise JobFileError(f"{file}: cannot read the program {name} or one of its files: {error}") from error
+    model_fields = {field: value for field, value in model.items() if field != "file"}
+    return {**recipe, "model": {"kind": "program", **model_fields, "files": files, "source": source}}
 
 
 def _digest_of(path: Path) -> str:
@@ -135,49 +134,51 @@ def _digest_of(path: Path) -> str:
 
 
 def read_job_file(file: Path) -> dict[str, Any]:
-    """What stands in the file, TOML where its name ends in .toml and else JSON, with all that a job must say.
+    """Parse a job file (TOML if it ends in .toml, otherwise JSON) and check that it has the required fields.
 
-    TOML has no null: all rows at once are meant where `batch_rows` is left out. Raises `JobFileError`.
+    TOML has no null, so omitting `batch_rows` means full-batch training. Raises `JobFileError`.
     """
     form = "TOML" if file.suffix.lower() == ".toml" else "JSON"
     try:
         if file.stat().st_size > FILE_BYTES_MAX:
-            raise JobFileError(f"{file} has more than {FILE_BYTES_MAX} bytes: that is no job")
+            raise JobFileError(f"{file} is too large for a job file (limit: {FILE_BYTES_MAX} bytes)")
         content = file.read_bytes()
-        described = read_toml(content.decode("utf-8-sig")) if form == "TOML" else json.loads(content)
+        job = read_toml(content.decode("utf-8-sig")) if form == "TOML" else json.loads(content)
     except OSError as error:
-        raise JobFileError(f"{file} cannot be read: {error.strerror}") from error
+        raise JobFileError(f"cannot read {file}: {error.strerror}") from error
     except (ValueError, RecursionError) as error:
-        raise JobFileError(f"{file} cannot be read as {form}: {error}") from error
-    if not isinstance(described, dict) or not {"name", "purpose", "rounds", "recipe"} <= described.keys():
+        raise JobFileError(f"{file} is not valid {form}: {error}") from error
+    if not isinstance(job, dict) or not {"name", "purpose", "rounds", "recipe"} <= job.keys():
         what = "must have" if form == "TOML" else "must be a JSON object with"
         raise JobFileError(f"{file} {what} `name`, `purpose`, `rounds` and `recipe`")
-    return described
+    return job
 
 
 def read_toml(text: str) -> dict[str, Any]:
-    """The job that a TOML text describes. Raises `ValueError`, also for what JSON cannot say."""
+    """Parse a job in TOML. Raises `ValueError`, also for values that JSON cannot represent."""
 
     def refuse(value: Any) -> None:
-        raise ValueError(f"put {value} between quotes: a job has no dates and times")
+        raise ValueError(f"put {value} in quotes: job files don't support dates or times")
 
-    described: dict[str, Any] = json.loads(json.dumps(tomllib.loads(text), default=refuse))
-    recipe = described.get("recipe")
+    job: dict[str, Any] = json.loads(json.dumps(tomllib.loads(text), default=refuse))
+    recipe = job.get("recipe")
     if isinstance(recipe, dict) and isinstance(recipe.get("training"), dict):
         recipe["training"].setdefault("batch_rows", None)
-    return described
+    return job
 
 
-def _whole_number(file: Path, described: dict[str, Any], field: str, least: int, most: int) -> int:
-    number = described[field]
-    # Python takes true for 1.
-    if type(number) is not int or not least <= number <= most:
-        raise JobFileError(f"{file}: `{field}` is a whole number, not {number!r}, and {least} to {most}")
+def _integer_field(file: Path, job: dict[str, Any], field: str, minimum_value: int, maximum_value: int) -> int:
+    number = job[field]
+    # `isinstance` would accept booleans.
+    if type(number) is not int or not minimum_value <= number <= maximum_value:
+        raise JobFileError(
+            f"{file}: `{field}` must be an integer from {minimum_value} to {maximum_value}, not {number!r}"
+        )
     return number
 
 
 def shown_recipe(recipe: bytes) -> Any:
-    """The recipe as JSON; None for bytes that are none, which any member may propose: the list is read all the same."""
+    """Parse a recipe for display. Returns None for invalid JSON, so that a bad proposal can't break the job list."""
     try:
         return read_json(recipe)
     except ValueError:

@@ -30,19 +30,19 @@ def proof_text(proof: Proof) -> str:
 
 
 def read_shown(path: Path) -> dict[str, Any]:
-    """The JSON of a proof's or an audit's file, not verified. Raises `ProofFileError`."""
+    """Read the JSON of a proof or audit file without verifying it. Raises `ProofFileError`."""
     try:
         with path.open("rb") as file:
             content = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
-        raise ProofFileError(f"cannot read {path} ({error.strerror}): check that it exists and may be read") from error
+        raise ProofFileError(f"cannot read {path} ({error.strerror}): check that it exists and is readable") from error
     if len(content) > FILE_BYTES_MAX:
         raise ProofFileError(f"{path} is larger than {FILE_BYTES_MAX} bytes, so it is not a proof")
     try:
         return read_object(content)
     except ValueError as error:
         raise ProofFileError(
-            f"{path} is not valid JSON without repeated keys: it is not a proof, is incomplete, or was tampered with"
+            f"{path} is invalid JSON or has duplicate keys: it is not a proof, is incomplete, or was tampered with"
         ) from error
 
 
@@ -101,7 +101,7 @@ def readable(proof: Proof) -> dict[str, Any]:
 def shown_bytes(key: bytes) -> str:
     """A key as text if it is printable ASCII, else as `0x` and hexadecimal digits.
 
-    Letters of other alphabets could make a key look like another one.
+    Non-ASCII characters are excluded, because homoglyphs could make one key look like another.
     """
     try:
         text = key.decode()

@@ -19,23 +19,23 @@ FILE_BYTES_MAX = 1 << 20
 EXPONENT_MAX = 100
 """Numbers with a larger exponent are not written out, because 1e99999999999 would take all memory."""
 RARE_ROWS = 5
-"""Categories with fewer rows may reveal single persons. A draft only lists them in a comment."""
+"""Categories with fewer rows could identify individuals. A draft only lists them in a comment."""
 
 Bound = int | Decimal
 _HEAD = """\
-# A draft from {source}: read every line before you register it. All members see it for ever, so a range and a
-# category say what makes sense for everybody, not what your rows hold. Types: {types}.
+# Drafted from {source}. Review every line before registering: a schema is permanent and visible to all members.
+# Choose ranges and categories that suit everyone and don't reveal your rows. Types: {types}.
 name = {name}
 about = ""
 """
 
 
 class SchemaFileError(ExplainedError):
-    """The schema file cannot be used. The text says what to correct."""
+    """The schema file is invalid."""
 
 
 class StrictModel(BaseModel):
-    """Base of the file's parts: types are strict and unknown fields are refused."""
+    """An immutable model with strict types that rejects unknown fields."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
@@ -63,25 +63,25 @@ class SchemaFile(StrictModel):
 
 
 def read_schema_file(path: Path) -> Register:
-    """Read a schema file, and check it like the ledger. Raises `SchemaFileError`."""
+    """Read a schema file, and validate it with the ledger's rules. Raises `SchemaFileError`."""
     try:
         with path.open("rb") as file:
             content = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
         raise SchemaFileError(f"cannot read {path}: {error.strerror}") from error
     if len(content) > FILE_BYTES_MAX:
-        raise SchemaFileError(f"{path} has more than {FILE_BYTES_MAX} bytes: it is no schema")
+        raise SchemaFileError(f"{path} is too large for a schema file (limit: {FILE_BYTES_MAX} bytes)")
     try:
         # As a Decimal, 0.1 keeps its exact value.
-        found = SchemaFile.model_validate(tomllib.loads(content.decode("utf-8-sig"), parse_float=Decimal))
-        schema = Register(found.name, found.about, tuple(_column(column) for column in found.column))
+        parsed = SchemaFile.model_validate(tomllib.loads(content.decode("utf-8-sig"), parse_float=Decimal))
+        schema = Register(parsed.name, parsed.about, tuple(_column(column) for column in parsed.column))
     except ValidationError as error:
-        raise SchemaFileError(f"{path} cannot be used: {describe_errors(error)}") from error
+        raise SchemaFileError(f"{path} is invalid: {describe_errors(error)}") from error
     except (ValueError, RecursionError) as error:
         # Python also raises these for numbers that are too long and lists that are nested too deeply.
-        raise SchemaFileError(f"{path} is no TOML: {error}") from error
-    if words := fault(schema.name, schema.about, schema.columns):
-        raise SchemaFileError(f"{path}: {words}")
+        raise SchemaFileError(f"{path} is not valid TOML: {error}") from error
+    if reason := fault(schema.name, schema.about, schema.columns):
+        raise SchemaFileError(f"{path}: {reason}")
     return schema
 
 
@@ -129,19 +129,19 @@ def _draft_column(column: "DraftColumn") -> str:
         + (f"    # {column.missing:,} of {column.values + column.missing:,} are missing" if column.missing else ""),
     ]
     if column.least is not None and not column.categories:
-        lines += [f"# seen here: {column.least} to {column.most}", "# least = 0", "# most = 0"]
+        lines += [f"# observed range: {column.least} to {column.most}", "# least = 0", "# most = 0"]
     if column.categories:
         rare = rare_categories(column)
         common = [category for category in column.categories if category not in rare]
         lines.append(f"categories = [{', '.join(map(quoted, common))}]")
         if rare:
             lines.append(
-                f"# in fewer than {RARE_ROWS} rows here; add what is no secret: {', '.join(map(quoted, rare))}"
+                f"# in fewer than {RARE_ROWS} rows; add those that are safe to publish: {', '.join(map(quoted, rare))}"
             )
     return "\n".join(lines) + "\n"
 
 
 def quoted(text: Any) -> str:
-    """Write a text or number in TOML."""
+    """Format a string or number as a TOML value."""
     # TOML's strings are like JSON's, except that this character must be escaped.
     return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")

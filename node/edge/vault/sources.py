@@ -1,4 +1,4 @@
-"""Examines files and folders that are to be added to the vault: their type, files and columns."""
+"""Inspects a file or folder before it is added to the vault: its type, files and columns."""
 
 import shlex
 import zipfile
@@ -13,9 +13,8 @@ from node.edge.vault.errors import SourceRefused
 from node.edge.vault.images import find_images, require_whole
 
 WORKBOOK = "xlsx"
-KINDS = {ending: kind for ending, kind in TABLE_KINDS.items() if kind != WORKBOOK} | {".npz": "npz"}
-"""The type for each file name extension. All members' ledgers must know a type (`sharing.KINDS`), or refuse the data
-set."""
+KINDS = {extension: kind for extension, kind in TABLE_KINDS.items() if kind != WORKBOOK} | {".npz": "npz"}
+"""The type for each file name extension. Each must be in `sharing.KINDS`, or the ledger rejects the data set."""
 IMAGES = "images"
 """The type of a folder of images."""
 COLUMNS_MAX = 4_096
@@ -49,7 +48,7 @@ class Source:
     """Sorted by path."""
     columns: tuple[Column, ...]
     notes: tuple[str, ...] = ()
-    """What the owner should know about how the file was read."""
+    """Assumptions made while parsing the file, to show to the owner."""
 
     @property
     def plain_bytes(self) -> int:
@@ -57,23 +56,21 @@ class Source:
         return sum(file.size_bytes for file in self.files)
 
     def read_into(self, next_room: Callable[[], memoryview]) -> Iterator[int]:
-        """Read all files one after another into the memory that `next_room` returns. Yields the number of bytes in
-        each.
+        """Read the concatenated files into buffers from `next_room`, and yield the number of bytes in each buffer.
 
-        Fills each piece of memory but the last. Raises `SourceRefused` if a file has changed since it was examined,
-        `OSError`.
+        Every buffer but the last is filled. Raises `OSError`, or `SourceRefused` if a file's size has changed.
         """
-        room, used = next_room(), 0
+        buffer, used = next_room(), 0
         for entry in self.files:
-            seen = 0
+            bytes_read = 0
             with self._path(entry).open("rb", buffering=0) as file:
-                while count := file.readinto(room[used:]):
-                    seen, used = seen + count, used + count
-                    if used == len(room):
+                while count := file.readinto(buffer[used:]):
+                    bytes_read, used = bytes_read + count, used + count
+                    if used == len(buffer):
                         yield used
-                        room, used = next_room(), 0
-            if seen != entry.size_bytes:
-                raise SourceRefused(f"{self._path(entry)} changed while it was read: add it when nothing writes to it")
+                        buffer, used = next_room(), 0
+            if bytes_read != entry.size_bytes:
+                raise SourceRefused(f"{self._path(entry)} changed while it was being read: try again when it is idle")
         if used:
             yield used
 
@@ -82,21 +79,18 @@ class Source:
 
 
 def open_source(path: Path) -> Source:
-    """Examine a file or folder. Raises `SourceRefused` if it cannot be added."""
+    """Inspect a file or folder. Raises `SourceRefused` if it cannot be added."""
     if path.is_dir():
         return _images(path)
     kind = KINDS.get(path.suffix.lower())
     if TABLE_KINDS.get(path.suffix.lower()) == WORKBOOK:
         plain = path.with_suffix(".parquet")
         raise SourceRefused(
-            f"{path} is a workbook, which data sets cannot be. Make a plain table of it and add that: "
+            f"{path} is an Excel workbook, which cannot be added directly. Convert it first: "
             f"{shlex.join(['lepton', 'data', 'convert', str(path), '--out', str(plain)])}"
         )
     if kind is None:
-        raise SourceRefused(
-            f"{path} is of no kind that can be added: give a file that ends in {', '.join(KINDS)}, "
-            "or a folder of images"
-        )
+        raise SourceRefused(f"{path} has an unsupported file type: use {', '.join(KINDS)}, or a folder of images")
     try:
         size = path.stat().st_size
         if size == 0:
@@ -126,26 +120,26 @@ def _source_file(path: str, size_bytes: int) -> SourceFile:
     except UnicodeEncodeError as error:
         raise SourceRefused(f"the name {path!a} is not UTF-8: rename the file") from error
     if any(part.startswith(".") for part in path.split("/")):
-        raise SourceRefused(f"{path} is hidden, and no member who receives it could write it out: rename or delete it")
+        raise SourceRefused(f"{path} is a hidden file, which recipients could not extract: rename or delete it")
     return SourceFile(path, size_bytes)
 
 
 def _table(path: Path, kind: str) -> tuple[tuple[Column, ...], tuple[str, ...]]:
-    """Return (columns, notes). Reads all rows, because the columns' types are published for ever."""
+    """Return (columns, notes). Reads all rows, because the columns' types are published permanently."""
     # Imported here, because the daemon does not need this package.
     from node.tables import TableError, file_source, open_rows
 
     try:
         source = file_source(path)
         if source.kind != kind:
-            raise SourceRefused(f"{path} holds {source.kind} data under the name of {kind}: rename it")
+            raise SourceRefused(f"{path} contains {source.kind} data but has a {kind} extension: rename it")
         rows = open_rows(source)
     except TableError as error:
         raise SourceRefused(str(error)) from error
     if rows.broken is not None:
         raise SourceRefused(f"{path}, row {rows.broken.row}: {rows.broken.words}")
     if not rows.count:
-        raise SourceRefused(f"{path} has names of columns and no rows")
+        raise SourceRefused(f"{path} has a header but no rows")
     return tuple(Column(name, type_) for name, type_ in rows.types.items()), rows.notes
 
 
@@ -155,7 +149,7 @@ def _npz_columns(path: Path) -> tuple[Column, ...]:
             return tuple(_npy_column(path, archive, name) for name in sorted(archive.namelist()))
     except (zipfile.BadZipFile, ValueError, RuntimeError) as error:
         # For a damaged archive, Python may also raise errors about passwords or unknown formats.
-        raise SourceRefused(f"{path} is no NPZ file: {error}") from error
+        raise SourceRefused(f"{path} is not a valid NPZ file: {error}") from error
 
 
 def _npy_column(path: Path, archive: zipfile.ZipFile, name: str) -> Column:
@@ -163,7 +157,7 @@ def _npy_column(path: Path, archive: zipfile.ZipFile, name: str) -> Column:
     import numpy as np
 
     if not name.endswith(".npy"):
-        raise SourceRefused(f"{path} holds {name!r}, which is no array")
+        raise SourceRefused(f"{path} contains {name!r}, which is not an array")
     try:
         with archive.open(name) as member:
             version = np.lib.format.read_magic(member)
@@ -173,7 +167,7 @@ def _npy_column(path: Path, archive: zipfile.ZipFile, name: str) -> Column:
             while member.read(1 << 20):
                 pass
     except (ValueError, EOFError, TokenError, zlib.error) as error:
-        raise SourceRefused(f"{name} in {path} is no array: {error}") from error
+        raise SourceRefused(f"{name} in {path} is not a valid array: {error}") from error
     if dtype.hasobject:
-        raise SourceRefused(f"{name} in {path} holds Python objects: save numbers or texts of fixed length")
-    return Column(name.removesuffix(".npy"), f"{dtype}[{','.join(str(side) for side in shape)}]")
+        raise SourceRefused(f"{name} in {path} contains Python objects: save numbers or fixed-length strings")
+    return Column(name.removesuffix(".npy"), f"{dtype}[{','.join(str(size) for size in shape)}]")

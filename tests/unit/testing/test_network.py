@@ -139,7 +139,7 @@ async def test_an_answerer_that_vanishes_while_it_is_waited_for_is_a_link_error(
 
     network.take_down(B)
 
-    with pytest.raises(LinkError, match="went away"):
+    with pytest.raises(LinkError, match="disconnected"):
         await waiting
     assert b.closed == 1
 

@@ -1,11 +1,11 @@
-"""The results of the doctor."""
+"""The result type of `lepton doctor`."""
 
 import enum
 from dataclasses import dataclass
 
 
 class Severity(enum.IntEnum):
-    """How bad it is. Only a problem makes the exit code 1."""
+    """The severity of a finding. Only `PROBLEM` makes the command exit with code 1."""
 
     OK = 0
     NOTE = 1
@@ -15,7 +15,7 @@ class Severity(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One result, with advice."""
+    """The result of one check. The field names are JSON keys."""
 
     area: str
     severity: Severity

@@ -1,6 +1,6 @@
 """Collects facts about a member from its folder, disk, ports, database and daemon.
 
-It changes nothing, except for a small temporary file with which it measures the disk.
+Read-only, except for a small temporary file that is used to measure fsync latency.
 """
 
 import asyncio
@@ -11,6 +11,7 @@ import secrets
 import shlex
 import shutil
 import time
+from collections.abc import Mapping
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -59,11 +60,11 @@ async def gather(root: Path) -> Snapshot:
     _check_genesis(folder, damaged)
     ledger, disk = await asyncio.to_thread(_ledger_and_disk, folder, settings.org_id, damaged)
     daemon, failure = await _daemon(root) if running else (None, None)
-    listen = _reachable(settings.listen)
+    listen = _local_address(settings.listen)
     addresses = card.body.addresses if card is not None else ()
     # Try each address only once: every attempt costs the daemon an unfinished TLS handshake.
-    wanted = tuple(dict.fromkeys((listen, *addresses)))
-    ports = dict(zip(wanted, await asyncio.gather(*map(_dial, wanted)), strict=True))
+    targets = tuple(dict.fromkeys((listen, *addresses)))
+    ports = dict(zip(targets, await asyncio.gather(*map(_dial, targets)), strict=True))
     return Snapshot(
         now_ms=time.time_ns() // 1_000_000,
         org=settings.org,
@@ -102,20 +103,20 @@ def _is_running(folder: Folder) -> bool:
 
 
 def _missing(folder: Folder) -> tuple[str, ...]:
-    wanted = [
+    required = [
         folder.card,
         folder.genesis,
         *(key_path(folder.root, name) for name in KeyName if name is not KeyName.ORGANISATION),
     ]
-    return tuple(str(path.relative_to(folder.root)) for path in wanted if not path.exists())
+    return tuple(str(path.relative_to(folder.root)) for path in required if not path.exists())
 
 
 def _exposed(folder: Folder, passphrase_file: str | None) -> tuple[str, ...]:
     root = folder.root
-    found = [path for path in sorted((root / KEYS_FOLDER).glob("*.key")) if path.stat().st_mode & 0o077]
+    exposed = [path for path in sorted((root / KEYS_FOLDER).glob("*.key")) if path.stat().st_mode & 0o077]
     if passphrase_file is not None and is_exposed(root / passphrase_file):
-        found.append(root / passphrase_file)
-    return tuple(str(path.relative_to(root) if path.is_relative_to(root) else path) for path in found)
+        exposed.append(root / passphrase_file)
+    return tuple(str(path.relative_to(root) if path.is_relative_to(root) else path) for path in exposed)
 
 
 def _card(folder: Folder, damaged: list[str]) -> Card | None:
@@ -175,11 +176,11 @@ def _ledger(reader: SqliteReader, org: OrgId) -> LedgerInfo:
         node_key=key.hex() if (key := quorums.next.keys.get(org)) is not None else None,
         certificates=tuple(_sha256(der) for der in membership.certificates_of(members, org)),
         tls_until_ms={
-            name: found.tls_until_ms
-            for name, found in membership.statuses(members)
-            if found.state in (membership.State.CANDIDATE, membership.State.MEMBER)
+            name: entry.tls_until_ms
+            for name, entry in membership.statuses(members)
+            if entry.state in (membership.State.CANDIDATE, membership.State.MEMBER)
         },
-        queue=tuple(_change(queued.change) for _, queued in membership.queue(members)),
+        queue=tuple(_describe_change(queued.change) for _, queued in membership.queue(members)),
         motions=sum(1 for _ in membership.open_motions(members)),
         exposures=exposures(reader, org),
         revoked=() if card is None else revoked_keys(members, card.body),
@@ -192,39 +193,39 @@ def _ledger(reader: SqliteReader, org: OrgId) -> LedgerInfo:
         ),
         protocol=members.protocol,
         upgrade_votes={
-            found.motion.protocol: found.supporters
-            for _, found in membership.open_motions(members)
-            if isinstance(found.motion, membership.Upgrade) and found.until_ms >= head.time_ms
+            entry.motion.protocol: entry.supporters
+            for _, entry in membership.open_motions(members)
+            if isinstance(entry.motion, membership.Upgrade) and entry.until_ms >= head.time_ms
         },
     )
 
 
 def accepted_status(members: View, org: OrgId) -> str | None:
-    """The organisation's standing, including accepted changes that are not in force yet.
+    """The organisation's status, including accepted changes that have not taken effect yet.
 
-    Peers disconnect a suspended member before it receives the block in which its suspension comes into force.
+    Peers disconnect a suspended member before it receives the block in which its suspension takes effect.
     """
-    parting = (
+    departures = (
         queued.change for _, queued in membership.queue(members) if isinstance(queued.change, membership.Departure)
     )
-    accepted = next((change.state for change in parting if change.org == org), None)
-    standing = membership.status_of(members, org)
-    state = accepted if accepted is not None or standing is None else standing.state
+    accepted = next((change.state for change in departures if change.org == org), None)
+    status = membership.status_of(members, org)
+    state = accepted if accepted is not None or status is None else status.state
     return None if state is None else state.name.lower()
 
 
 def revoked_keys(members: View, body: CardBody) -> tuple[str, ...]:
     """Which of the card's keys the members have revoked, by their names in `lepton keys`."""
-    named = {
+    keys = {
         "organisation": body.organisation_key,
         "node": body.node_key,
         "tls": membership.fingerprint(body.tls_certificate),
         "data": body.data_key,
     }
-    return tuple(name for name, key in named.items() if membership.is_revoked(members, body.org, key))
+    return tuple(name for name, key in keys.items() if membership.is_revoked(members, body.org, key))
 
 
-def _change(change: membership.Change) -> str:
+def _describe_change(change: membership.Change) -> str:
     match change:
         case membership.Join():
             return f"{change.org} joins"
@@ -248,24 +249,24 @@ def _blocks_per_day(reader: SqliteReader) -> float:
 def _time_writes(root: Path) -> tuple[float | None, str | None]:
     """Returns the median time of a synced write in ms and None, or None and the error."""
     path = root / f".doctor.{secrets.token_hex(6)}"
-    taken = []
+    durations_ms = []
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         try:
             for _ in range(PROBES):
-                since = time.perf_counter()
+                start = time.perf_counter()
                 os.write(descriptor, bytes(PROBE_BYTES))
                 sync_file(descriptor)
-                taken.append((time.perf_counter() - since) * 1000)
+                durations_ms.append((time.perf_counter() - start) * 1000)
         finally:
             os.close(descriptor)
             path.unlink(missing_ok=True)
     except OSError as error:
         return None, error.strerror or str(error)
-    return round(median(taken), 2), None
+    return round(median(durations_ms), 2), None
 
 
-def _reachable(listen: str) -> str:
+def _local_address(listen: str) -> str:
     """The address at which this machine reaches a daemon that listens on `listen`."""
     host, _, port = listen.rpartition(":")
     return f"127.0.0.1:{port}" if host in EVERY_INTERFACE else listen
@@ -283,7 +284,7 @@ async def _dial(address: str) -> PortInfo:
         return PortInfo(address, False, error.strerror or str(error))
     except ValueError:
         # Users edit `node.toml`, so the address may be malformed.
-        return PortInfo(address, False, "it is not host:port, as in 0.0.0.0:7400")
+        return PortInfo(address, False, "expected host:port, such as 0.0.0.0:7400")
     writer.close()
     return PortInfo(address, True, "open")
 
@@ -294,21 +295,21 @@ async def _daemon(root: Path) -> tuple[DaemonInfo | None, str | None]:
             return daemon_info(await client.status()), None
         except DaemonUnreachable:
             # The error's own message says to start the daemon, but it is running, as it holds the lock.
-            return None, "it is still starting, or hangs"
+            return None, "it is still starting, or it is stuck"
         except OperatorError as error:
             return None, str(error)[:MESSAGE_CHARACTERS_MAX]
 
 
-def daemon_info(status: dict[str, Any]) -> DaemonInfo:
+def daemon_info(status: Mapping[str, Any]) -> DaemonInfo:
     """The part of `lepton status --json` that the doctor examines."""
     return DaemonInfo(
         height=status["height"],
         pending=status["pending"],
-        agreement=_agreement(status["agreement"]),
+        agreement=_consensus(status["agreement"]),
         peers=tuple(_peer(peer) for peer in status["peers"]),
         refused=status["refused"],
         listening=status["listening"],
-        held={name: tuple(shown) for name, shown in status["keys"].items()},
+        held={name: tuple(keys) for name, keys in status["keys"].items()},
         version=status["version"],
         memory_mb=status["memory_mb"],
         silent_until=status.get("silent_until"),
@@ -316,17 +317,17 @@ def daemon_info(status: dict[str, Any]) -> DaemonInfo:
         halt_at=status.get("halt_at"),
         halted=bool(status.get("halted")),
         unfit_because=status.get("unfit_because"),
-        reached_by={peer: tuple(found) for peer, found in status.get("reached_by", {}).items()},
+        reached_by={peer: tuple(addresses) for peer, addresses in status.get("reached_by", {}).items()},
         failures=status.get("failures", {}),
         failing_jobs=status.get("failing_jobs", {}),
     )
 
 
-def _agreement(at: dict[str, Any] | None) -> ConsensusInfo | None:
-    if at is None:
+def _consensus(consensus: dict[str, Any] | None) -> ConsensusInfo | None:
+    if consensus is None:
         return None
-    lists = {name: tuple(at[name]) for name in ("members", "prepared", "committed")}
-    return ConsensusInfo(**{**at, **lists})
+    lists = {name: tuple(consensus[name]) for name in ("members", "prepared", "committed")}
+    return ConsensusInfo(**{**consensus, **lists})
 
 
 def _peer(peer: dict[str, Any]) -> PeerInfo:

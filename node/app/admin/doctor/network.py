@@ -1,4 +1,4 @@
-"""Findings about the connection between this member and the others: ports, clocks and links."""
+"""Findings about connectivity: ports, clocks and links."""
 
 from collections.abc import Iterator, Sequence
 from statistics import median_high, median_low
@@ -15,168 +15,175 @@ CERTIFICATE_UNKNOWN = "CERTIFICATE_VERIFY_FAILED"
 """gRPC's error when the client does not accept the server's certificate."""
 
 
-def renewal_of(seen: Snapshot, revoked: Sequence[str]) -> str:
-    """What to do after the members revoked these keys, which must all be renewed with one card."""
+def renewal_of(snapshot: Snapshot, revoked: Sequence[str]) -> str:
+    """Advice for replacing revoked keys, which must all be rotated in a single card."""
     if tuple(revoked) == ("data",):
-        return f"renew it: {seen.lepton} keys rotate data"
-    renew = f"{seen.lepton} keys rotate {' '.join(revoked)} --card-out FILE; then"
+        return f"rotate it: {snapshot.lepton} keys rotate data"
+    renew = f"{snapshot.lepton} keys rotate {' '.join(revoked)} --card-out FILE; then"
     if "node" in revoked:
-        return f"{renew} the members: lepton network admit FILE"
+        return f"{renew} the other members run: lepton network admit FILE"
     if "organisation" in revoked:
-        return f"{renew} the members: lepton network replace FILE"
-    return f"{renew} any other member: lepton keys present FILE"
+        return f"{renew} the other members run: lepton network replace FILE"
+    return f"{renew} any other member runs: lepton keys present FILE"
 
 
-def ports(seen: Snapshot) -> Iterator[Finding]:
+def ports(snapshot: Snapshot) -> Iterator[Finding]:
     """Whether the daemon listens at the address in the settings, and can be reached at those on the card."""
-    listen = seen.listen_port
-    if seen.daemon is not None and not listen.open:
+    listen = snapshot.listen_port
+    if snapshot.daemon is not None and not listen.open:
         advice = "check for a firewall on this machine; if `listen` in node.toml was changed, restart the daemon"
-        yield Finding("ports", Severity.PROBLEM, f"nothing answers at {listen.address}: {listen.says}", advice)
-    elif seen.daemon is None and seen.daemon_failure is None and listen.open:
+        yield Finding("ports", Severity.PROBLEM, f"cannot connect to {listen.address}: {listen.says}", advice)
+    elif snapshot.daemon is None and snapshot.daemon_failure is None and listen.open:
         advice = (
             "stop that program, or change `listen` in node.toml and publish the new address: "
-            f"{seen.lepton} keys address HOST:PORT"
+            f"{snapshot.lepton} keys address HOST:PORT"
         )
-        yield Finding("ports", Severity.PROBLEM, f"another program listens at {listen.address}", advice)
-    elif seen.daemon is not None:
-        yield Finding("ports", Severity.OK, f"listens at {listen.address}")
-    if seen.daemon is None:
+        yield Finding("ports", Severity.PROBLEM, f"another program is listening on {listen.address}", advice)
+    elif snapshot.daemon is not None:
+        yield Finding("ports", Severity.OK, f"listening on {listen.address}")
+    if snapshot.daemon is None:
         return
-    dialled_in = any(peer.connected and peer.dialled is False for peer in seen.daemon.peers)
-    reached_by = seen.daemon.reached_by
+    dialled_in = any(peer.connected and peer.dialled is False for peer in snapshot.daemon.peers)
+    reached_by = snapshot.daemon.reached_by
     if reached_by and not any(reached_by.values()) and not dialled_in:
-        listed = ", ".join(port.address for port in seen.own_ports)
-        says = f"no other member can dial this one: {' and '.join(sorted(reached_by))} tried {listed or 'no address'}"
+        addresses = ", ".join(port.address for port in snapshot.own_ports)
+        message = (
+            f"no peer can connect to this member: {' and '.join(sorted(reached_by))} tried {addresses or 'no address'}"
+        )
         advice = (
             "open that port in the firewall and forward it to this machine, or publish another address: "
-            f"{seen.lepton} keys address HOST:PORT. Until then this member reaches only those that it can dial itself"
+            f"{snapshot.lepton} keys address HOST:PORT. "
+            "Until then, this member can only make outbound connections"
         )
-        yield Finding("ports", Severity.WARNING, says, advice)
+        yield Finding("ports", Severity.WARNING, message, advice)
         return
     dialled_in = dialled_in or any(reached_by.values())
-    closed = [port for port in seen.own_ports if not port.open]
+    closed = [port for port in snapshot.own_ports if not port.open]
     for port in closed:
-        says = f"{port.address}, which is on the card, cannot be reached from here: {port.says}"
-        advice = f"open that port in the firewall, or publish another address: {seen.lepton} keys address HOST:PORT"
+        message = f"the published address {port.address} is unreachable from this machine: {port.says}"
+        advice = f"open that port in the firewall, or publish another address: {snapshot.lepton} keys address HOST:PORT"
         severity = Severity.NOTE if dialled_in else Severity.WARNING
-        yield Finding("ports", severity, says, advice)
-    if seen.own_ports and not closed:
-        listed = ", ".join(port.address for port in seen.own_ports)
-        by = "by other members" if dialled_in else "from here"
-        yield Finding("ports", Severity.OK, f"the card's addresses can be reached {by}: {listed}")
+        yield Finding("ports", severity, message, advice)
+    if snapshot.own_ports and not closed:
+        addresses = ", ".join(port.address for port in snapshot.own_ports)
+        by = "by other members" if dialled_in else "from this machine"
+        yield Finding("ports", Severity.OK, f"the published addresses are reachable {by}: {addresses}")
 
 
-def clocks(seen: Snapshot) -> Iterator[Finding]:
+def clocks(snapshot: Snapshot) -> Iterator[Finding]:
     """Compare this machine's clock with the peers' clocks."""
-    if seen.daemon is None:
-        if seen.ledger is not None and seen.ledger.head_time_ms > seen.now_ms + CLOCK_MS_OFF:
-            ahead_s = (seen.ledger.head_time_ms - seen.now_ms) / 1000
-            says = f"this machine's clock is at least {ahead_s:,.0f} s behind the last block"
-            yield Finding("clocks", Severity.PROBLEM, says, "set the clock, and synchronise it with NTP")
+    if snapshot.daemon is None:
+        if snapshot.ledger is not None and snapshot.ledger.head_time_ms > snapshot.now_ms + CLOCK_MS_OFF:
+            ahead_s = (snapshot.ledger.head_time_ms - snapshot.now_ms) / 1000
+            message = f"this machine's clock is at least {ahead_s:,.0f} s behind the last block"
+            yield Finding("clocks", Severity.PROBLEM, message, "synchronize the clock with NTP")
         return
-    ahead = {peer.org: peer.clock_ahead_ms for peer in seen.daemon.peers if peer.clock_ahead_ms is not None}
+    ahead = {peer.org: peer.clock_ahead_ms for peer in snapshot.daemon.peers if peer.clock_ahead_ms is not None}
     if not ahead:
         return
-    tolerance_ms = seen.ledger.time_tolerance_ms if seen.ledger is not None else 10 * CLOCK_MS_OFF
+    tolerance_ms = snapshot.ledger.time_tolerance_ms if snapshot.ledger is not None else 10 * CLOCK_MS_OFF
     # Include this clock in the median: if one of three clocks is wrong, the other two must not be blamed.
     all_ms = (0, *ahead.values())
     middle_ms = min(median_low(all_ms), median_high(all_ms), key=abs)
     if abs(middle_ms) > CLOCK_MS_OFF:
         off = f"{abs(middle_ms):,.0f} ms {'behind' if middle_ms > 0 else 'ahead of'}"
         severity = Severity.PROBLEM if abs(middle_ms) > tolerance_ms / 2 else Severity.WARNING
-        says = f"this machine's clock is {off} most others'; beyond {tolerance_ms:,} ms its blocks are rejected"
-        yield Finding("clocks", severity, says, "set the clock, and synchronise it with NTP")
+        message = f"this machine's clock is {off} most peers'; beyond {tolerance_ms:,} ms its blocks are rejected"
+        yield Finding("clocks", severity, message, "synchronize the clock with NTP")
         return
     off_by = {org: ms for org, ms in ahead.items() if abs(ms) > CLOCK_MS_OFF}
     for org, ms in sorted(off_by.items()):
-        says = f"the clock of {org} is {abs(ms):,} ms {'ahead' if ms > 0 else 'behind'}"
+        message = f"the clock of {org} is {abs(ms):,} ms {'ahead' if ms > 0 else 'behind'}"
         severity = Severity.WARNING if abs(ms) > tolerance_ms / 2 else Severity.NOTE
-        yield Finding("clocks", severity, says, f"ask the operator of {org} to synchronise its clock with NTP")
+        yield Finding("clocks", severity, message, f"ask the operator of {org} to synchronize its clock with NTP")
     if not off_by:
-        widest = max(abs(ms) for ms in ahead.values())
-        yield Finding(
-            "clocks", Severity.OK, f"the clocks of {counted(len(ahead), 'peer')} are within {widest:,} ms of this one"
-        )
+        offset_ms_max = max(abs(ms) for ms in ahead.values())
+        yield Finding("clocks", Severity.OK, f"within {offset_ms_max:,} ms of {counted(len(ahead), 'peer')}")
 
 
-def links(seen: Snapshot) -> Iterator[Finding]:
+def links(snapshot: Snapshot) -> Iterator[Finding]:
     """Peers that are not connected, were refused, or misbehave."""
-    if seen.daemon is None:
+    if snapshot.daemon is None:
         return
-    peers = seen.daemon.peers
-    yield from _refused_by_all(seen, peers)
-    revoked = () if seen.ledger is None else seen.ledger.revoked
-    is_outside = seen.ledger is not None and seen.ledger.standing in OUTSIDE
+    peers = snapshot.daemon.peers
+    yield from _refused_by_all(snapshot, peers)
+    revoked = () if snapshot.ledger is None else snapshot.ledger.revoked
+    is_outside = snapshot.ledger is not None and snapshot.ledger.standing in OUTSIDE
     for peer in peers:
         if not peer.connected:
-            since = "since the start" if peer.since_s is None else f"for {peer.since_s:,.0f} s"
-            why = f": {_short(peer.failure)}" if peer.failure else ""
-            advice = "ask its operator whether it runs; one of you must be able to reach the other: lepton doctor"
+            since = "since startup" if peer.since_s is None else f"for {peer.since_s:,.0f} s"
+            reason = f": {_grpc_reason(peer.failure)}" if peer.failure else ""
+            advice = "ask its operator to run lepton doctor; at least one of you must be able to reach the other"
             if "tls" in revoked:
-                why, advice = ": this member's TLS key was revoked", renewal_of(seen, revoked)
+                reason, advice = ": this member's TLS key was revoked", renewal_of(snapshot, revoked)
             elif is_outside:
-                why, advice = ": this organisation is not a member at present", "see quorum"
+                reason, advice = ": this organisation is not currently a member", "see quorum"
             elif peer.failure is not None and CERTIFICATE_UNKNOWN in peer.failure:
                 # After a lost disk this member knows only the genesis, and others may have renewed their certificates.
-                why = ": it uses another certificate than this member knows"
+                reason = ": its certificate is unknown to this member"
                 advice = (
-                    f"ask its operator for its card.json, then: {seen.lepton} network install GENESIS --peer CARD; "
-                    "and start the daemon again"
+                    f"ask its operator for its card.json, then: {snapshot.lepton} network install GENESIS --peer CARD; "
+                    "and restart the daemon"
                 )
-            yield Finding("links", Severity.WARNING, f"{peer.org} is not connected {since}{why}", advice)
+            yield Finding("links", Severity.WARNING, f"{peer.org} is not connected {since}{reason}", advice)
         for kind, count in sorted(peer.refused.items()):
-            says = f"{peer.org} was refused {count} times: {kind}"
-            yield Finding("links", Severity.NOTE, says, _REFUSALS.get(kind, "look at the log"))
+            message = f"{peer.org} was refused {counted(count, 'time')}: {kind}"
+            yield Finding("links", Severity.NOTE, message, _REFUSAL_ADVICE.get(kind, "check the log"))
         if peer.faults or peer.dropped:
-            says = f"{peer.org}: {peer.faults} faults, {peer.dropped} messages dropped, disconnected {peer.cuts} times"
-            says += f"; last: {peer.last_reason}"
+            message = (
+                f"{peer.org}: {counted(peer.faults, 'fault')}, {counted(peer.dropped, 'message')} dropped, "
+                f"disconnected {counted(peer.cuts, 'time')}; last: {peer.last_reason}"
+            )
             severity = Severity.WARNING if peer.cuts else Severity.NOTE
             yield Finding(
                 "links",
                 severity,
-                says,
-                f"ask the operator of {peer.org}; if it does that on purpose, vote to suspend it",
+                message,
+                f"contact the operator of {peer.org}; if this is deliberate, vote to suspend it",
             )
-    strangers = {k: n - sum(p.refused.get(k, 0) for p in peers) for k, n in seen.daemon.refused.items()}
-    for kind, count in sorted(strangers.items()):
+    non_peers = {k: n - sum(p.refused.get(k, 0) for p in peers) for k, n in snapshot.daemon.refused.items()}
+    for kind, count in sorted(non_peers.items()):
         # The doctor's own check of the ports causes unfinished handshakes.
         if count > 0 and (kind != "handshake" or not all(peer.connected for peer in peers)):
             yield Finding(
-                "links", Severity.NOTE, f"{count} connections refused: {kind}", _REFUSALS.get(kind, "look at the log")
+                "links",
+                Severity.NOTE,
+                f"{counted(count, 'connection')} refused: {kind}",
+                _REFUSAL_ADVICE.get(kind, "check the log"),
             )
-    up = [peer for peer in peers if peer.connected]
-    if up:
-        ours = sum(peer.dialled is True for peer in up)
-        says = f"{len(up)} of {len(peers)} peers connected: {ours} by this member, {len(up) - ours} by the peer"
-        yield Finding("links", Severity.OK, says)
+    connected = [peer for peer in peers if peer.connected]
+    if connected:
+        outbound = sum(peer.dialled is True for peer in connected)
+        inbound = len(connected) - outbound
+        message = f"{len(connected)} of {len(peers)} peers connected: {outbound} outbound, {inbound} inbound"
+        yield Finding("links", Severity.OK, message)
 
 
-def _refused_by_all(seen: Snapshot, peers: tuple[PeerInfo, ...]) -> Iterator[Finding]:
+def _refused_by_all(snapshot: Snapshot, peers: tuple[PeerInfo, ...]) -> Iterator[Finding]:
     """Detect a revoked TLS key: peers disconnect the member at once, so it may never receive the block that says so."""
-    closing = [peer for peer in peers if peer.failure is not None and CERTIFICATE_REFUSED in peer.failure]
-    known = seen.ledger is not None and ("tls" in seen.ledger.revoked or seen.ledger.standing in OUTSIDE)
-    if closing and not known and not any(peer.connected for peer in peers):
-        says = (
-            f"no peer is connected, and {len(closing)} of {len(peers)} refuse this member's certificate: the members "
+    refusing = [peer for peer in peers if peer.failure is not None and CERTIFICATE_REFUSED in peer.failure]
+    known = snapshot.ledger is not None and ("tls" in snapshot.ledger.revoked or snapshot.ledger.standing in OUTSIDE)
+    if refusing and not known and not any(peer.connected for peer in peers):
+        message = (
+            f"no peer is connected, and {len(refusing)} of {len(peers)} refuse this member's certificate: the members "
             "may have revoked its TLS key, or removed it"
         )
-        advice = f"ask another member's operator. If it was revoked: {renewal_of(seen, ('tls',))}"
-        yield Finding("links", Severity.WARNING, says, advice)
+        advice = f"ask another member's operator. If it was revoked: {renewal_of(snapshot, ('tls',))}"
+        yield Finding("links", Severity.WARNING, message, advice)
 
 
-def _short(failure: str) -> str:
+def _grpc_reason(failure: str) -> str:
     """The reason at the end of gRPC's long error message."""
     return failure.rsplit(": ", 1)[-1]
 
 
-_REFUSALS = {
-    "handshake": "somebody connected without a member's certificate: harmless, unless a member fails to connect",
-    "no-claim": "a program connected that is not a member's daemon: harmless",
-    "not-a-member": "a stranger or a former member: harmless",
+_REFUSAL_ADVICE = {
+    "handshake": "a client connected without a member's certificate: harmless, unless a member fails to connect",
+    "no-claim": "the client was not a Lepton daemon: harmless",
+    "not-a-member": "an unknown organisation or a former member: harmless",
     "wrong-certificate": "its operator must publish the card with the certificate that it uses: lepton keys present",
     "wrong-chain": "it belongs to another network: its operator should check its genesis file",
     "wrong-version": "one of you must upgrade: compare the versions",
-    "broke-protocol": "ask its operator which version it runs; if it does that on purpose, vote to suspend it",
-    "too-slow": "the connection to it is too slow for what is sent: check the network",
+    "broke-protocol": "ask its operator which version it runs; if this is deliberate, vote to suspend it",
+    "too-slow": "the connection is too slow for the traffic: check the network",
 }

@@ -1,139 +1,162 @@
-"""Findings about consensus: whether blocks can be made, and which members are missing or behind."""
+"""Findings about consensus: whether blocks can be committed, and which members are missing or behind."""
 
 from collections.abc import Iterable, Iterator
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import ConsensusInfo, DaemonInfo, Snapshot
+from node.app.common.units import counted
 
 ROUNDS_USUAL = 1
-"""One extra round is normal when its proposer is away; more mean that something is wrong."""
+"""One extra round is normal when its proposer is offline; more indicate a fault."""
 LATE_HEARTBEATS = 2
 BEHIND_BLOCKS = 5
-"""A peer's reported height may be this old, because blocks are made while the report travels."""
-OUTSIDE = {None: "not admitted yet", "suspended": "suspended", "removed": "removed from the network, or has left it"}
-"""Standings of organisations that may not connect, in words."""
+"""A peer's reported height may lag by this many blocks, because blocks are committed while the report is in transit."""
+OUTSIDE = {None: "not admitted yet", "suspended": "suspended", "removed": "no longer a member"}
+"""Descriptions of the statuses in which an organisation may not connect."""
 
 
-def quorum(seen: Snapshot) -> Iterator[Finding]:
+def quorum(snapshot: Snapshot) -> Iterator[Finding]:
     """Whether enough members are connected, vote, and have caught up."""
-    daemon = seen.daemon
+    daemon = snapshot.daemon
     if daemon is None or daemon.agreement is None:
         return
-    at = daemon.agreement
-    linked = {peer.org for peer in daemon.peers if peer.connected} | {seen.org}
-    present = [org for org in at.members if org in linked]
-    missing = [org for org in at.members if org not in linked]
-    if seen.ledger is not None and seen.ledger.standing in OUTSIDE and not linked - {seen.org}:
-        # The members refuse its connections, so it cannot see how they are.
-        says = f"this organisation is {OUTSIDE[seen.ledger.standing]}, so it cannot see whether the members make blocks"
-        yield Finding("quorum", Severity.PROBLEM, says, f"ask the members to admit it: {seen.lepton} network apply")
+    consensus = daemon.agreement
+    connected = {peer.org for peer in daemon.peers if peer.connected} | {snapshot.org}
+    present = [org for org in consensus.members if org in connected]
+    missing = [org for org in consensus.members if org not in connected]
+    if snapshot.ledger is not None and snapshot.ledger.standing in OUTSIDE and not connected - {snapshot.org}:
+        # The members refuse its connections, so their state is unknown.
+        status = OUTSIDE[snapshot.ledger.standing]
+        message = f"this organisation is {status}, so it cannot see whether the network is committing blocks"
+        yield Finding(
+            "quorum", Severity.PROBLEM, message, f"ask the members to admit it: {snapshot.lepton} network apply"
+        )
         return
-    if len(present) < at.quorum:
-        short = at.quorum - len(present)
-        says = (
-            f"no block can be made: {at.quorum} of {len(at.members)} members must agree, {len(present)} are connected; "
-            f"missing: {_listed(seen, missing)}"
+    if len(present) < consensus.quorum:
+        shortfall = consensus.quorum - len(present)
+        message = (
+            f"no quorum: {len(present)} of {len(consensus.members)} members connected, {consensus.quorum} required; "
+            f"missing: {_format_missing(snapshot, missing)}"
         )
-        yield Finding("quorum", Severity.PROBLEM, says, f"bring back {short} of: {', '.join(missing)}")
-    elif daemon.silent_because is not None and seen.org in present:
-        yield _without_own_vote(at, present, missing)
-    elif at.wanted and at.round > ROUNDS_USUAL:
-        yield _stuck(seen, at, present)
+        yield Finding("quorum", Severity.PROBLEM, message, f"reconnect at least {shortfall} of: {', '.join(missing)}")
+    elif daemon.silent_because is not None and snapshot.org in present:
+        yield _without_own_vote(consensus, present, missing)
+    elif consensus.wanted and consensus.round > ROUNDS_USUAL:
+        yield _stalled(snapshot, consensus, present)
     else:
-        spare = len(present) - at.quorum
-        says = (
-            f"{len(present)} of {len(at.members)} members are connected, {at.quorum} must agree; {spare} more may fail"
+        spare = len(present) - consensus.quorum
+        message = (
+            f"{len(present)} of {len(consensus.members)} members connected, {consensus.quorum} required; "
+            f"can tolerate {counted(spare, 'more failure')}"
         )
-        severity = Severity.OK if spare or len(at.members) < 4 else Severity.WARNING
-        advice = f"bring back {', '.join(missing)}: no other may fail now" if severity is Severity.WARNING else ""
-        yield Finding("quorum", severity, says, advice)
-    yield from _heights(daemon, at)
-    yield from _lateness(seen)
+        severity = Severity.OK if spare or len(consensus.members) < 4 else Severity.WARNING
+        advice = ""
+        if severity is Severity.WARNING:
+            advice = f"reconnect {', '.join(missing)}: one more failure would stop the network"
+        yield Finding("quorum", severity, message, advice)
+    yield from _heights(daemon, consensus)
+    yield from _block_age(snapshot)
 
 
-def _without_own_vote(at: ConsensusInfo, present: list[str], missing: list[str]) -> Finding:
+def _without_own_vote(consensus: ConsensusInfo, present: list[str], missing: list[str]) -> Finding:
     """The finding if this member does not vote, so that the others must reach the quorum without it."""
-    spare = len(present) - 1 - at.quorum
-    says = (
-        f"{at.quorum} of {len(at.members)} members must agree, {len(present)} are connected, but this one cannot vote"
+    spare = len(present) - 1 - consensus.quorum
+    message = (
+        f"{len(present)} of {len(consensus.members)} members connected, {consensus.quorum} required, "
+        "but this member cannot vote"
     )
     if spare < 0:
-        advice = f"bring back {', '.join(missing)}, or see area 'waiting'" if missing else "see area 'waiting'"
-        return Finding("quorum", Severity.PROBLEM, f"no block can be made: {says}", advice)
+        advice = f"reconnect {', '.join(missing)}, or see area 'waiting'" if missing else "see area 'waiting'"
+        return Finding("quorum", Severity.PROBLEM, f"no quorum: {message}", advice)
     if spare == 0:
-        return Finding("quorum", Severity.WARNING, says, "see area 'waiting'; no other may fail now")
-    return Finding("quorum", Severity.OK, f"{says}; {spare} more may fail")
+        return Finding(
+            "quorum", Severity.WARNING, message, "see area 'waiting'; one more failure would stop the network"
+        )
+    return Finding("quorum", Severity.OK, f"{message}; can tolerate {counted(spare, 'more failure')}")
 
 
-def _stuck(seen: Snapshot, at: ConsensusInfo, present: list[str]) -> Finding:
+def _stalled(snapshot: Snapshot, consensus: ConsensusInfo, present: list[str]) -> Finding:
     """The finding if enough members are connected, but they do not agree on a block."""
-    silent = [org for org in present if org != seen.org and at.rounds.get(org) is None]
-    behind = [org for org in present if org != seen.org and 0 <= at.rounds.get(org, at.round) < at.round]
-    unprepared = [org for org in at.members if org not in at.prepared]
-    parts = [f"the members are in round {at.round} for height {at.height} and have not agreed"]
-    if at.proposed:
-        found = "agrees with it" if at.executed else "has not found it valid yet"
-        parts.append(f"{at.proposer} proposed a block, and this member {found}")
-        parts.append(f"{len(at.prepared)} of {at.quorum} prepared, {len(at.committed)} of {at.quorum} committed")
+    silent = [org for org in present if org != snapshot.org and consensus.rounds.get(org) is None]
+    behind = [
+        org
+        for org in present
+        if org != snapshot.org and 0 <= consensus.rounds.get(org, consensus.round) < consensus.round
+    ]
+    unprepared = [org for org in consensus.members if org not in consensus.prepared]
+    parts = [f"consensus is stalled in round {consensus.round} of height {consensus.height}"]
+    if consensus.proposed:
+        verdict = "has validated it" if consensus.executed else "has not validated it yet"
+        parts.append(f"{consensus.proposer} proposed a block, and this member {verdict}")
+        parts.append(
+            f"{len(consensus.prepared)} of {consensus.quorum} prepared, "
+            f"{len(consensus.committed)} of {consensus.quorum} committed"
+        )
         parts.append(f"no prepare from: {', '.join(unprepared)}")
     else:
-        parts.append(f"{at.proposer} has not proposed in this round")
+        parts.append(f"{consensus.proposer} has not proposed in this round")
     if silent:
         parts.append(f"connected, but no message for this height from: {', '.join(silent)}")
     if behind:
         parts.append(f"in a lower round: {', '.join(behind)}")
-    waited_for = unprepared if at.proposed and at.executed else []
-    blamed = sorted({*silent, *waited_for, *(org for org in at.members if org not in present)} - {seen.org})
+    waited_for = unprepared if consensus.proposed and consensus.executed else []
+    suspects = sorted(
+        {*silent, *waited_for, *(org for org in consensus.members if org not in present)} - {snapshot.org}
+    )
     advice = (
-        f"ask the operators of {', '.join(blamed)} to run lepton doctor"
-        if blamed
-        else "wait: all members take part and should agree soon"
+        f"ask the operators of {', '.join(suspects)} to run lepton doctor"
+        if suspects
+        else "wait: all members are participating and should agree soon"
     )
     return Finding("quorum", Severity.PROBLEM, "; ".join(parts), advice)
 
 
-def _heights(daemon: DaemonInfo, at: ConsensusInfo) -> Iterator[Finding]:
+def _heights(daemon: DaemonInfo, consensus: ConsensusInfo) -> Iterator[Finding]:
     """Members that are behind, or claim a height that the chain has not reached.
 
-    Faulty members, fewer than a third, may claim any height. So the highest claims, as many as a quorum can do
-    without, are ignored; the next one is a height that the chain has reached.
+    Byzantine members (fewer than a third) may claim any height, so the highest `members - quorum` claims are ignored.
+    The next highest is a height that the chain has reached.
     """
     heights = {peer.org: peer.height for peer in daemon.peers if peer.connected and peer.height is not None}
-    told = sorted(height for org, height in heights.items() if org in at.members)
-    highest = max([daemon.height, *told[at.quorum - len(at.members) - 1 :][:1]])
+    claims = sorted(height for org, height in heights.items() if org in consensus.members)
+    highest = max([daemon.height, *claims[consensus.quorum - len(consensus.members) - 1 :][:1]])
     for org, height in sorted(heights.items()):
         if height > highest + BEHIND_BLOCKS:
-            says = f"{org} claims to be at height {height:,}, but nobody else is above {highest:,}"
-            yield Finding("quorum", Severity.NOTE, says, "wait; if it keeps claiming that, ask its operator")
+            message = f"{org} claims to be at height {height:,}, but no other member is above {highest:,}"
+            yield Finding("quorum", Severity.NOTE, message, "wait; if this persists, contact its operator")
     if highest > daemon.height + BEHIND_BLOCKS:
-        says = f"this member is {highest - daemon.height:,} blocks behind and is fetching them"
-        yield Finding("quorum", Severity.WARNING, says, "wait; if the number does not fall, see disk and links")
+        message = f"this member is {highest - daemon.height:,} blocks behind and is catching up"
+        yield Finding("quorum", Severity.WARNING, message, "wait; if the gap does not shrink, see disk and links")
     late = {org: highest - height for org, height in heights.items() if height + BEHIND_BLOCKS < highest}
     for org, blocks in sorted(late.items()):
-        says = f"{org} is {blocks:,} blocks behind and does not vote until it has them"
-        yield Finding("quorum", Severity.NOTE, says, "wait; if the number does not fall, tell its operator")
+        message = f"{org} is {blocks:,} blocks behind and cannot vote until it has caught up"
+        yield Finding("quorum", Severity.NOTE, message, "wait; if the gap does not shrink, contact its operator")
 
 
-def _lateness(seen: Snapshot) -> Iterator[Finding]:
-    """Whether the last block is too old. Even an idle network makes a block at each heartbeat."""
-    ledger, daemon = seen.ledger, seen.daemon
+def _block_age(snapshot: Snapshot) -> Iterator[Finding]:
+    """Whether the last block is too old. Even an idle network commits a block at each heartbeat."""
+    ledger, daemon = snapshot.ledger, snapshot.daemon
     if ledger is None or daemon is None or daemon.halted:
         return
-    age_ms = seen.now_ms - ledger.head_time_ms
+    age_ms = snapshot.now_ms - ledger.head_time_ms
     if age_ms > LATE_HEARTBEATS * ledger.heartbeat_ms:
-        says = (
-            f"the last block is {age_ms / 60_000:,.0f} minutes old; one is due every {ledger.heartbeat_ms / 60_000:g}"
+        message = (
+            f"the last block is {age_ms / 60_000:,.0f} min old; "
+            f"one is expected every {ledger.heartbeat_ms / 60_000:g} min"
         )
         yield Finding(
-            "quorum", Severity.PROBLEM, says, "see above who is missing; ask the other operators to run lepton doctor"
+            "quorum",
+            Severity.PROBLEM,
+            message,
+            "check above for missing members; ask the other operators to run lepton doctor",
         )
 
 
-def _listed(seen: Snapshot, missing: Iterable[str]) -> str:
-    assert seen.daemon is not None, "asked only of a running daemon"
-    peers = {peer.org: peer for peer in seen.daemon.peers}
+def _format_missing(snapshot: Snapshot, missing: Iterable[str]) -> str:
+    assert snapshot.daemon is not None, "the caller checks that the daemon is running"
+    peers = {peer.org: peer for peer in snapshot.daemon.peers}
     return ", ".join(
-        f"{org} (heard {heard:,.0f} s ago)"
+        f"{org} (last seen {heard:,.0f} s ago)"
         if (heard := peers[org].heard_s if org in peers else None) is not None
         else org
         for org in missing

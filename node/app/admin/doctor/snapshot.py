@@ -1,4 +1,4 @@
-"""The facts that the doctor examines, all from one moment."""
+"""A point-in-time snapshot of a member for `lepton doctor`. The field names are JSON keys."""
 
 from dataclasses import dataclass, field
 
@@ -15,14 +15,14 @@ class FolderInfo:
     exposed: tuple[str, ...] = ()
     """Secret files that other users of the machine can read."""
     damaged: tuple[str, ...] = ()
-    """One sentence for each damaged file."""
+    """One error message for each damaged file."""
     vote_log: bool = True
     """Whether the vote log exists."""
 
 
 @dataclass(frozen=True, slots=True)
 class DiskInfo:
-    """The disk under the folder."""
+    """The disk that holds the member's folder."""
 
     free_bytes: int
     write_ms: float | None
@@ -37,26 +37,26 @@ class DiskInfo:
 
 @dataclass(frozen=True, slots=True)
 class LedgerInfo:
-    """What this member's database says about it and the network."""
+    """The state of this member and the network, according to its database."""
 
     height: int
     head_time_ms: int
     heartbeat_ms: int
     time_tolerance_ms: int
     standing: str | None
-    """candidate, member, suspended or removed, even if accepted but not in force yet; None if not on the ledger."""
+    """candidate, member, suspended or removed, including pending changes; None if not on the ledger."""
     votes: bool
     """Whether this member votes on the next block."""
     card_sequence: int | None
-    """The number of the newest card on the ledger."""
+    """The sequence number of the newest card on the ledger."""
     node_key: str | None
-    """The node key in force, hexadecimal."""
+    """The active node key, in hex."""
     certificates: tuple[str, ...]
     """SHA-256 of this member's valid TLS certificates, newest first."""
     tls_until_ms: dict[str, int]
-    """For each organisation that may connect, when its TLS certificate's term ends."""
+    """For each organisation that may connect, when its TLS certificate expires."""
     queue: tuple[str, ...]
-    """Accepted changes of the members that are not in force yet, in words."""
+    """Descriptions of accepted membership changes that have not taken effect yet."""
     motions: int
     """The number of open motions."""
     exposures: tuple[Exposure, ...] = ()
@@ -64,7 +64,7 @@ class LedgerInfo:
     revoked: tuple[str, ...] = ()
     """Keys of the newest card that the members revoked: organisation, node, tls, data."""
     contradiction: tuple[int, int] | None = None
-    """The last proof that this member signed contradicting messages: their height, and the block's time in ms."""
+    """The last proof that this member signed conflicting messages: their height, and the block's time in ms."""
     cel_coming: tuple[tuple[int, str], ...] = ()
     """Versions of CEL that are needed from a future height on and are not installed here."""
     protocol: int = LATEST
@@ -144,7 +144,7 @@ class DaemonInfo:
     refused: dict[str, int]
     listening: int
     held: dict[str, tuple[str, ...]]
-    """Public keys whose private keys the daemon has opened, newest first; for tls the certificates' SHA-256."""
+    """Public keys whose private keys the daemon has loaded, newest first; for tls the certificates' SHA-256."""
     version: str
     memory_mb: float
     silent_until: int | None = None
@@ -153,9 +153,9 @@ class DaemonInfo:
     halted: bool = False
     unfit_because: str | None = None
     reached_by: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    """At which of this member's addresses each peer that tried found it."""
+    """For each peer that probed this member, the addresses at which it could connect."""
     failures: dict[str, str] = field(default_factory=dict)
-    """The last unexpected error of each part of the daemon."""
+    """The last unexpected error of each daemon component."""
     failing_jobs: dict[str, str] = field(default_factory=dict)
     """By job id, why this member cannot train in a running job."""
 
@@ -180,8 +180,8 @@ class Snapshot:
     listen_port: PortInfo
     """The address in `listen`; open if something answers there."""
     unconfined_because: str | None = None
-    """Why this machine can't confine other people's programs; None if it can."""
+    """Why this machine can't sandbox other members' programs; None if it can."""
     allows_unconfined: bool = False
     """Whether `unconfined = true` lets them run without the sandbox in that case."""
     lepton: str = "lepton"
-    """The beginning of a command for this member, for use in advice."""
+    """The command prefix for this member, for use in advice."""

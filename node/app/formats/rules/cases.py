@@ -8,7 +8,7 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts.rules import AgreementFacts, Compiled, Counts, DataFacts, Decision, Facts
 
 OWNER = OrgId("you")
-"""Stands for the owner of the data, which the file does not name."""
+"""A placeholder for the owner of the data, which the file does not name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class CaseResult:
 
 
 def run_cases(file: RulesFile, compiled: Compiled) -> Sequence[CaseResult]:
-    """Decide all cases, in the file's order."""
+    """Evaluate all cases, in the file's order."""
     contract = f"{OWNER}/{file.rules.name}"
     return [CaseResult(case, compiled.decide(_facts(file, case), contract, 1)) for case in file.cases]
 

@@ -4,4 +4,4 @@ from node.base.errors import ExplainedError
 
 
 class RulesFileError(ExplainedError):
-    """The contract file cannot be used; the message says what to correct."""
+    """The contract file is invalid."""

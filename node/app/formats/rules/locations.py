@@ -8,12 +8,12 @@ from node.base.expressions import Place
 _RULE = re.compile(r"^[ \t]*\[\[[ \t]*rule[ \t]*\]\]", re.MULTILINE)
 _WHEN = re.compile(r"^[ \t]*when[ \t]*=[ \t]*", re.MULTILINE)
 _QUOTES_MAX = 5
-"""The most characters between the key and its text: three quotes and a line break before a text of several lines."""
+"""The maximum distance from `when =` to the condition: a triple quote and a line break."""
 
 
 @dataclass(frozen=True, slots=True)
 class FilePosition:
-    """A place in a file: line and column from 1, and the line's text."""
+    """A position in a file: 1-based line and column, and the line's text."""
 
     line: int
     column: int
@@ -25,27 +25,27 @@ def spot_of(source: str, rule: int, when: str, place: Place | None) -> FilePosit
 
     If the condition contains escapes, positions cannot be mapped, and the beginning of the condition is returned.
     """
-    heads = list(_RULE.finditer(source))
-    if rule > len(heads):
+    headers = list(_RULE.finditer(source))
+    if rule > len(headers):
         return None
-    end = heads[rule].start() if rule < len(heads) else len(source)
-    key = _WHEN.search(source, heads[rule - 1].end(), end)
+    end = headers[rule].start() if rule < len(headers) else len(source)
+    key = _WHEN.search(source, headers[rule - 1].end(), end)
     if key is None:
         return None
     start = source.find(when, key.end(), end) if when else -1
     if not 0 <= start <= key.end() + _QUOTES_MAX or place is None:
-        return _spot(source, key.end())
+        return _position_at_offset(source, key.end())
     before = "".join(when.splitlines(keepends=True)[: place.line - 1])
-    return _spot(source, start + len(before) + place.column - 1)
+    return _position_at_offset(source, start + len(before) + place.column - 1)
 
 
 def spot_at(source: str, line: int, column: int) -> FilePosition:
-    """The spot at this line and column."""
+    """The position at this line and column."""
     lines = source.splitlines()
     return FilePosition(line, column, lines[line - 1] if line <= len(lines) else "")
 
 
-def _spot(source: str, offset: int) -> FilePosition:
+def _position_at_offset(source: str, offset: int) -> FilePosition:
     before = source[: min(offset, len(source))]
     line = before.count("\n") + 1
     return spot_at(source, line, len(before) - before.rfind("\n"))

@@ -3,7 +3,7 @@
 ::
 
     name = "patients-access"
-    data = ["patients"]                       # the data sets, all your own, that it is for
+    data = ["patients"]                       # your data sets that this contract governs
 
     [dates]                                   # times that conditions can use as dates.<name>
     opening = 2027-01-01T00:00:00Z
@@ -51,7 +51,7 @@ from node.ledger.contracts.rules import (
 from node.ledger.contracts.rules.compiled import condition_language
 
 FILE_BYTES_MAX = 256 << 10
-_TOML_PLACE = re.compile(r"\(at line (\d+), column (\d+)\)")
+_TOML_POSITION = re.compile(r"\(at line (\d+), column (\d+)\)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,14 +66,14 @@ class FileProblem:
 
 
 def _milliseconds(value: Any) -> Any:
-    """Convert a TOML date or time. Times without a zone are UTC, and a date means its first moment."""
+    """Convert a TOML date or time. Times without a zone are UTC, and a date means midnight."""
     match value:
         case datetime.datetime():
             moment = value if value.tzinfo is not None else value.replace(tzinfo=datetime.UTC)
         case datetime.date():
             moment = datetime.datetime(value.year, value.month, value.day, tzinfo=datetime.UTC)
         case _:
-            raise ValueError("it is not a date: write it without quotes, like 2027-01-31 or 2027-01-31T12:00:00Z")
+            raise ValueError("expected a date: write it without quotes, such as 2027-01-31 or 2027-01-31T12:00:00Z")
     return (moment - datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)) // datetime.timedelta(milliseconds=1)
 
 
@@ -81,11 +81,11 @@ Moment = Annotated[int, BeforeValidator(_milliseconds)]
 Says = Literal["allow", "refuse", "error"]
 
 
-class _Part(BaseModel):
+class _StrictModel(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True)
 
 
-class RulePart(_Part):
+class RulePart(_StrictModel):
     """`[[rule]]`."""
 
     when: str
@@ -93,14 +93,14 @@ class RulePart(_Part):
     words: str = ""
 
 
-class OtherwisePart(_Part):
+class OtherwisePart(_StrictModel):
     """`[otherwise]`."""
 
     then: Says
     words: str = ""
 
 
-class AgreementPart(_Part):
+class AgreementPart(_StrictModel):
     """The agreement in a case."""
 
     id: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")] = "00" * 32
@@ -112,7 +112,7 @@ class AgreementPart(_Part):
     expires: Moment = 4_102_444_800_000
 
 
-class DataPart(_Part):
+class DataPart(_StrictModel):
     """The data set in a case."""
 
     name: str | None = None
@@ -123,7 +123,7 @@ class DataPart(_Part):
     version: int = 1
 
 
-class CountsPart(_Part):
+class CountsPart(_StrictModel):
     """How often data was granted and fetched before a case."""
 
     granted: int = 0
@@ -132,7 +132,7 @@ class CountsPart(_Part):
     fetched_all: int = 0
 
 
-class CasePart(_Part):
+class CasePart(_StrictModel):
     """`[[case]]`."""
 
     name: str
@@ -147,7 +147,7 @@ class CasePart(_Part):
     counts: CountsPart = CountsPart()
 
 
-class _File(_Part):
+class _File(_StrictModel):
     name: str
     data: list[str]
     dates: dict[str, Moment] = {}
@@ -172,58 +172,63 @@ def read_rules(path: Path) -> RulesFile:
         raise RulesFileError(f"{path} has more than {FILE_BYTES_MAX >> 10} KiB, which is too large for a contract")
     try:
         source = path.read_text("utf-8-sig")
-        found = _File.model_validate(tomllib.loads(source))
+        parsed = _File.model_validate(tomllib.loads(source))
     except UnicodeDecodeError as error:
         raise RulesFileError(f"{path} is not UTF-8 text") from error
     except ValidationError as error:
         raise RulesFileError("\n".join(f"{path}: {line}" for line in fault_lines(error))) from error
     except (ValueError, RecursionError) as error:
         # Python also raises these for numbers that are too long and lists that are nested too deeply.
-        raise RulesFileError(f"{_pointed(path, str(error))}: this is not valid TOML") from error
-    return RulesFile(path, source, _rule_set(found), tuple(found.case))
+        raise RulesFileError(f"{_with_position(path, str(error))}: this is not valid TOML") from error
+    return RulesFile(path, source, _rule_set(parsed), tuple(parsed.case))
 
 
 def check_rules(file: RulesFile) -> tuple[Compiled | None, Sequence[FileProblem]]:
     """Compile the rules. Returns None and all errors if there are any."""
-    troubles = _condition_troubles(file)
-    if troubles:
-        return None, troubles
+    problems = _condition_problems(file)
+    if problems:
+        return None, problems
     try:
         compiled = compile_rules(file.rules)
     except BrokenRules as broken:
         return None, [FileProblem(broken.code, broken.reason, broken.line)]
-    long = [one for one in file.cases if one.line is not None and not 0 <= one.line <= len(file.rules.lines)]
+    bad_cases = [case for case in file.cases if case.line is not None and not 0 <= case.line <= len(file.rules.lines)]
     return compiled, [
-        FileProblem("bad-case", f"case {one.name!r} expects line {one.line}, which does not exist") for one in long
+        FileProblem("bad-case", f"case {case.name!r} expects line {case.line}, which does not exist")
+        for case in bad_cases
     ]
 
 
-def _condition_troubles(file: RulesFile) -> list[FileProblem]:
+def _condition_problems(file: RulesFile) -> list[FileProblem]:
     """Errors in all conditions, so that the author can correct them together."""
     language = condition_language(tuple(date.name for date in file.rules.dates))
-    troubles = []
+    problems = []
     for number, line in enumerate(file.rules.lines, start=1):
         try:
             language.compile(line.when)
         except ExpressionError as error:
             spot = spot_of(file.source, number, line.when, error.place)
-            troubles.append(FileProblem(f"rule-{error.reason.value}", error.words, number, spot))
-    return troubles
+            problems.append(FileProblem(f"rule-{error.reason.value}", error.words, number, spot))
+    return problems
 
 
-def _rule_set(found: _File) -> RuleSet:
+def _rule_set(parsed: _File) -> RuleSet:
     return RuleSet(
-        name=found.name,
-        data=tuple(sorted(found.data)),
-        dates=tuple(Date(name, found.dates[name]) for name in sorted(found.dates)),
-        lines=tuple(Line(rule.when, _OUTCOMES[rule.then], rule.words) for rule in found.rule),
-        otherwise=Otherwise(_OUTCOMES[found.otherwise.then], found.otherwise.words),
+        name=parsed.name,
+        data=tuple(sorted(parsed.data)),
+        dates=tuple(Date(name, parsed.dates[name]) for name in sorted(parsed.dates)),
+        lines=tuple(Line(rule.when, _OUTCOMES[rule.then], rule.words) for rule in parsed.rule),
+        otherwise=Otherwise(_OUTCOMES[parsed.otherwise.then], parsed.otherwise.words),
     )
 
 
 _OUTCOMES: Mapping[str, Outcome] = {outcome.name.lower(): outcome for outcome in Outcome}
 
 
-def _pointed(path: Path, said: str) -> str:
-    found = _TOML_PLACE.search(said)
-    return f"{path}: {said}" if found is None else f"{path}:{found[1]}:{found[2]}: {said[: found.start()].strip()}"
+def _with_position(path: Path, message: str) -> str:
+    position = _TOML_POSITION.search(message)
+    return (
+        f"{path}: {message}"
+        if position is None
+        else f"{path}:{position[1]}:{position[2]}: {message[: position.start()].strip()}"
+    )

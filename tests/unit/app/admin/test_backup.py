@@ -218,7 +218,7 @@ def test_where_the_disk_has_no_room_to_get_some_back_it_is_said_that_the_chain_i
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (member.folder.ledger.stat().st_size, limits[1]))
     try:
-        with pytest.raises(StoreError, match="the chain was pruned, but the file did not become smaller"):
+        with pytest.raises(StoreError, match="the chain was pruned, but the file could not be compacted"):
             backup.prune_chain(member.folder, member.genesis, 5)
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
@@ -300,7 +300,7 @@ def test_the_commands_say_what_they_found_and_exit_with_it(tmp_path: Path) -> No
     assert (code, '"base": 7' in output) == (0, True)
     code, output = run("-d", root, "chain", "verify")
     assert code == 0
-    assert "from height 7 on" in output
+    assert "Full blocks start at height 7;" in output
     with sqlite3.connect(member.folder.ledger) as database:
         database.execute("UPDATE blocks SET digest = zeroblob(32) WHERE height = 8")
     database.close()

@@ -148,7 +148,7 @@ TABLE = {
     "key exposed": (replace(HEALTHY, folder=FolderInfo(exposed=("keys/tls.key",))), "folder", P, "keys/tls.key"),
     "database damaged": (replace(HEALTHY, folder=FolderInfo(damaged=("it is damaged",))), "folder", P, "damaged"),
     "no vote log": (replace(HEALTHY, folder=FolderInfo(vote_log=False)), "folder", W, "vote log"),
-    "not running": (replace(HEALTHY, daemon=None, listen_port=CLOSED), "daemon", P, "does not run"),
+    "not running": (replace(HEALTHY, daemon=None, listen_port=CLOSED), "daemon", P, "not running"),
     "hangs": (replace(HEALTHY, daemon=None, daemon_failure="no answer in time"), "daemon", P, "no answer in time"),
     "much memory": (daemon(memory_mb=4_000.0), "daemon", W, "4000 MB"),
     "stranger": (ledger(standing=None), "keys", P, "ada is not on the ledger"),
@@ -168,9 +168,9 @@ TABLE = {
         ledger(contradiction=(90, NOW_MS - 60_000), standing="suspended"),
         "keys",
         P,
-        "two contradicting messages for height 90",
+        "two conflicting messages for height 90",
     ),
-    "ran twice": (ledger(contradiction=(90, NOW_MS - 60_000)), "keys", W, "two contradicting messages for height 90"),
+    "ran twice": (ledger(contradiction=(90, NOW_MS - 60_000)), "keys", W, "two conflicting messages for height 90"),
     "node key revoked": (ledger(node_key=None, revoked=("node",)), "keys", P, "revoked the node key"),
     "peer lost by an own revoked key": (
         replace(gone("bob", "cid", "dot"), ledger=replace(LEDGER, certificates=(), revoked=("tls",))),
@@ -184,7 +184,7 @@ TABLE = {
         W,
         "3 of 3 refuse this member's certificate",
     ),
-    "own term over": (ledger(tls_until_ms={"ada": NOW_MS - DAY_MS}), "keys", P, "ended 1 day ago"),
+    "own term over": (ledger(tls_until_ms={"ada": NOW_MS - DAY_MS}), "keys", P, "expired 1 day ago"),
     "peer's term over": (ledger(tls_until_ms={"bob": NOW_MS - DAY_MS}), "keys", W, "bob"),
     "term ends soon": (ledger(tls_until_ms={"ada": NOW_MS + 10 * DAY_MS}), "keys", W, "10 days"),
     "disk refuses": (disk(failure="No space left on device", write_ms=None), "disk", P, "No space left"),
@@ -222,19 +222,19 @@ TABLE = {
     "peer refused": (peers(bob={"refused": {"wrong-chain": 3}}), "links", N, "refused 3 times: wrong-chain"),
     "stranger refused": (daemon(refused={"not-a-member": 2}), "links", N, "2 connections refused"),
     "peer floods": (peers(bob={"faults": 9, "cuts": 1, "last_reason": "floods"}), "links", W, "floods"),
-    "none to spare": (gone("dot"), "quorum", W, "3 of 4 members are connected"),
-    "no quorum": (gone("cid", "dot", heard_s=70.0), "quorum", P, "missing: cid (heard 70 s ago), dot"),
+    "none to spare": (gone("dot"), "quorum", W, "3 of 4 members connected"),
+    "no quorum": (gone("cid", "dot", heard_s=70.0), "quorum", P, "missing: cid (last seen 70 s ago), dot"),
     "none to spare beside a silent one": (
         daemon(silent_because="its vote log was lost"),
         "quorum",
         W,
-        "4 are connected, but this one cannot vote",
+        "4 of 4 members connected, 3 required, but this member cannot vote",
     ),
     "no quorum for a silent one": (
         replace(gone("dot"), daemon=replace(gone("dot").daemon, silent_because="its vote log was lost")),
         "quorum",
         P,
-        "no block can be made: 3 of 4 members must agree, 3 are connected, but this one cannot vote",
+        "no quorum: 3 of 4 members connected, 3 required, but this member cannot vote",
     ),
     "no proposal": (agreement(HEALTHY, **STUCK), "quorum", P, "bob has not proposed"),
     "silent member": (agreement(HEALTHY, **STUCK), "quorum", P, "no message for this height from: dot"),
@@ -250,23 +250,23 @@ TABLE = {
         peers(bob={"height": 1 << 60}),
         "quorum",
         N,
-        "bob claims to be at height 1,152,921,504,606,846,976, but nobody else is above 100",
+        "bob claims to be at height 1,152,921,504,606,846,976, but no other member is above 100",
     ),
     "peer behind": (peers(bob={"height": 10}), "quorum", N, "bob is 90 blocks behind"),
-    "no heartbeat": (ledger(head_time_ms=NOW_MS - 2_000_000), "quorum", P, "33 minutes old"),
+    "no heartbeat": (ledger(head_time_ms=NOW_MS - 2_000_000), "quorum", P, "33 min old"),
     "silent": (daemon(silent_because="its vote log was lost", silent_until=107), "waiting", W, "until height 107"),
     "other CEL": (
         daemon(unfit_because="the network decides by CEL 9", halted=True),
         "waiting",
         P,
-        "neither votes nor accepts blocks: the network decides by CEL 9",
+        "cannot vote or accept blocks: the network decides by CEL 9",
     ),
     "halted": (daemon(halt_at=100, halted=True), "waiting", W, "halted at height 100"),
     "will halt": (daemon(halt_at=500), "waiting", N, "500"),
-    "queue": (ledger(queue=("eve joins",)), "waiting", N, "1 accepted change of members not in force yet: eve joins"),
+    "queue": (ledger(queue=("eve joins",)), "waiting", N, "1 accepted membership change not yet in effect: eve joins"),
     "motions": (ledger(motions=2), "waiting", N, "2 open motions"),
     "transactions": (daemon(pending=1), "waiting", N, "1 transaction in"),
-    "another CEL to come": (ledger(cel_coming=((250, "0.2.0"),)), "versions", W, "from height 250 on, contracts"),
+    "another CEL to come": (ledger(cel_coming=((250, "0.2.0"),)), "versions", W, "from height 250, contracts"),
     "upgrade pending": (ledger(protocol=1), "protocol", W, "is pending (votes: none)"),
     "upgrade voted for": (ledger(protocol=1, upgrade_votes={LATEST: ("ada",)}), "protocol", W, "(votes: ada)"),
     "unknown upgrade": (ledger(upgrade_votes={99: ("bob",)}), "protocol", W, "bob voted for protocol version 99"),
@@ -305,7 +305,7 @@ def test_who_begins_at_a_genesis_that_is_older_than_a_peers_certificate_is_told_
 
     (told,) = [found for found in examine(gone("dot", failure=failure)) if "dot is not connected" in found.says]
 
-    assert told.says.endswith("it uses another certificate than this member knows")
+    assert told.says.endswith("its certificate is unknown to this member")
     assert "network install GENESIS --peer CARD" in told.advice
 
 
@@ -315,7 +315,7 @@ def test_a_silent_member_without_which_four_cannot_go_on_is_not_told_to_wait():
 
     (told,) = [found for found in examine(stands) if found.area == "waiting"]
 
-    assert "if the chain cannot go on without it: lepton recover" in told.advice
+    assert "if the chain cannot progress without it: lepton recover" in told.advice
 
 
 def test_one_peer_that_closes_the_link_beside_others_that_do_not_is_its_own_affair():
@@ -348,7 +348,7 @@ def test_who_is_outside_does_not_take_its_closed_links_for_a_network_that_stands
         findings = examine(agreement(seen, members=members))
 
         (told,) = [found for found in findings if found.area == "quorum"]
-        assert "cannot see whether the members make blocks" in told.says
+        assert "cannot see whether the network is committing blocks" in told.says
         assert "lepton network apply" in told.advice
         links = {found.advice for found in findings if found.area == "links"}
         assert links == {"see quorum"}
@@ -368,7 +368,9 @@ def test_one_card_is_advised_for_all_revoked_keys():
     findings = examine(ledger(node_key=None, certificates=(), revoked=("node", "tls")))
 
     advice = {found.advice for found in findings if "have revoked" in found.says}
-    assert advice == {"lepton keys rotate node tls --card-out FILE; then the members: lepton network admit FILE"}
+    assert advice == {
+        "lepton keys rotate node tls --card-out FILE; then the other members run: lepton network admit FILE"
+    }
 
 
 def test_which_of_a_cards_keys_were_revoked_is_read_from_the_ledger():

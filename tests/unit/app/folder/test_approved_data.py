@@ -82,7 +82,7 @@ async def test_a_damaged_note_of_the_choice_is_told_with_what_to_do(desk: Desk, 
 
 
 async def test_a_plain_file_is_used_where_it_lies_and_without_a_choice_there_are_no_rows(desk: Desk):
-    with pytest.raises(LearnerError, match="approve it with some"):
+    with pytest.raises(LearnerError, match="approve the job with a data file"):
         await desk.rows.path(JOB)
     file = desk.folder.root / "rows.csv"
     file.write_bytes(ROWS)
@@ -97,10 +97,10 @@ async def test_a_plain_file_that_was_changed_since_its_approval_is_not_trained_o
     keep(desk.folder.approvals, JOB.hex(), commit_file(file, "rows.csv", bytes(32)))
     assert await desk.rows.path(JOB) == file
     file.write_bytes(ROWS + b"30,1\n")
-    with pytest.raises(LearnerError, match=r"rows.csv was changed since it was approved"):
+    with pytest.raises(LearnerError, match=r"rows.csv has changed since it was approved"):
         await desk.rows.path(JOB)
     file.unlink()
-    with pytest.raises(LearnerError, match="cannot be read"):
+    with pytest.raises(LearnerError, match="cannot read"):
         await desk.rows.path(JOB)
     file.write_bytes(ROWS)
     assert await desk.rows.path(JOB) == file
@@ -124,7 +124,7 @@ async def test_what_is_no_table_or_not_there_is_refused_in_words(desk: Desk, tmp
     np.savez(tmp_path / "notes.npz", a=np.zeros(1))
     desk.add(tmp_path / "notes.npz", "notes")
 
-    with pytest.raises(LearnerError, match="ada/notes is of the kind npz"):
+    with pytest.raises(LearnerError, match="ada/notes has type npz"):
         await desk.rows.choose(JOB, Chosen("ada/notes", 1))
     with pytest.raises(LearnerError, match="has no data set"):
         await desk.rows.choose(JOB, Chosen("ada/nothing", 1))

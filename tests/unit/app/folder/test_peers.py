@@ -137,11 +137,13 @@ def test_a_networks_name_steers_no_terminal(folders, capsys):
     install(context, genesis)
 
     told = capsys.readouterr().out
-    assert told.startswith("network trio\N{REPLACEMENT CHARACTER}[2J\N{REPLACEMENT CHARACTER}signed by all, chain")
+    assert told.startswith(
+        "Installed network trio\N{REPLACEMENT CHARACTER}[2J\N{REPLACEMENT CHARACTER}signed by all, chain"
+    )
 
 
 def test_another_organisation_of_a_founders_name_is_told_so(folders):
-    with pytest.raises(SettingsError, match="another organisation with the name a"):
+    with pytest.raises(SettingsError, match="a different organisation named a"):
         install_network(folders / "other", folders / "genesis.json")
 
 

@@ -29,7 +29,7 @@ def test_settings_that_anybody_may_have_written_are_not_read(tmp_path):
     write_settings(tmp_path, Settings(org="north", listen="127.0.0.1:7400"))
     tmp_path.chmod(0o777)
 
-    with pytest.raises(SettingsError, match="every user of this machine may write to"):
+    with pytest.raises(SettingsError, match="is world-writable"):
         read_settings(tmp_path)
 
 

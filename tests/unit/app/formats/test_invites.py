@@ -20,18 +20,21 @@ def test_an_invite_comes_back_from_one_short_line():
 @pytest.mark.parametrize(
     ("line", "why"),
     [
-        ("", "no invite"),
-        ("lepton", "no invite"),
+        ("", "not a valid invite"),
+        ("lepton", "not a valid invite"),
         ("lepton-", "damaged"),
         ("lepton-\u00e9", "damaged"),
         (str(INVITE)[:-2], "damaged"),
         (str(INVITE).replace("A", "B", 1), "damaged"),
-        ("lepton-" + "A" * 2_000, "no invite"),
-        (str(Invite(INVITE.chain, INVITE.certificate, (), INVITE.until_ms)), "no address"),
-        (str(Invite(INVITE.chain, INVITE.certificate, ("a:1",) * 5, INVITE.until_ms)), "no address"),
-        (str(Invite(INVITE.chain, INVITE.certificate, ("file:///etc",), INVITE.until_ms)), "no address"),
-        (str(Invite(INVITE.chain, INVITE.certificate, INVITE.addresses, NOW_MS)), "run out"),
-        (str(Invite(INVITE.chain, INVITE.certificate, INVITE.addresses, NOW_MS + (DAYS_MAX + 2) * DAY_MS)), "run out"),
+        ("lepton-" + "A" * 2_000, "not a valid invite"),
+        (str(Invite(INVITE.chain, INVITE.certificate, (), INVITE.until_ms)), "no valid address"),
+        (str(Invite(INVITE.chain, INVITE.certificate, ("a:1",) * 5, INVITE.until_ms)), "no valid address"),
+        (str(Invite(INVITE.chain, INVITE.certificate, ("file:///etc",), INVITE.until_ms)), "no valid address"),
+        (str(Invite(INVITE.chain, INVITE.certificate, INVITE.addresses, NOW_MS)), "has expired"),
+        (
+            str(Invite(INVITE.chain, INVITE.certificate, INVITE.addresses, NOW_MS + (DAYS_MAX + 2) * DAY_MS)),
+            "has expired",
+        ),
     ],
 )
 def test_what_is_no_invite_or_no_longer_one_is_refused(line, why):

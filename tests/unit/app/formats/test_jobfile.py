@@ -21,7 +21,7 @@ def test_a_job_file_of_terabytes_is_refused_unread(tmp_path):
     with file.open("wb") as sparse:
         sparse.truncate(1 << 43)
 
-    with pytest.raises(JobFileError, match="no job"):
+    with pytest.raises(JobFileError, match="too large for a job"):
         terms_from_file(file, rounds=None, participants=[], minimum=None, count=3, deadline_ms=5_000)
 
 
@@ -30,7 +30,7 @@ def test_rounds_that_no_job_can_have_are_named(tmp_path, rounds):
     file = tmp_path / "job.json"
     file.write_text(json.dumps({"name": "illness", "purpose": "tests", "rounds": rounds, "recipe": {}}))
 
-    with pytest.raises(JobFileError, match="`rounds` is a whole number, not"):
+    with pytest.raises(JobFileError, match=r"`rounds` must be an integer from 1 to \d+, not"):
         terms_from_file(file, rounds=None, participants=[], minimum=None, count=3, deadline_ms=5_000)
 
 
@@ -111,12 +111,12 @@ def test_toml_without_batch_rows_takes_all_rows_at_once(tmp_path):
 def test_an_unknown_field_in_toml_is_named_with_the_closest_one(tmp_path):
     _, (warning,) = from_toml(tmp_path, top="deadline = 9")
 
-    assert "`deadline` is no field of a job" in warning
+    assert "ignoring unknown field `deadline`" in warning
     assert "`deadline_ms`" in warning
 
 
 def test_a_day_in_toml_is_refused_with_what_to_do(tmp_path):
-    with pytest.raises(JobFileError, match="put 1900-01-01 between quotes"):
+    with pytest.raises(JobFileError, match="put 1900-01-01 in quotes"):
         from_toml(tmp_path, column="missing = [1900-01-01]")
 
 
@@ -124,7 +124,7 @@ def test_a_field_that_has_no_effect_is_named_with_the_closest_one(tmp_path):
     _, warnings = proposed(tmp_path, {"deadline": 60_000, "members": {"ada": "ada.csv"}})
 
     (warning,) = warnings
-    assert "`deadline` is no field of a job" in warning
+    assert "ignoring unknown field `deadline`" in warning
     assert "`deadline_ms`" in warning
 
 
@@ -132,5 +132,5 @@ def test_a_field_that_has_no_effect_is_named_with_the_closest_one(tmp_path):
     "said", [{"minimum": 0}, {"minimum": "2"}, {"deadline_ms": 1.5}, {"participants": "ada"}, {"participants": [5]}]
 )
 def test_a_field_with_what_it_cannot_say_is_refused(tmp_path, said):
-    with pytest.raises(JobFileError, match=r"a whole number|a list of organisations|no organisation's name"):
+    with pytest.raises(JobFileError, match=r"an integer|a list of organisations|not a valid organisation name"):
         proposed(tmp_path, said)

@@ -60,15 +60,15 @@ RANGE = 'name = "a"\n[[column]]\nname = "a"\ntype = "number"\nleast = '
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("x", "no TOML"),
+        ("x", "not valid TOML"),
         ('name = "a"', "column: Field required"),
         ('name = "a"\n[[column]]\nname = "a"\ntype = "text"\nleas = 1', "column.1.leas"),
         ('name = "a"\n[[column]]\nname = "a"\ntype = "int"', "Column 1: a type is one of"),
         ('name = "a"\n[[column]]\nname = "a"\ntype = "number"\nleast = nan', "column.1.least"),
         ('name = "A"\n[[column]]\nname = "a"\ntype = "text"', "A schema's name"),
-        pytest.param("a = " + "[" * 50_000, "no TOML", id="deep"),
-        pytest.param("a = " + "9" * 5_000, "no TOML", id="long"),
-        pytest.param(RANGE + "0x" + "f" * 5_000, "no TOML", id="long in another base"),
+        pytest.param("a = " + "[" * 50_000, "not valid TOML", id="deep"),
+        pytest.param("a = " + "9" * 5_000, "not valid TOML", id="long"),
+        pytest.param(RANGE + "0x" + "f" * 5_000, "not valid TOML", id="long in another base"),
         # Written out, each would take all memory.
         (RANGE + "1e99999999999", "decimal digits"),
         (RANGE + "-1e-99999999999", "decimal digits"),

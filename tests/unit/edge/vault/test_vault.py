@@ -151,11 +151,11 @@ def test_kinds_and_columns(tmp_path: Path) -> None:
     ("name", "content", "words"),
     [
         ("a.csv", b"", "empty"),
-        ("a.doc", b"x", "no kind"),
+        ("a.doc", b"x", "unsupported file type"),
         ("a.parquet", b"PAR1 not", "not a valid Parquet"),
         ("a.jsonl", b"[1]\n", "has no rows"),
         ("a.jsonl", b"{\n", "has no rows"),
-        ("a.npz", b"PK no", "no NPZ"),
+        ("a.npz", b"PK no", "not a valid NPZ"),
         ("a.csv", b"a,a\n1,2\n", "more than one column"),
         ("a.csv", b"a,b\n", "no rows"),
         ("a.csv", b"age,sex\n30,f\n41\n", "row 2: 1 cell; the header has 2"),
@@ -342,7 +342,7 @@ def test_an_interrupted_adding_leaves_no_version_and_is_swept(tmp_path: Path) ->
     vault, data = make_vault(tmp_path), rows(tmp_path, 200_000)
     looked = open_source(data)
     longer = dataclasses.replace(looked, files=(SourceFile(data.name, data.stat().st_size + 1),))
-    with pytest.raises(SourceRefused, match="changed while it was read"):
+    with pytest.raises(SourceRefused, match="changed while it was being read"):
         vault.add(longer, "rows", **WORDS)
     assert chunk_files(vault) == []
     assert vault.records.names() == []

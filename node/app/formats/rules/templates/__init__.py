@@ -6,12 +6,12 @@ from importlib import resources
 
 TEMPLATES: Mapping[str, str] = {
     "by-requester": "named organisations",
-    "purpose-limits": "anybody, for named purposes and operations",
+    "purpose-limits": "any member, for named purposes and operations",
     "embargo": "named partners, after a date",
-    "at-most-k-uses": "anybody, a limited number of times",
+    "at-most-k-uses": "any member, a limited number of times",
     "by-agreement": "parties to an agreement in force that covers the purpose",
 }
-"""Each template's name, and who may have the data under it."""
+"""Each template's name, and who it grants access to."""
 
 
 def template_text(template: str, *, name: str | None = None, data: str | None = None) -> str:
