@@ -164,13 +164,13 @@ def usage(context: typer.Context, json: Json = False) -> None:
     largest = max((max(account["gave"], account["used"]) for account in accounts.values()), default=0) or 1
     rows = [
         (
-            org if name == "gave" else "",
+            org if label == "provided" else "",
             label,
-            format_duration(account[name]),
-            "█" * -(-BAR_CHARACTERS * account[name] // largest),
+            format_duration(core_ms),
+            "█" * -(-BAR_CHARACTERS * core_ms // largest),
         )
         for org, account in sorted(accounts.items(), key=lambda pair: -pair[1]["balance"])
-        for name, label in (("gave", "provided"), ("used", "used"))
+        for label, core_ms in (("provided", account["gave"]), ("used", account["used"]))
     ]
     print_table("core time, sorted by scheduling priority", ["member", "", "core time", ""], rows)
 

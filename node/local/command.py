@@ -5,6 +5,7 @@ import json
 import os
 import sys
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -147,7 +148,7 @@ def as_json(
     head = max(ended.statuses.values(), key=lambda status: int(status["height"]))
     members = []
     for member in figures.members:
-        status = ended.statuses.get(member.org, {})
+        status: Mapping[str, Any] = ended.statuses.get(member.org) or {}
         members.append(
             {
                 "org": member.org,

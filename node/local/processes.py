@@ -11,7 +11,6 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 from node.app.folder.creation import create_member, draft_network, install_network, sign_network
 from node.app.folder.settings import Folder
@@ -19,6 +18,7 @@ from node.base.errors import ExplainedError
 from node.base.types import OrgId, Parameters
 from node.edge.storage import make_private_folder, write_atomically
 from node.operator import OperatorClient, OperatorError
+from node.operator.shapes import Status
 
 START_S_MAX = 60.0
 """The startup timeout for up to four daemons. It scales linearly for more."""
@@ -137,7 +137,7 @@ class ProcessCluster:
             START_S_MAX * max(1.0, len(self.orgs) / 4),
         )
 
-    async def statuses(self, orgs: Sequence[str] | None = None) -> dict[str, dict[str, Any]]:
+    async def statuses(self, orgs: Sequence[str] | None = None) -> dict[str, Status]:
         """The status of each daemon. Raises `ClusterError` if a daemon has exited, or `OperatorError`."""
         statuses = {}
         for org in orgs if orgs is not None else self.orgs:
@@ -150,11 +150,11 @@ class ProcessCluster:
 
     async def until(
         self,
-        holds: Callable[[dict[str, dict[str, Any]]], bool],
+        holds: Callable[[dict[str, Status]], bool],
         what: str,
         timeout_s: float,
         orgs: Sequence[str] | None = None,
-    ) -> dict[str, dict[str, Any]]:
+    ) -> dict[str, Status]:
         """Poll until `holds(statuses)` is true. After `timeout_s`, raises a `ClusterError` that names `what`."""
         wanted = tuple(orgs if orgs is not None else self.orgs)
         deadline = asyncio.get_running_loop().time() + timeout_s

@@ -4,7 +4,6 @@ import asyncio
 import json
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import proposal, terms_from_file
@@ -15,6 +14,7 @@ from node.local.plan import Share
 from node.local.processes import LOG, ClusterError, ProcessCluster
 from node.local.screen import Screen, counted
 from node.operator import DaemonRefused, DaemonUnreachable, OperatorClient, Outcome
+from node.operator.shapes import JobSummary, Status
 
 POLL_S = 0.25
 SILENCE_S_MAX = 120.0
@@ -26,8 +26,8 @@ SETTLE_S_MAX = 60.0
 class Ended:
     """The result of a finished training job."""
 
-    job: dict[str, Any]
-    statuses: dict[str, dict[str, Any]]
+    job: JobSummary
+    statuses: dict[str, Status]
     """The statuses of all running members, all at the same height."""
     model: bytes
     model_path: str
@@ -92,7 +92,7 @@ def _require(outcome: Outcome, failure: str) -> None:
         raise ClusterError(f"{failure}: {outcome.reason or 'timed out waiting for a block'} ({outcome.code})")
 
 
-async def watch(cluster: ProcessCluster, job: bytes, rounds: int, screen: Screen) -> dict[str, Any]:
+async def watch(cluster: ProcessCluster, job: bytes, rounds: int, screen: Screen) -> JobSummary:
     """Show the job's progress until it ends, and return it. Members may restart meanwhile. Raises `ClusterError`."""
     last, since = "", asyncio.get_running_loop().time()
     while True:
@@ -113,7 +113,7 @@ async def watch(cluster: ProcessCluster, job: bytes, rounds: int, screen: Screen
         await asyncio.sleep(POLL_S)
 
 
-async def observe(cluster: ProcessCluster, job: bytes) -> tuple[dict[str, dict[str, Any]], dict[str, Any] | None]:
+async def observe(cluster: ProcessCluster, job: bytes) -> tuple[dict[str, Status], JobSummary | None]:
     """The statuses of the reachable members, and the job as seen by the one with the greatest height."""
     answers = await asyncio.gather(*(_query(cluster.folder(org), job) for org in cluster.orgs))
     up = {str(org): answer for org, answer in zip(cluster.orgs, answers, strict=True) if answer is not None}
@@ -121,7 +121,7 @@ async def observe(cluster: ProcessCluster, job: bytes) -> tuple[dict[str, dict[s
     return {org: answer[0] for org, answer in up.items()}, None if ahead is None else ahead[1]
 
 
-async def _query(folder: Path, job: bytes) -> tuple[dict[str, Any], dict[str, Any]] | None:
+async def _query(folder: Path, job: bytes) -> tuple[Status, JobSummary] | None:
     async with OperatorClient(folder) as client:
         try:
             (summary,) = await client.jobs(job)

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from statistics import mean
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
 from rich import box
 from rich.console import Console
@@ -14,6 +14,7 @@ from rich.table import Column, Table
 
 from node.learning.evaluation.metrics import Evaluation
 from node.local.comparison import Comparison
+from node.operator.shapes import JobSummary, Status
 
 ROUND_LINES_MAX = 4
 """The number of training rounds to report when the output is not a terminal."""
@@ -61,9 +62,7 @@ class Screen:
         """Update the progress bar. It pulses until a step has a `total`."""
         self._progress.update(self._task, description=description, completed=completed, total=total, detail=detail)
 
-    def show(
-        self, orgs: Sequence[str], statuses: Mapping[str, dict[str, Any]], job: dict[str, Any] | None, rounds: int
-    ) -> None:
+    def show(self, orgs: Sequence[str], statuses: Mapping[str, Status], job: JobSummary | None, rounds: int) -> None:
         """Show the job's progress. `statuses` has the members that are running, and `job` is None if none is."""
         current = 0 if job is None else job["training_round"]
         losses = [status["loss"] for status in statuses.values() if status["loss"] is not None]

@@ -239,7 +239,7 @@ def test_copies_are_asked_for_held_declined_and_released(pair):
     for words, why in (
         (("nothing", "--at", "west"), "no data set east/nothing"),
         (("small", "--at", "nobody"), "not a member"),
-        (("small", "--at", "N O"), "not an organisation's name"),
+        (("small", "--at", "N O"), "not a valid organisation name"),
         (("small", "--at", "east"), "cannot hold a replica of its own data set"),
         (("small", "--at", "west"), "already"),
         (("small", "--at", "west", "--version", "9"), "has no such version"),
@@ -434,7 +434,7 @@ def test_a_flipped_byte_is_found_at_its_height(pair):
     assert verified["height"] >= height
     assert f"height {height}" in pair.tools.refused("--dir", copy, "chain", "verify")
     assert "no block" in pair.raised("west", "chain", "block", 100_000)
-    assert "in no block" in pair.raised("west", "chain", "tx", "00" * 32)
+    assert "not in any block" in pair.raised("west", "chain", "tx", "00" * 32)
     assert "64 hexadecimal digits" in pair.raised("west", "chain", "tx", "xyz")
 
 
@@ -477,7 +477,7 @@ def test_a_draft_knows_data_sets_that_no_list_shows_any_more(pair):
     mistyped = pair.lepton("east", *draft, "--data", "odlest").stderr
 
     assert "note:" not in known
-    assert "no data set east/odlest yet" in mistyped
+    assert "data set east/odlest is not registered yet" in mistyped
 
 
 def commands(command, path=()):

@@ -33,7 +33,7 @@ async def test_cards_are_handed_in_over_the_network(tmp_path, tools):
         newer = tmp_path / "newer.json"
         tools.lepton("--dir", b, "keys", "rotate", "tls", "--card-out", newer)
         done = tools.lepton("--dir", b, "keys", "present", newer, "--to", to, "--member", a / "card.json")
-        assert "will be published there" in done.stdout
+        assert "and will be published" in done.stdout
         tools.wait_for(lambda: tools.lepton_json("--dir", b, "keys", "show")["card"] == 2, "the card on b's ledger")
         again = tools.refused("--dir", b, "keys", "present", newer, "--to", to, "--member", a / "card.json")
         assert "not newer" in again

@@ -159,7 +159,7 @@ def test_what_the_commands_refuse(tmp_path, tools):
         assert "cards contains this key" in refused("revoke", "north", "00" * 32)
         assert "no open motion" in refused("support", "4f0c")
         assert "no open motion" in refused("withdraw", "4f0c")
-        assert "not an organisation's name" in refused("remove", "No Name")
+        assert "not a valid organisation name" in refused("remove", "No Name")
         assert "has already been admitted" in refused("admit", folder / "card.json")
         foreign = site.folder("south") / "card.json"
         content = json.loads(foreign.read_text())

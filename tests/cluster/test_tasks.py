@@ -79,7 +79,7 @@ def test_members_search_together_while_one_is_killed_and_one_stopped_and_count_p
     assert arrived == []
     assert (empty["state"], empty["items"]) == ("done", {"all": 0, "done": 0})
     assert [one["org"] for one in offers if "the next lease ends in" in (one["why_not"] or "")] == [lease["provider"]]
-    assert "nobody lends this now" in str(too_large.exception)
+    assert "no member can grant this lease now" in str(too_large.exception)
     for shape, document in ((Task, shown), (TaskResult, found), (Lease, lease), (Offer, offers[0])):
         assert shape.__required_keys__ <= document.keys()
     tools.assert_clean(site.logs())

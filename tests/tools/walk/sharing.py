@@ -237,7 +237,7 @@ class SharingStory:
         outside = shell.run(PARTNER, "job", "propose", other.name, *orgs).transaction
         shell.run(
             PARTNER, "job", "approve", outside[:16], "--dataset", f"{OWNER}/patients",
-            refused=True, prints=["granted for the purpose heart research"],
+            refused=True, prints=["granted for the purpose 'heart research'"],
         )  # fmt: skip
         shell.run(PARTNER, "job", "withdraw", outside[:16])
         proposed = shell.run(PARTNER, "job", "propose", self._job_file.name, "--rounds", str(ROUNDS), *orgs)

@@ -21,9 +21,9 @@ def test_a_model_file_of_terabytes_is_refused_unread(tmp_path):
     with file.open("wb") as sparse:
         sparse.truncate(1 << 43)
 
-    with pytest.raises(InvalidArgument, match="no model"):
+    with pytest.raises(InvalidArgument, match=r"exceeds the limit of .* MiB for a model file"):
         raise CliRunner().invoke(lepton, ["model", "show", "--model", str(file)]).exception
-    with pytest.raises(InvalidArgument, match="no model"):
+    with pytest.raises(InvalidArgument, match=r"exceeds the limit of .* MiB for a model file"):
         raise predicted(file, tmp_path / "rows.csv", tmp_path / "out.json").exception
 
 

@@ -56,7 +56,7 @@ def test_a_preview_writes_nothing_and_a_conversion_is_whole_or_not_at_all(folder
     assert sorted(path.name for path in folder.iterdir()) == ["mmol.toml", "rows.csv"]
     (folder / "bad.csv").write_text(ROWS + "61,unknown\n")
     failed = run("data", "convert", "bad.csv", "--with", "mmol.toml", "--out", "out.csv")
-    assert "1 values of bad.csv could not be converted" in str(failed.exception)
+    assert "1 value of bad.csv could not be converted" in str(failed.exception)
     assert "'unknown'" in failed.stdout
     assert run("data", "convert", "rows.csv", "--with", "mmol.toml", "--out", "out.csv").exit_code == 0
     assert (folder / "out.csv").read_text().splitlines()[:2] == ["age,chol", "40,193"]
