@@ -287,7 +287,7 @@ def test_what_a_place_does_not_delete_now_is_deleted_later(tmp_path: Path, s3: S
 KILLED = """
 import os, signal, sys
 from pathlib import Path
-from tests.unit.edge.vault.test_places import WORDS, make_vault
+from tests.unit.edge.vault.test_backends import WORDS, make_vault
 from node.edge.vault import open_source
 folder, counted = Path(sys.argv[1]), []
 def killed(count):
