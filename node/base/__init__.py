@@ -1,1 +1,1 @@
-"""What all other packages build on: shared types, their canonical bytes, cryptography, and the ports to the outside."""
+"""The base layer: shared types, their canonical encoding, cryptography, and the interfaces for I/O."""

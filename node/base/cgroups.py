@@ -41,7 +41,7 @@ def memory_limit(proc: Path = SELF) -> MemoryLimit | None:
             if limit and limit < _UNLIMITED_BYTES:
                 used = (_number(_text(group / used_file)) or 0) - (_statistic(group / "memory.stat", cache_key) or 0)
                 limits.append(MemoryLimit(limit, max(0, used)))
-    return min(limits, key=lambda one: one.limit_bytes, default=None)
+    return min(limits, key=lambda entry: entry.limit_bytes, default=None)
 
 
 def cpu_limit(proc: Path = SELF) -> CpuLimit | None:
@@ -52,7 +52,7 @@ def cpu_limit(proc: Path = SELF) -> CpuLimit | None:
         quota, period = map(_number, both.partition(" ")[::2])
         if quota and period:
             limits.append(CpuLimit(quota / period, _cpu_used_s(group)))
-    return min(limits, key=lambda one: one.cores, default=None)
+    return min(limits, key=lambda entry: entry.cores, default=None)
 
 
 def _cpu_used_s(group: Path) -> float | None:

@@ -1,4 +1,4 @@
-"""Reads JSON from other members and from files strictly, so that the result can be used and written again."""
+"""Strict JSON parsing for untrusted input. Whatever it accepts can be serialized again."""
 
 import json
 import math
@@ -13,22 +13,22 @@ def read_json(data: bytes) -> Any:
     # Python's own parser accepts values that would fail later: NaN, infinities, lone surrogates, and values nested so
     # deeply that other functions exceed the recursion limit. This call refuses them.
     from_json(text, allow_inf_nan=False)
-    return json.loads(text, object_pairs_hook=_named_once, parse_float=_finite)
+    return json.loads(text, object_pairs_hook=_reject_duplicates, parse_float=_finite)
 
 
 def read_object(data: bytes) -> dict[str, Any]:
     """Parse a JSON object. Raises `ValueError`, also for values that are not objects."""
-    found = read_json(data)
-    if not isinstance(found, dict):
-        raise ValueError("it is JSON, but not an object")
-    return found
+    value = read_json(data)
+    if not isinstance(value, dict):
+        raise ValueError("expected a JSON object")
+    return value
 
 
-def _named_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Refuse repeated names: Python would use the last value, while a person may read the first."""
+def _reject_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Reject duplicate keys: Python would use the last value, while a person may read the first."""
     content = dict(pairs)
     if len(content) < len(pairs):
-        raise ValueError("a name stands twice in one object")
+        raise ValueError("an object has the same key twice")
     return content
 
 

@@ -6,8 +6,8 @@ if TYPE_CHECKING:
     # Most importers of this module do not need pydantic, which is slow to import.
     from pydantic import ValidationError
 
-FAULTS_TOLD = 5
-"""How many errors in a document are listed; the rest is counted."""
+LISTED_ERRORS_MAX = 5
+"""Maximum number of validation errors to list; the rest are only counted."""
 
 
 class ExplainedError(Exception):
@@ -23,18 +23,18 @@ EXPLAINED = (ExplainedError, OSError)
 
 
 def fault_lines(error: "ValidationError") -> list[str]:
-    """The errors in a document, each with its place. Items of lists are counted from 1."""
+    """One line per validation error, with its location. List indices start at 1."""
     lines = []
     for fault in error.errors(include_url=False, include_input=False):
-        place = ".".join(str(step + 1) if isinstance(step, int) else str(step) for step in fault["loc"])
+        location = ".".join(str(step + 1) if isinstance(step, int) else str(step) for step in fault["loc"])
         is_unknown = fault["type"] == "extra_forbidden"
-        words = "there is no such key here" if is_unknown else fault["msg"].removeprefix("Value error, ")
-        lines.append(f"{place}: {words}" if place else words)
+        message = "there is no such key here" if is_unknown else fault["msg"].removeprefix("Value error, ")
+        lines.append(f"{location}: {message}" if location else message)
     return lines
 
 
 def describe_errors(error: "ValidationError") -> str:
-    """The first `FAULTS_TOLD` errors in one sentence, and the number of others."""
+    """The first `LISTED_ERRORS_MAX` errors in one sentence, and the number of others."""
     lines = fault_lines(error)
-    more = len(lines) - FAULTS_TOLD
-    return "; ".join(lines[:FAULTS_TOLD]) + (f"; and {more} more" if more > 0 else "")
+    more = len(lines) - LISTED_ERRORS_MAX
+    return "; ".join(lines[:LISTED_ERRORS_MAX]) + (f"; and {more} more" if more > 0 else "")

@@ -20,7 +20,7 @@ DENSE_BYTES_MAX: Final = 2 << 20
 """A value of this size is always parsed."""
 SPARSE_BYTES_MAX: Final = 16 << 20
 SPARSE_ELEMENTS_MAX: Final = 500_000
-"""A value above `DENSE_BYTES_MAX` is parsed only if it has so few elements."""
+"""A value above `DENSE_BYTES_MAX` is parsed only if it has at most this many elements."""
 BLOCK_BYTES: Final = 1 << 16
 
 T = TypeVar("T")
@@ -29,7 +29,7 @@ _SPACE: Final = re.compile(r"[ \t\n\r]{0,4096}")
 _SKIPPER: Final = json.JSONDecoder(object_pairs_hook=len)
 """Finds where a value ends; it discards objects as it goes."""
 _NUMBER_TAIL_MAX: Final = 2
-"""A number that is cut after `1e+` parses as `1`, with so many characters left."""
+"""A number that is cut after `1e+` parses as `1`, with this many characters left."""
 
 
 @contextmanager
@@ -72,7 +72,7 @@ class JsonArray(Sequence[T]):
     def __getitem__(self, index: int | slice) -> T | list[T]:
         chosen = range(len(self))[index]
         if isinstance(chosen, range):
-            return [self[one] for one in chosen]
+            return [self[position] for position in chosen]
         return self._convert(self.parse(chosen, chosen + 1)[0])
 
     def __iter__(self) -> Iterator[T]:

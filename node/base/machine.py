@@ -56,5 +56,5 @@ def memory_file(name: str) -> int | None:
 
 
 def seal_memory_file(descriptor: int) -> None:
-    """Let nobody change the file in memory any more, whoever gets to open it. Raises `OSError`."""
+    """Make the in-memory file immutable for every process that opens it. Raises `OSError`."""
     fcntl.fcntl(descriptor, _ADD_SEALS, _ALL_SEALS)

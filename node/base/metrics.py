@@ -1,57 +1,54 @@
-"""How good a model is on labelled rows, and how much of that a member may tell the others."""
+"""Evaluation metrics, and the coarse form in which a member reports them to other participants."""
 
 import math
 from dataclasses import dataclass
 
-TOLD_ROWS_MIN = 50
-"""Held-out rows of a member below which it tells the others no figure: a single row could move it by a step."""
-TOLD_CLASS_ROWS_MIN = 10
-"""The same for the rows of each class."""
+REPORTED_ROWS_MIN = 50
+"""Minimum number of held-out rows for reporting a metric. With fewer, a single row could move it by a step."""
+REPORTED_CLASS_ROWS_MIN = 10
+"""Minimum number of held-out rows per class for reporting a metric."""
 STEPS = 50
-"""Figures are told in steps of 0.02."""
+"""Reported metrics are rounded to steps of 0.02."""
 
 
 @dataclass(frozen=True, slots=True)
 class Evaluation:
-    """Figures over labelled rows; None where a figure is undefined."""
+    """A model's metrics on labelled rows. A metric is None where it is undefined."""
 
     auc: float | None
-    """Area under the ROC curve; undefined unless both classes are there. Of more classes the mean of each one's."""
+    """Area under the ROC curve; undefined unless both classes are present. Macro-averaged for multiclass labels."""
     accuracy: float | None
-    """Share of rows on the right side of one half, or whose likeliest class is right; undefined without rows."""
+    """Fraction of correct predictions, by a threshold of 0.5 or the most likely class; undefined without rows."""
     positives: int
-    """Rows with the label 1; all rows where the label is not 0 and 1."""
+    """The number of rows with label 1, or of all rows if the label is not binary."""
     negatives: int | None
-    """None where the label is not 0 and 1."""
+    """The number of rows with label 0; None if the label is not binary."""
     r_squared: float | None = None
-    """Of numbers: the share of their variance that the model explains; undefined where they don't vary."""
+    """Regression only: the coefficient of determination; undefined if the label is constant."""
     mean_error: float | None = None
-    """Of numbers: how far the answers are off, in the label's unit."""
+    """Regression only: the mean absolute error, in the label's unit."""
     f1: float | None = None
-    """Harmonic mean of precision and recall; of more classes the mean of each one's."""
+    """Harmonic mean of precision and recall. Macro-averaged for multiclass labels."""
     log_loss: float | None = None
-    """Mean of -ln(p), with p the probability that the model gave to what is true."""
+    """Mean of -ln(p), where p is the predicted probability of the true class."""
     calibration_error: float | None = None
-    """How far the probabilities are off the shares that came true, on average over ten bins of probability."""
+    """Expected calibration error over ten probability bins."""
     fewest: int | None = None
-    """Rows of the rarest class that is there; None of numbers."""
+    """The number of rows of the rarest class present; None for regression."""
 
     @property
     def rows(self) -> int:
-        """All labelled rows."""
+        """The number of labelled rows."""
         return self.positives + (self.negatives or 0)
 
     @property
     def headline(self) -> float | None:
-        """The one figure to compare models by: explained variance of numbers, else the area."""
+        """The primary metric for comparing models: R² for regression, otherwise AUC."""
         return self.auc if self.mean_error is None else self.r_squared
 
     @property
     def auc_error(self) -> float | None:
-        """The area's standard error, which is that of a draw of so many rows (Hanley and McNeil 1982, equation 1).
-
-        Of 0 and 1 only.
-        """
+        """The standard error of the AUC (Hanley and McNeil 1982, equation 1). Binary labels only."""
         if self.auc is None or not self.negatives:
             return None
         area = self.auc
@@ -65,10 +62,10 @@ class Evaluation:
 
     @property
     def told(self) -> int | None:
-        """The headline as the other members hear it, in steps of 1 / `STEPS`; None if it is of too few rows."""
-        if self.headline is None or self.rows < TOLD_ROWS_MIN:
+        """The primary metric as reported to other members, in units of 1 / `STEPS`; None with too few rows."""
+        if self.headline is None or self.rows < REPORTED_ROWS_MIN:
             return None
-        if self.fewest is not None and self.fewest < TOLD_CLASS_ROWS_MIN:
+        if self.fewest is not None and self.fewest < REPORTED_CLASS_ROWS_MIN:
             return None
-        # The explained variance of a bad model has no lower bound.
+        # The R² of a bad model has no lower bound.
         return round(STEPS * min(1.0, max(0.0, self.headline)))

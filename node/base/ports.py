@@ -1,4 +1,4 @@
-"""Interfaces to the outside: clock, keys, disk, network and learner. Production and tests implement the same ones."""
+"""Interfaces for I/O: clock, keys, disk, network and learner. Production code and test fakes both implement them."""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -23,7 +23,7 @@ from node.base.types import (
 
 
 class Clock(Protocol):
-    """Tells the time."""
+    """A source of time."""
 
     def now(self) -> Instant:
         """The current time."""
@@ -73,7 +73,7 @@ class TreeReader(Protocol):
         ...
 
     def page(self, number: int) -> bytes | None:
-        """A page of the levels below the crown."""
+        """A page of the levels below the top-level cache."""
         ...
 
 
@@ -97,7 +97,7 @@ class Writes:
     pages: tuple[tuple[int, bytes | None], ...]
     """Pages of the state's tree."""
     top_levels: tuple[TopLevelEntry, ...] = ()
-    """Nodes of the crown, the lowest level first."""
+    """Entries of the top-level cache, lowest level first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,7 +260,7 @@ class LinkError(OSError):
 
 
 class BadChunk(Exception):
-    """What a peer sent is not what it was asked for. The text says why."""
+    """A peer sent something other than the requested chunk; the message has the details."""
 
 
 BulkServer = Callable[[OrgId, bytes], AsyncIterator[bytes | memoryview]]
@@ -271,7 +271,7 @@ Raises `BulkRefused` to refuse the request.
 
 
 class PeerRefused(LinkError):
-    """The peer can be reached, and does not give what it was asked for."""
+    """The peer is reachable, but refused the request."""
 
 
 class BulkRefused(Exception):
@@ -286,10 +286,10 @@ OnLink = Callable[[OrgId, bool], None]
 
 
 class Members(Protocol):
-    """Says which organisations may connect, according to the ledger. The transport asks for every connection."""
+    """Which organisations may connect, according to the ledger. The transport checks this for every connection."""
 
     def certificates(self, org: OrgId) -> tuple[bytes, ...]:
-        """The organisation's valid TLS certificates (DER), newest first; none for strangers.
+        """The organisation's valid TLS certificates (DER), newest first; empty for non-members.
 
         For a while after a renewal, the previous one is also valid.
         """
@@ -322,33 +322,33 @@ class Sealer(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Statistics:
-    """What a member tells the others about its training rows, so that all scale them in the same way."""
+    """The statistics that a member shares about its training data, so that all members preprocess it identically."""
 
     blob: bytes
-    """Canonical JSON: roughly where each numeric column's values lie, and which categories there are; small groups
-    withheld."""
+    """Canonical JSON: the coarse distribution of each numeric column, and the categories. Small groups are
+    suppressed."""
     rows: int
-    """Training rows of this member."""
+    """The number of this member's training rows."""
     notes: tuple[str, ...] = ()
-    """For this member's operator alone: what matters to the model, as rows of unknown categories."""
+    """Local only: warnings that affect the model, such as rows with unknown categories."""
     reading: tuple[str, ...] = ()
-    """For this member's operator alone: how the file was read."""
+    """Local only: notes on how the file was parsed."""
     outside: Mapping[str, str] = field(default_factory=dict)
-    """For this member's operator alone: columns of which most lies outside the range that the job states, in words."""
+    """Local only: a message for each column whose values are mostly outside the job's stated range."""
 
 
 @dataclass(frozen=True, slots=True)
 class PreparedModel:
-    """What members compute from the recipe and everybody's statistics. All must get exactly the same bytes."""
+    """The preprocessing and initial model, computed from the recipe and all statistics. Identical at every member."""
 
     preparation: bytes
     """Canonical JSON: columns, categories, means, scales, model and layout of its tensors."""
     length: int
-    """float32 values in the flat model."""
+    """The number of float32 values in the flat model."""
     initial: bytes
-    """The first model: flat little-endian float32, 4 x `length` bytes."""
+    """The initial parameters: flat little-endian float32, 4 x `length` bytes."""
     notes: tuple[str, ...] = ()
-    """For this member's operator alone: whose statistics cannot be used."""
+    """Local only: warnings about members whose statistics are unusable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -356,11 +356,11 @@ class Trained:
     """The result of a member's local training in one round."""
 
     parameters: bytes
-    """Flat little-endian float32, as long as the base it started from."""
+    """Flat little-endian float32, with the same length as the base model."""
     loss: float
-    """Mean training loss over the last local epoch, without the penalty on large weights."""
+    """Mean training loss over the last local epoch, without the weight decay term."""
     judged: Evaluation | None = None
-    """How good the base model is on this member's held-out rows; None if the recipe holds out none."""
+    """The base model's metrics on this member's held-out rows; None if the recipe has no holdout."""
 
 
 class LearnerError(ExplainedError):
@@ -371,11 +371,11 @@ class Learner(Protocol):
     """Trains on this member's rows in a separate process. Every method can raise `LearnerError`."""
 
     async def statistics(self, job: Digest, recipe: bytes, data: Path) -> Statistics:
-        """Check the rows of `data` (CSV or Parquet) against the recipe and sum them up."""
+        """Validate `data` (CSV or Parquet) against the recipe and compute its statistics."""
         ...
 
     def start_of(self, recipe: bytes) -> tuple[Digest, int] | None:
-        """The SHA-256 of the file with the first parameters, and their count, if the recipe names one."""
+        """The SHA-256 of the file with the initial parameters, and their count, if the recipe names one."""
         ...
 
     async def prepare(
@@ -383,12 +383,12 @@ class Learner(Protocol):
     ) -> PreparedModel:
         """Combine the members' statistics; the same blobs give the same bytes on every machine.
 
-        `start` is the file with the first parameters, if the recipe names one.
+        `start` is the file with the initial parameters, if the recipe names one.
         """
         ...
 
     async def load(self, job: Digest, preparation: bytes, data: Path) -> None:
-        """Read the rows of `data` unless that is done, so that `train` and `judge` start at once."""
+        """Load `data` if it is not loaded yet, so that `train` and `judge` can start immediately."""
         ...
 
     async def train(
@@ -400,22 +400,23 @@ class Learner(Protocol):
         base: bytes,
         progress: Callable[[str], None],
     ) -> Trained:
-        """Train from `base` for the recipe's local epochs; `progress` hears a short line per epoch, or more.
+        """Train from `base` for the recipe's local epochs, and call `progress` with a short line at least once per
+        epoch.
 
-        The other participants get to read these lines: they say nothing of the rows.
+        Other participants can read these lines, so they must reveal nothing about the rows.
         """
         ...
 
     async def judge(self, job: Digest, preparation: bytes, data: Path, parameters: bytes) -> Evaluation | None:
-        """How good a model is on the held-out rows of `data`; None if the recipe holds out none."""
+        """Evaluate a model on the held-out rows of `data`; None if the recipe has no holdout."""
         ...
 
     def model_file(self, preparation: bytes, parameters: bytes) -> bytes:
-        """The safetensors file that carries its preparation; its SHA-256 is the model's digest."""
+        """Serialize a model and its preprocessing as safetensors. The file's SHA-256 is the model's digest."""
         ...
 
     def open_model(self, file: bytes) -> tuple[bytes, bytes]:
-        """(preparation, parameters) of a model file; refuses a file of any other form."""
+        """Parse a model file into (preprocessing, parameters). Rejects any other format."""
         ...
 
     def pooled_layers(self, preparation: bytes) -> tuple[NormLayer, ...]:
@@ -423,7 +424,7 @@ class Learner(Protocol):
         ...
 
     def worked_s(self, job: Digest) -> float | None:
-        """The processor time that the job's process has used; None if it has none. Blocking."""
+        """The CPU time that the job's process has used; None if it has none. Blocking."""
         ...
 
     async def close(self, job: Digest) -> None:

@@ -13,4 +13,4 @@ TABLE_KINDS: Mapping[str, str] = {
     ".xlsx": "xlsx",
     ".xlsm": "xlsx",
 }
-"""`csv` is text with any separator between the cells."""
+"""`csv` covers delimited text with any separator."""

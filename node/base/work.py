@@ -1,7 +1,7 @@
 """Ranges of a task's items, and the engine that runs them inside one organisation.
 
-Responsible for the types that pass between those who decide what this member works on and those who run it. Values are
-JSON: what `json.loads` gives, without NaN and infinities.
+These types are the interface between the task scheduler and the compute backends. Values are JSON, as returned by
+`json.loads`, without NaN or infinities.
 """
 
 import hashlib
@@ -13,11 +13,11 @@ from typing import Any, Final, Literal, Protocol
 from node.base.errors import ExplainedError
 
 VALUE_BYTES_MAX: Final = 1 << 20
-"""Of one item's value as JSON; larger results belong into files."""
+"""Maximum size of one item's value as JSON. Larger results must be written to files."""
 FILES_BYTES_MAX: Final = 64 << 20
-"""Of all files that one item writes to `out`."""
+"""Maximum total size of the files that one item writes to `out`."""
 FILES_MAX: Final = 100
-"""Files that one item may write."""
+"""Maximum number of files that one item may write."""
 FILE_NAME_BYTES_MAX: Final = 200
 SEEDS: Final = 1 << 32
 """numpy accepts seeds of 32 bits."""
@@ -26,12 +26,12 @@ Function = Literal["run", "split", "combine"]
 
 
 class WorkError(ExplainedError):
-    """The range can't be run here at all, and no item is to blame; the message says why and what to do."""
+    """The whole range cannot run here, through no fault of an item. The message says why and what to do."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resources:
-    """A part of a machine, or all that an organisation gives."""
+    """An amount of compute resources, such as an item's needs or an engine's capacity."""
 
     cpu: int = 1
     """Cores."""
@@ -42,10 +42,10 @@ class Resources:
 
 @dataclass(frozen=True, slots=True)
 class WorkProgram:
-    """A program as its author wrote it: one Python file."""
+    """A task's program: one Python file."""
 
     name: str
-    """For people; the digest says which program it is."""
+    """For display only; the digest identifies the program."""
     source: str
 
     @property
@@ -58,65 +58,66 @@ class WorkProgram:
 class WorkRange:
     """Items of one task that this member runs.
 
-    `run` is called for each item. `split` and `combine` run in the same way, where the owner needs them, as a range of
-    one item: `(None,)` gives the list of items, and `([value, ...],)` the combined value. With `data`, `combine` reads
-    the list of values from that JSON file instead. A program without `combine` gives the values back as they are.
+    `run` is called for each item. The owner runs `split` and `combine` as ranges of one item: `split` takes `(None,)`
+    and returns the list of items, and `combine` takes `([value, ...],)` and returns the combined value. With `data`,
+    `combine` reads the list of values from that JSON file instead. Without `combine`, values are returned unchanged.
     """
 
     program: WorkProgram
     items: Sequence[Any]
     """JSON values."""
     config: Mapping[str, Any] = field(default_factory=dict)
-    """The task's own settings, for every item the same."""
+    """The task's settings, shared by all items."""
     function: Function = "run"
     data: Path | None = None
     """A file or folder that the program may read."""
     files: Mapping[str, Path] = field(default_factory=dict)
-    """Further inputs by name, as a model; the program finds their paths in `config["files"]`."""
+    """Additional input files by name, such as a model. The program finds their paths in `config["files"]`."""
     out: Path | None = None
-    """An empty folder for the files that items write: `out/3/plot.png` is of the fourth. None: files are refused."""
+    """An empty folder for output files, such as `out/3/plot.png` for the item at index 3. None disallows files."""
     needs: Resources = Resources()
-    """What one item takes; as many run side by side as there is room for."""
+    """The resources that one item needs. As many items run in parallel as fit."""
     item_timeout_s: float = 3600.0
     """An item that takes longer is stopped, and fails."""
     pool: str = ""
-    """Which part of the machines it runs in, as a lease; monitoring tells what each takes."""
+    """The resource pool to run in, such as a lease. Monitoring reports usage per pool."""
     pool_size: Resources | None = None
-    """What all ranges of the pool may take together. None: all that the engine has."""
+    """The limit for all ranges in the pool together. None means the engine's full capacity."""
     is_urgent: bool = False
-    """Whether it gets the next free place, before the ranges that wait."""
+    """Whether it gets the next free slot, ahead of waiting ranges."""
     seed: int | None = None
     """Seeds `random`, numpy and torch before the first item; later items count up from it. None: no seeding."""
     is_repeat: bool = False
     """Whether the items are repetitions of one item: they share a seed, and run in turn in a new process."""
 
     def seed_of(self, index: int) -> int | None:
-        """The seed of the item at this place in `items`."""
+        """The seed of the item at this index in `items`."""
         return None if self.seed is None else (self.seed + (0 if self.is_repeat else index)) % SEEDS
 
 
 @dataclass(frozen=True, slots=True)
 class ItemResult:
-    """What became of one item."""
+    """The result of one item."""
 
     index: int
-    """Its place in the range's `items`."""
+    """Its index in the range's `items`."""
     seconds: float
     """How long it ran."""
     value: Any = None
     """What the program returned, as JSON."""
     failure: str | None = None
-    """Why there is no value, in words; None if there is one."""
+    """The error message; None if the item succeeded."""
     files: tuple[str, ...] = ()
     """The names of its files in `out`."""
 
 
 def plain_file_name(name: str) -> str:
-    """The name, if another member may give it to a file here. Raises `ValueError`."""
+    """Validate a file name from another member and return it. Raises `ValueError`."""
     is_plain = name.isprintable() and "/" not in name and "\\" not in name and not name.startswith((".", "-"))
     if not is_plain or not 0 < len(name.encode()) <= FILE_NAME_BYTES_MAX:
         raise ValueError(
-            f"a file's name has up to {FILE_NAME_BYTES_MAX} bytes, no slash, and begins with no dot or dash"
+            f"a file name must have 1 to {FILE_NAME_BYTES_MAX} bytes of printable characters, "
+            "contain no slash or backslash, and not start with a dot or dash"
         )
     return name
 
@@ -130,25 +131,25 @@ class WorkEngine(Protocol):
     """Runs ranges on this organisation's machines."""
 
     async def capacity(self) -> Resources:
-        """All that the engine may use, whether in use or not. Raises `WorkError`, as for a cluster out of reach."""
+        """The engine's total capacity, used or not. Raises `WorkError`, for example if a cluster is unreachable."""
         ...
 
     async def run(self, work: WorkRange, on_result: Callable[[ItemResult], None]) -> None:
-        """Run all items; `on_result` hears of each once, in the order in which they end.
+        """Run all items, and call `on_result` once for each, in order of completion.
 
-        Ranges may be run side by side; one that finds no room waits. A worker that dies costs time, not results. To
-        stop a range, cancel the call: nothing of it goes on running. Raises `WorkError`.
+        Ranges may run concurrently, and wait if there is no free capacity. If a worker dies, no results are lost.
+        Cancelling the call stops all of the range's items. Raises `WorkError`.
         """
         ...
 
     def processes(self) -> Sequence[tuple[str, int]]:
-        """The pool and the number of each process that works on this machine, for monitoring."""
+        """The pool and process id of each worker on this machine, for monitoring."""
         ...
 
     async def vacate(self, pool: str) -> None:
-        """End the processes on this machine that wait for more items of a pool that is gone."""
+        """Stop this machine's idle workers of a pool that no longer exists."""
         ...
 
     async def close(self) -> None:
-        """End all that the engine started."""
+        """Stop everything that the engine started."""
         ...

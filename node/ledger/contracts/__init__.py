@@ -1,14 +1,16 @@
 """The contracts that every network runs. README.md in this folder explains how to write one.
 
-| contract | decides on |
+| contract | subject |
 |---|---|
-| `membership` | who belongs to the network, with which keys |
-| `evidence` | proofs that a member signed contradicting votes |
-| `schemas` | what the columns of data sets mean |
-| `sharing` | data sets: their versions, and who may receive them |
-| `replicas` | which members keep copies of data sets |
-| `agreements` | what organisations agreed on the use of data |
-| `access` | requests for data, and fetches |
-| `rules` | organisations' own contracts, which decide on requests |
+| `membership` | members and their keys |
+| `evidence` | proofs that a member signed conflicting votes (equivocation) |
+| `schemas` | column definitions for data sets |
+| `sharing` | data sets, their versions and authorizations |
+| `replicas` | which members hold encrypted replicas of data sets |
+| `agreements` | data use agreements between organisations |
+| `access` | access requests, grants and fetches |
+| `rules` | organisations' own contracts, which decide access requests |
+| `resources` | resource offers, leases and fair-share accounts |
+| `tasks` | distributed tasks and the assignment of their items |
 | `training` | training jobs and their rounds |
 """

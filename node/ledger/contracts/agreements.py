@@ -1,8 +1,8 @@
 """Agreements between organisations on the use of data.
 
-An agreement names its parties, data sets, purposes, permitted operations, expiry, and further conditions for people. It
-is in force from the last party's signature until it expires or any party withdraws, which ends it at once and for good.
-Every use of data under an agreement calls `why_not_in_force`. All members can read agreements, for ever.
+An agreement names its parties, data sets, purposes, permitted operations, expiry, and free-text conditions. It
+is in force from the last party's signature until it expires or any party withdraws, which ends it permanently.
+Every use of data under an agreement calls `why_not_in_force`. Agreements are public to all members.
 
 ==================  ============================================
 key                 value
@@ -53,13 +53,13 @@ class Operation(enum.IntEnum):
     EVALUATE = 2
     STATISTICS = 3
     DOWNLOAD = 4
-    """To have the rows unencrypted."""
+    """Export the rows as plaintext."""
     COMPUTE = 5
 
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """`draft`: the agreement's terms. The caller must be a party, and signs it by this. Its id is the transaction's."""
+    """`draft`: create and sign an agreement. The caller must be a party. The agreement's id is the transaction's id."""
 
     title: str
     parties: tuple[OrgId, ...]
@@ -73,7 +73,7 @@ class Terms:
     expires_ms: int
     """Block time from which it is no longer in force."""
     conditions: str
-    """For people to read; nothing enforces them. May have several lines."""
+    """Free text, possibly with several lines. Not enforced."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,14 +139,14 @@ def agreement(agreements: View, id_: Digest) -> Agreement | None:
     return agreements.load(Agreement, _key(id_))
 
 
-def why_not_in_force(found: Agreement, *, time_ms: int) -> Refusal | None:
+def why_not_in_force(record: Agreement, *, time_ms: int) -> Refusal | None:
     """Why the agreement is not in force at this block time; None if it is."""
-    if found.withdrawn is not None:
-        return Refusal("withdrawn", f"{found.withdrawn.org} withdrew from the agreement; draft a new one.")
-    if time_ms >= found.terms.expires_ms:
+    if record.withdrawn is not None:
+        return Refusal("withdrawn", f"{record.withdrawn.org} withdrew from the agreement; draft a new one.")
+    if time_ms >= record.terms.expires_ms:
         return Refusal("expired", "The agreement has expired; draft a new one.")
-    if found.missing:
-        return Refusal("not-signed", f"The agreement is not in force: {found.missing[0]} has yet to sign it.")
+    if record.missing:
+        return Refusal("not-signed", f"The agreement is not in force: {record.missing[0]} has yet to sign it.")
     return None
 
 
@@ -171,18 +171,18 @@ def _conditions(context: Context, terms: Terms) -> list[tuple[str, bool, str]]:
         ),
         (
             "bad-terms",
-            _is_list(terms.parties, 2, PARTIES_MAX),
+            _is_sorted_set(terms.parties, 2, PARTIES_MAX),
             f"Name 2 to {PARTIES_MAX} parties, each once, in order.",
         ),
-        ("bad-terms", _is_list(terms.data, 1, DATA_MAX), f"Name 1 to {DATA_MAX} data sets once, in order."),
+        ("bad-terms", _is_sorted_set(terms.data, 1, DATA_MAX), f"Name 1 to {DATA_MAX} data sets once, in order."),
         (
             "bad-terms",
-            _is_list(terms.purposes, 1, PURPOSES_MAX) and purposes_fit,
+            _is_sorted_set(terms.purposes, 1, PURPOSES_MAX) and purposes_fit,
             f"Name 1 to {PURPOSES_MAX} purposes of at most {PURPOSE_CHARACTERS_MAX} characters, each once, in order.",
         ),
         (
             "bad-terms",
-            _is_list(terms.operations, 1, len(Operation)),
+            _is_sorted_set(terms.operations, 1, len(Operation)),
             "Name at least one operation, each once: train, evaluate, statistics, download, compute.",
         ),
         (
@@ -213,50 +213,50 @@ def _conditions(context: Context, terms: Terms) -> list[tuple[str, bool, str]]:
 _Entry = TypeVar("_Entry", str, Operation)
 
 
-def _is_list(entries: Sequence[_Entry], count_min: int, count_max: int) -> bool:
-    """Whether the entries are sorted, without duplicates, and between the minimum and the maximum in number."""
+def _is_sorted_set(entries: Sequence[_Entry], count_min: int, count_max: int) -> bool:
+    """Whether the entries are sorted and unique, and their count is within the bounds."""
     return count_min <= len(entries) <= count_max and list(entries) == sorted(set(entries))
 
 
-def _sign(context: Context, asked: Sign) -> None:
-    found = _open_to_party(context, asked.agreement)
-    if context.org not in found.missing:
+def _sign(context: Context, call: Sign) -> None:
+    record = _load_as_party(context, call.agreement)
+    if context.org not in record.missing:
         raise Rejected("already-signed", "You have signed this agreement.")
-    found = replace(found, signed=(*found.signed, Signed(context.org, context.time_ms)))
-    context.store(_key(asked.agreement), found)
-    _emit(context, "signed", asked.agreement, "")
-    if not found.missing:
-        _emit(context, "in-force", asked.agreement, "")
+    record = replace(record, signed=(*record.signed, Signed(context.org, context.time_ms)))
+    context.store(_key(call.agreement), record)
+    _emit(context, "signed", call.agreement, "")
+    if not record.missing:
+        _emit(context, "in-force", call.agreement, "")
 
 
-def _withdraw(context: Context, asked: Withdraw) -> None:
-    found = _open_to_party(context, asked.agreement)
-    require_reason(asked.why)
-    ended = replace(found, withdrawn=Withdrawn(context.org, asked.why, context.time_ms))
-    context.store(_key(asked.agreement), ended)
-    _emit(context, "withdrawn", asked.agreement, asked.why)
+def _withdraw(context: Context, call: Withdraw) -> None:
+    record = _load_as_party(context, call.agreement)
+    require_reason(call.why)
+    ended = replace(record, withdrawn=Withdrawn(context.org, call.why, context.time_ms))
+    context.store(_key(call.agreement), ended)
+    _emit(context, "withdrawn", call.agreement, call.why)
 
 
-def _open_to_party(context: Context, id_: Digest) -> Agreement:
+def _load_as_party(context: Context, id_: Digest) -> Agreement:
     """The agreement, if the caller may still sign or withdraw."""
-    found = agreement(context, id_)
-    if found is None:
+    record = agreement(context, id_)
+    if record is None:
         raise Rejected("unknown-agreement", "No agreement has this id; list the agreements to see theirs.")
-    if context.org not in found.terms.parties:
+    if context.org not in record.terms.parties:
         raise Rejected("not-party", "Only the agreement's parties sign it or withdraw from it.")
-    if found.withdrawn is not None:
-        raise Rejected("withdrawn", f"{found.withdrawn.org} has withdrawn, which ended the agreement.")
-    if context.time_ms >= found.terms.expires_ms:
+    if record.withdrawn is not None:
+        raise Rejected("withdrawn", f"{record.withdrawn.org} has withdrawn, which ended the agreement.")
+    if context.time_ms >= record.terms.expires_ms:
         raise Rejected("expired", "The agreement has expired; draft a new one.")
-    return found
+    return record
 
 
 def _key(id_: Digest) -> str:
     return f"agreement/{id_.hex()}"
 
 
-def _emit(context: Context, name: str, id_: Digest, words: str) -> None:
-    context.emit(name, encode(AgreementEvent(id_, context.org, words)))
+def _emit(context: Context, name: str, id_: Digest, text: str) -> None:
+    context.emit(name, encode(AgreementEvent(id_, context.org, text)))
 
 
 def _examples() -> Examples:

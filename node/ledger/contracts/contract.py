@@ -1,10 +1,10 @@
-"""The classes from which contracts are built, and through which they read and write the state.
+"""The contract framework: how contracts are defined, and how they read and write the state.
 
 A contract has a name and methods. A method is a function that reads and writes entries and emits events through a
 `Context`. If it raises `Rejected`, all its changes are undone. `node.ledger.apply` calls it for each transaction.
 
-Every member runs the contracts and must get exactly the same result. So they use only integers, bytes and strings, the
-block's time instead of a clock, and iterate in the order of keys.
+Contracts must be deterministic, because every member executes them. They use only integers, bytes and strings, read
+the block time instead of a clock, and iterate in key order.
 """
 
 import re
@@ -29,19 +29,20 @@ ORGANISATION_STEPS_MAX = BLOCK_STEPS_MAX // 2
 BUDGET_SPENT = "budget-spent"
 """The code for a transaction that must wait for a later block, because this one has no steps left."""
 WHY_CHARACTERS_MAX = 300
-"""The length of a reason for a refusal, revocation or withdrawal."""
+"""Maximum length of the reason for a refusal, revocation or withdrawal."""
 RECORDS_READ_MAX = 64
 """The size of the cache of decoded records. A training round's record is read about sixty times while it is open."""
 
 
 class Rejected(Exception):
-    """A contract's refusal. The receipt carries `code` and `reason`; nothing else of the transaction remains."""
+    """Raised by a contract to refuse a transaction. Its writes are undone, and the receipt gets `code` and `reason`."""
 
     def __init__(self, code: str, reason: str) -> None:
-        """`code` is a short name like `not-owner`; `reason` one sentence that says what to do.
+        """`code` is a short name such as `not-owner`; `reason` is one sentence that says what to do.
 
-        Both are part of the receipt, which must be the same at all members. So use neither `repr` nor messages of
-        libraries, which differ between versions.
+        Both are part of the receipt, which must be identical at all members, so neither can change once released. Don't
+        use `repr` or library error messages, which differ between versions. `node.ledger.messages` can show a released
+        reason in other words.
         """
         super().__init__(f"{code}: {reason}")
         self.code = code
@@ -49,7 +50,7 @@ class Rejected(Exception):
 
 
 class Refusal(NamedTuple):
-    """Code and reason of a refusal, for callers that ask without wanting an exception."""
+    """A refusal as a value, for checks that do not raise."""
 
     code: str
     reason: str
@@ -96,11 +97,11 @@ class Contract:
     name: str
     methods: Mapping[str, Method]
     ids: Mapping[str, str] = field(default_factory=dict)
-    """What people may name by the first digits of its id, such as `job`, and the keys below which it stands: `job/`."""
+    """Kinds of ids that users may abbreviate, such as `job`, mapped to their key prefix, such as `job/`."""
     examples: Callable[[], Examples] = _no_examples
     """Yields calls by ada, bob, cid and dot that are accepted in this order, and is sent each transaction's id.
 
-    `scripts/fuzz` spoils them, so that its inputs get past a method's first check.
+    `scripts/fuzz` mutates them, so that its inputs get past a method's first check.
     """
 
 
@@ -134,7 +135,7 @@ def touches(writes: Writes | None, *contracts: str) -> bool:
     return writes is None or any(key.startswith(prefixes) for key, _ in writes.state)
 
 
-_record: Callable[[Any, bytes], Any] = lru_cache(maxsize=RECORDS_READ_MAX)(decode)
+_decode_cached: Callable[[Any, bytes], Any] = lru_cache(maxsize=RECORDS_READ_MAX)(decode)
 
 
 class View:
@@ -154,7 +155,7 @@ class View:
     def load(self, kind: type[T], key: str) -> T | None:
         """The value at `key`, decoded as `kind`. Raises `DecodeError` if a value of another kind was stored."""
         value = self.get(key)
-        return None if value is None else cast("T", _record(kind, value))
+        return None if value is None else cast("T", _decode_cached(kind, value))
 
     def scan(self, prefix: str) -> Iterator[tuple[str, bytes]]:
         """Keys that start with `prefix` and their values, sorted by the keys' bytes.
@@ -162,8 +163,8 @@ class View:
         Does not include what is written while the scan runs.
         """
         cut = len(self._prefix.encode())
-        found = self._source.scan((self._prefix + prefix).encode())
-        return ((key[cut:].decode(), value) for key, value in found)
+        entries = self._source.scan((self._prefix + prefix).encode())
+        return ((key[cut:].decode(), value) for key, value in entries)
 
     def listed(self, name: str, count: int | None) -> Iterator[str]:
         """The newest `count` entries of a list made by `Context.enlist`, newest first; None returns all."""
@@ -199,20 +200,20 @@ class WritableView(View):
         self._target.put((self._prefix + key).encode(), value)
 
     def store(self, key: str, value: Any) -> None:
-        """Set the value at `key` to a dataclass, encoded in canonical bytes."""
+        """Store a value at `key` in its canonical encoding."""
         self.put(key, encode(value))
 
     def delete(self, key: str) -> None:
-        """Remove `key`; nothing happens where it is not there."""
+        """Remove `key` if it exists."""
         self._target.delete((self._prefix + key).encode())
 
 
 class Budget:
-    """The steps that evaluating organisations' own contracts may still use in one block.
+    """A block's remaining budget of evaluation steps, which organisations' own contracts consume.
 
-    Refused transactions use it too, so it is not part of the state, where they leave nothing. If too little is left for
-    a transaction, it waits for a later block and its steps are returned. If it needs more than any block has, it is
-    refused, as it would wait for ever.
+    Refused transactions consume it too, so it is kept outside the state, where their writes are undone. A transaction
+    that exceeds the remaining budget is deferred to a later block, and its steps are refunded. One that exceeds the
+    budget of any block is refused, because it would wait forever.
     """
 
     __slots__ = ("_by_org", "_once", "_taken", "_total")
@@ -237,7 +238,7 @@ class Budget:
         if steps + sum(taken for _, taken, _ in self._taken) > ORGANISATION_STEPS_MAX:
             raise Rejected("too-costly", "This asks for more than a whole block may decide; ask for less at once.")
         if self._total + steps > BLOCK_STEPS_MAX or self._by_org.get(org, 0) + steps > ORGANISATION_STEPS_MAX:
-            self._give_back()
+            self._refund()
             raise Unacceptable(BUDGET_SPENT, "This block has decided as much as it may; a later one takes it.")
         self._take(org, steps)
         self._taken.append((org, steps, once))
@@ -248,7 +249,7 @@ class Budget:
         self._total += steps
         self._by_org[org] = self._by_org.get(org, 0) + steps
 
-    def _give_back(self) -> None:
+    def _refund(self) -> None:
         for org, steps, once in self._taken:
             self._take(org, -steps)
             self._once.discard(once)
@@ -275,7 +276,7 @@ class Frame:
 
 
 class Context(WritableView):
-    """What a method gets: the caller, the block's data, and the contract's entries to read and write."""
+    """A method's execution context: the caller, the block's data, and read-write access to the contract's entries."""
 
     __slots__ = ("_events", "frame", "height", "members", "org", "time_ms", "transaction")
 

@@ -1,4 +1,4 @@
-"""Proofs that a member signed two contradicting statements, for which it may be suspended.
+"""Evidence of equivocation: proofs that a member signed two conflicting statements, for which it may be suspended.
 
 ==============================================  ==============================================
 key                                             value
@@ -31,7 +31,7 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """A proven contradiction."""
+    """A proven equivocation."""
 
     first: Statement
     second: Statement
@@ -89,10 +89,10 @@ def _members_at(context: Context, height: Height) -> MemberSet:
     if not sets:
         # Read once for all reports in a block: there may be hundreds of sets, and a thousand false reports.
         sets.extend(context.ledger.scan(system.SET_PREFIX))
-    found = system.members_among(sets, height) if 0 < height <= context.height else None
-    if found is None:
+    members = system.members_among(sets, height) if 0 < height <= context.height else None
+    if members is None:
         raise Rejected("unknown-height", "The chain has no such height yet.")
-    return found
+    return members
 
 
 EVIDENCE = Contract(NAME, {"report": Method(Report, _report)})

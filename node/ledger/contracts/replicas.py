@@ -1,14 +1,14 @@
-"""Encrypted copies of data sets that other members keep for the owner.
+"""Encrypted replicas of data sets, which other members hold for the owner.
 
-The member that keeps a copy, its holder, cannot read it. It serves the copy to members that may fetch the data set, and
-to the owner. All members can see who keeps copies, for ever.
+A holder cannot read its replica. It serves the replica to the owner and to members that may fetch the data set. The
+list of holders is public to all members.
 
 ==================================================  =============================================================
 key                                                 value
 ==================================================  =============================================================
 ``copy/<owner>/<name>/<version>/<holder>``          `DataCopy`
-``at/<holder>/<owner>/<name>/<version>``            empty; what the holder is asked to keep, or keeps
-``dropped/<owner>/<name>/<version>/<holder>``       `Dropped`: why it keeps none, until it is asked again
+``at/<holder>/<owner>/<name>/<version>``            empty; index of requested and held replicas by holder
+``dropped/<owner>/<name>/<version>/<holder>``       `Dropped`: why it declined; kept until it is asked again
 ==================================================  =============================================================
 
 Refusals: unknown-data, not-owner, unknown-version, unknown-holder, own-data, already-asked, too-many, not-asked,
@@ -36,9 +36,9 @@ from node.ledger.contracts.contract import (
 
 NAME = "replicas"
 REPLICAS_MAX = 16
-"""The most holders of one version."""
+"""Maximum number of replicas per version."""
 ASKED_MAX = 256
-"""How many copies an owner may ask one holder to keep. Holders check all of them regularly."""
+"""Maximum number of replicas that one owner may request from one holder, which checks all of them regularly."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,11 +79,11 @@ class Drop:
 
 @dataclass(frozen=True, slots=True)
 class DataCopy:
-    """One copy."""
+    """A requested or held replica."""
 
     asked_ms: int
     held_ms: int | None
-    """When the copy was complete; None if it is not."""
+    """When the holder finished downloading it; None until then."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,30 +116,30 @@ def copies(replicas: View, data: str, version: int) -> Iterator[tuple[OrgId, Dat
 
 
 def dropped(replicas: View, data: str, version: int) -> Iterator[tuple[OrgId, Dropped]]:
-    """Who was asked for a copy of a version and keeps none."""
+    """The members that declined or deleted a replica of this version."""
     for key, value in replicas.scan(f"dropped/{data}/{version:08}/"):
         yield OrgId(key.rpartition("/")[2]), decode(Dropped, value)
 
 
 def kept_at(replicas: View, holder: OrgId) -> Iterator[tuple[str, int]]:
-    """What the holder is asked to keep, or keeps: data sets with versions."""
+    """The data sets and versions that the holder holds or was asked to hold."""
     for key, _ in replicas.scan(f"at/{holder}/"):
         _, _, owner, name, version = key.split("/")
         yield f"{owner}/{name}", int(version)
 
 
 def why_not_copied(ledger: Readable, data: str, version: int, peer: OrgId) -> str | None:
-    """Why the peer gets no chunk of this version for keeping it, or for getting its own back; None if it does."""
+    """Why the peer may not download this version as a replica holder or as its owner; None if it may."""
     if data_owner(data) == peer or replica(view(ledger, NAME), data, version, peer) is not None:
         return None
     return f"{peer} neither owns {data} nor was asked to keep a copy of version {version}."
 
 
 def may_have_chunks(ledger: Readable, data: str, version: int, peer: OrgId) -> bool:
-    """Whether the peer may have this version's chunks without a fetch: who says that it dropped them may have them."""
+    """Whether the peer may possess this version's chunks without a fetch. A former holder may have kept them."""
     if why_not_copied(ledger, data, version, peer) is None:
         return True
-    return view(ledger, NAME).get(_dropped(data, version, peer)) is not None
+    return view(ledger, NAME).get(_dropped_key(data, version, peer)) is not None
 
 
 def _replicate(context: Context, call: Replicate) -> None:
@@ -155,36 +155,36 @@ def _replicate(context: Context, call: Replicate) -> None:
     if sum(1 for _ in context.scan(f"at/{call.holder}/{context.org}/")) >= ASKED_MAX:
         raise Rejected("too-many", f"A member keeps at most {ASKED_MAX} copies for you; release one first.")
     context.store(_key(call.data, call.version, call.holder), DataCopy(context.time_ms, None))
-    context.put(_at(call.data, call.version, call.holder), b"")
-    context.delete(_dropped(call.data, call.version, call.holder))
+    context.put(_holder_key(call.data, call.version, call.holder), b"")
+    context.delete(_dropped_key(call.data, call.version, call.holder))
     _emit(context, "asked", call.data, call.version, call.holder)
 
 
 def _release(context: Context, call: Release) -> None:
     _require_own_version(context, call.data, call.version)
     _require_asked(context, call.data, call.version, call.holder)
-    _forget(context, "released", call.data, call.version, call.holder)
+    _remove_replica(context, "released", call.data, call.version, call.holder)
 
 
 def _hold(context: Context, call: Hold) -> None:
-    found = _require_asked(context, call.data, call.version, context.org)
-    if found.held_ms is not None:
+    record = _require_asked(context, call.data, call.version, context.org)
+    if record.held_ms is not None:
         raise Rejected("already-held", "The ledger says already that this copy is held.")
-    context.store(_key(call.data, call.version, context.org), replace(found, held_ms=context.time_ms))
+    context.store(_key(call.data, call.version, context.org), replace(record, held_ms=context.time_ms))
     _emit(context, "held", call.data, call.version, context.org)
 
 
 def _drop(context: Context, call: Drop) -> None:
     _require_asked(context, call.data, call.version, context.org)
     require_reason(call.why)
-    _forget(context, "dropped", call.data, call.version, context.org, call.why)
-    context.store(_dropped(call.data, call.version, context.org), Dropped(call.why, context.time_ms))
+    _remove_replica(context, "dropped", call.data, call.version, context.org, call.why)
+    context.store(_dropped_key(call.data, call.version, context.org), Dropped(call.why, context.time_ms))
 
 
-def _forget(context: Context, event: str, data: str, version: int, holder: OrgId, words: str = "") -> None:
+def _remove_replica(context: Context, event: str, data: str, version: int, holder: OrgId, reason: str = "") -> None:
     context.delete(_key(data, version, holder))
-    context.delete(_at(data, version, holder))
-    _emit(context, event, data, version, holder, words)
+    context.delete(_holder_key(data, version, holder))
+    _emit(context, event, data, version, holder, reason)
 
 
 def _require_own_version(context: Context, data: str, version: int) -> None:
@@ -194,25 +194,25 @@ def _require_own_version(context: Context, data: str, version: int) -> None:
 
 
 def _require_asked(context: Context, data: str, version: int, holder: OrgId) -> DataCopy:
-    found = replica(context, data, version, holder)
-    if found is None:
+    record = replica(context, data, version, holder)
+    if record is None:
         raise Rejected("not-asked", "Nobody asked this member to keep this version.")
-    return found
+    return record
 
 
-def _emit(context: Context, event: str, data: str, version: int, holder: OrgId, words: str = "") -> None:
-    context.emit(event, encode(Change(data, version, holder, words)))
+def _emit(context: Context, event: str, data: str, version: int, holder: OrgId, reason: str = "") -> None:
+    context.emit(event, encode(Change(data, version, holder, reason)))
 
 
 def _key(data: str, version: int, holder: OrgId) -> str:
     return f"copy/{data}/{version:08}/{holder}"
 
 
-def _dropped(data: str, version: int, holder: OrgId) -> str:
+def _dropped_key(data: str, version: int, holder: OrgId) -> str:
     return f"dropped/{data}/{version:08}/{holder}"
 
 
-def _at(data: str, version: int, holder: OrgId) -> str:
+def _holder_key(data: str, version: int, holder: OrgId) -> str:
     return f"at/{holder}/{data}/{version:08}"
 
 

@@ -1,8 +1,8 @@
-"""Schemas: descriptions of columns, so that organisations mean the same thing by the same name.
+"""Schemas: shared column definitions, so that organisations agree on names, types and units.
 
-A schema is called `owner/name/number`. A version never changes; each change gets a new number. All members can read
-schemas, for ever, so ranges and categories should be those that make sense for everybody, and reveal nothing about one
-owner's rows. The ledger does not check rows: their owner does, with `lepton data check`.
+A schema is called `owner/name/number`. Versions are immutable; each change gets a new number. Schemas are public to
+all members, so ranges and categories should be generic and reveal nothing about one owner's rows. The ledger does not
+validate rows; their owner does, with `lepton data check`.
 
 ==================================  ==============================================
 key                                 value
@@ -31,13 +31,13 @@ RANGED = ("integer", "number")
 
 COLUMNS_MAX = 512
 CATEGORIES_MAX = 1_024
-"""The most categories of one column."""
+"""Maximum number of categories per column."""
 WORDS_MAX = 500
-"""The length of a description."""
+"""Maximum length of a description."""
 NAME_CHARACTERS_MAX = 128
-"""The length of a column's name, unit or category."""
+"""Maximum length of a column's name, unit or category."""
 NUMBER_MAX = 99_999_999
-"""The most versions of one schema. Keys have eight digits for the number."""
+"""Maximum number of versions per schema, because keys have eight digits for the number."""
 
 # [0-9] and not \d: the latter's meaning follows Python's version of Unicode.
 _REFERENCE = re.compile(r"([a-z0-9][a-z0-9_-]{0,62})/([a-z0-9][a-z0-9._-]{0,62})/([1-9][0-9]{0,7})\Z")
@@ -122,8 +122,8 @@ def is_registered(schemas: View, reference: str) -> bool:
 
 def newest(schemas: View, name: str) -> Schema | None:
     """The newest version of the schema called `owner/name`."""
-    found = schemas.load(Newest, f"newest/{name}")
-    return None if found is None else schema(schemas, f"{name}/{found.number}")
+    latest = schemas.load(Newest, f"newest/{name}")
+    return None if latest is None else schema(schemas, f"{name}/{latest.number}")
 
 
 def registered(schemas: View, owner: OrgId) -> Iterator[Schema]:
@@ -141,7 +141,7 @@ def fault(name: str, about: str, columns: tuple[SchemaColumn, ...]) -> str | Non
     if not 0 < len(columns) <= COLUMNS_MAX or len({column.name for column in columns}) < len(columns):
         return f"A schema has 1 to {COLUMNS_MAX} columns, each of another name."
     faults = (_column_fault(column) for column in columns)
-    return next((f"Column {at}: {words}" for at, words in enumerate(faults, start=1) if words), None)
+    return next((f"Column {at}: {reason}" for at, reason in enumerate(faults, start=1) if reason), None)
 
 
 def _column_fault(column: SchemaColumn) -> str | None:
@@ -161,8 +161,8 @@ def _range_fault(column: SchemaColumn) -> str | None:
     bounds = [bound for bound in (column.least, column.most) if bound is not None]
     if bounds and column.type not in RANGED:
         return f"a range belongs to the types {' and '.join(RANGED)} only."
-    form = _INTEGER if column.type == "integer" else _NUMBER
-    if any(form.match(bound) is None for bound in bounds):
+    pattern = _INTEGER if column.type == "integer" else _NUMBER
+    if any(pattern.match(bound) is None for bound in bounds):
         return "a range's ends are decimal digits, with a sign or a point where needed; whole for an integer."
     if len(bounds) == 2 and Decimal(bounds[0]) > Decimal(bounds[1]):
         return "a range's lower end is not above its upper end."
@@ -180,20 +180,20 @@ def _categories_fault(column: SchemaColumn) -> str | None:
 
 
 def _register(context: Context, call: Register) -> None:
-    if words := fault(call.name, call.about, call.columns):
-        raise Rejected("bad-name" if not is_data_name(call.name) else "bad-schema", words)
+    if reason := fault(call.name, call.about, call.columns):
+        raise Rejected("bad-name" if not is_data_name(call.name) else "bad-schema", reason)
     name = f"{context.org}/{call.name}"
-    known = newest(context, name)
-    if known is not None and (known.about, known.columns) == (call.about, call.columns):
+    latest = newest(context, name)
+    if latest is not None and (latest.about, latest.columns) == (call.about, call.columns):
         raise Rejected("already-registered", "The newest version of this schema says the very same.")
-    number = 1 if known is None else known.number + 1
+    number = 1 if latest is None else latest.number + 1
     if number > NUMBER_MAX:
         raise Rejected("bad-schema", "This schema has no numbers left; choose another name.")
-    made = Schema(context.org, call.name, number, call.about, call.columns, context.time_ms)
-    context.store(_key(context.org, call.name, number), made)
+    record = Schema(context.org, call.name, number, call.about, call.columns, context.time_ms)
+    context.store(_key(context.org, call.name, number), record)
     context.store(f"newest/{name}", Newest(number))
-    context.enlist("all", made.reference)
-    context.emit("registered", encode(Registered(made.reference)))
+    context.enlist("all", record.reference)
+    context.emit("registered", encode(Registered(record.reference)))
 
 
 def _key_of(reference: str) -> str | None:

@@ -1,7 +1,7 @@
 """Data sets: an owner registers them, authorises others to receive them, and records hand-overs.
 
-The ledger never contains the data, only a fingerprint that reveals nothing about it: the Merkle root of the encrypted
-chunks, or a salted digest. All members can read a data set's `Description`, for ever: kind, size, columns, label,
+The ledger never contains the data, only a commitment that reveals nothing about it: the Merkle root of the encrypted
+chunks, or a salted digest. A data set's `Description` is public to all members: kind, size, columns, label,
 purpose and schema.
 
 A data set is called `owner/name`, so that nobody can take another's name.
@@ -33,7 +33,7 @@ NAME = "sharing"
 
 KINDS = frozenset({"csv", "parquet", "jsonl", "npz", "images"})
 WORDS_MAX = 500
-"""The length of a label or purpose."""
+"""Maximum length of a label or purpose."""
 COLUMNS_MAX = 512
 COLUMN_CHARACTERS_MAX = 200
 SIZE_MAX = 1 << 62
@@ -41,7 +41,7 @@ SIZE_MAX = 1 << 62
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """A column's name and type, as the owner's vault found them."""
+    """A column's name and type, as detected by the owner's vault."""
 
     name: str
     type: str
@@ -49,13 +49,13 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Description:
-    """What the owner publishes about a data set. All members can read it, for ever."""
+    """The metadata that the owner publishes about a data set. It stays public to all members."""
 
     kind: str
     """One of `KINDS`."""
     label: str
     purpose: str
-    """What the data may be used for, in words."""
+    """What the data may be used for, as free text."""
     plain_bytes: int
     chunks: int
     """The number of encrypted chunks, including those of the manifest."""
@@ -161,10 +161,10 @@ def version(sharing: View, data: str, number: int) -> DataSet | None:
 
 def require_own(sharing: View, data: str, org: OrgId) -> None:
     """Refuse a data set that does not exist (`unknown-data`) or belongs to another member (`not-owner`)."""
-    found = data_set(sharing, data)
-    if found is None:
+    record = data_set(sharing, data)
+    if record is None:
         raise Rejected("unknown-data", "No data set is registered under this name; its form is owner/name.")
-    if found.owner != org:
+    if record.owner != org:
         raise Rejected("not-owner", "Only the owner of the data set may do this.")
 
 
@@ -175,8 +175,8 @@ def authorization(sharing: View, transaction: Digest) -> Authorize | None:
 
 def is_authorization_in_force(sharing: View, transaction: Digest) -> bool:
     """Whether the `authorize` with this id was neither withdrawn nor replaced by a later one."""
-    given = authorization(sharing, transaction)
-    return given is not None and authorized_by(sharing, given.data, given.recipient) == transaction
+    call = authorization(sharing, transaction)
+    return call is not None and authorized_by(sharing, call.data, call.recipient) == transaction
 
 
 def authorized_by(sharing: View, data: str, recipient: OrgId) -> Digest | None:
@@ -197,18 +197,18 @@ def _register(context: Context, call: Register) -> None:
     if call.description is not None:
         _check_description(call.description)
         _check_schema(context, call.description.schema)
-    known = data_set(context, data)
-    if known is not None and known.commitment == call.commitment:
+    previous = data_set(context, data)
+    if previous is not None and previous.commitment == call.commitment:
         raise Rejected("already-registered", "This very version of the data set is registered already.")
-    number = 1 if known is None else known.number + 1
-    said = call.description
-    columns = encode(() if said is None else said.columns, tuple[Column, ...])
-    said = None if said is None else replace(said, columns=())
-    version = DataSet(context.org, number, call.commitment, context.time_ms, said, columns)
-    if known is None:
+    number = 1 if previous is None else previous.number + 1
+    description = call.description
+    columns = encode(() if description is None else description.columns, tuple[Column, ...])
+    description = None if description is None else replace(description, columns=())
+    version = DataSet(context.org, number, call.commitment, context.time_ms, description, columns)
+    if previous is None:
         context.enlist("all", data)
     else:
-        context.store(f"version/{data}/{known.number:08}", known)
+        context.store(f"version/{data}/{previous.number:08}", previous)
     context.store(f"data/{data}", version)
     context.emit("registered", encode(call))
 

@@ -295,8 +295,8 @@ def test_what_the_ledger_counts_is_shown_to_be_whole(
     assert "NOT complete" not in capsys.readouterr().out
     show_verified(hidden, as_json=False)
     told = capsys.readouterr().out
-    assert "fetches: the ledger counts 1, only 0 are shown: the audit is NOT complete" in told
-    assert "It is NOT complete: what it shows is true, but fetches that the ledger counts are missing from it." in told
+    assert "fetches: 1 on the ledger, only 0 shown; the audit is NOT complete" in told
+    assert "It is NOT complete: its entries are authentic, but it omits fetches recorded on the ledger." in told
 
 
 def test_standings_that_were_left_out_hide_no_fetch_and_no_revocation(
@@ -348,7 +348,7 @@ def test_a_grant_of_another_data_set_is_not_shown_as_access_to_this_one(
     beside: Audit, capsys: pytest.CaptureFixture[str]
 ) -> None:
     show_verified(beside, as_json=False)
-    access, _, _ = capsys.readouterr().out.partition("what happened")
+    access, _, _ = capsys.readouterr().out.partition("Transactions: ")
     assert access.count("granted by") == 1
 
 

@@ -1,16 +1,16 @@
 """Access to data: requests, the owner's decisions, and fetches.
 
-Every use of data needs a basis, that is, a permission: a granted request, or an `authorize` of the contract `sharing`.
-A basis is valid until it is revoked, or the agreement that it names ends. All members can read all of this, for ever.
+Every use of data needs a permission, called its *basis*: a granted request, or a `sharing.authorize` transaction.
+A basis is valid until it is revoked, or the agreement that it names ends. All of this is public to the members.
 
 Only `download`, `train` and `authorize` release the data set and its key. From protocol version 2 on, the contract
-refuses `fetch` and `seal` for other operations, and their grants make no key due.
+refuses `fetch` and `seal` for other operations, and granting one does not ask the owner for a key.
 
 ===========================================  =======================================================
 key                                          value
 ===========================================  =======================================================
 ``request/<id>``                             `Request`
-``open/<owner>/<name>/<requester>/<id>``     empty; exists while the request waits or is granted
+``open/<owner>/<name>/<requester>/<id>``     empty; exists while the request is pending or granted
 ``listed/all/...``                           requests, newest first: `Context.enlist`
 ``listed/by-<requester>/...``                the same, by one member
 ``listed/for-<owner>/...``                   the same, for one member's data sets
@@ -69,8 +69,8 @@ def _examples() -> Examples:
     yield Call("ada", "register", sharing.Register("x", Digest(bytes(32))), sharing.SHARING)
     ask = Ask("ada/x", "a", Operation.TRAIN, None, "")
     yield Call("bob", "request", ask)
-    asked = yield Call("cid", "request", ask)
-    yield Call("ada", "grant", Grant(asked))
+    request_id = yield Call("cid", "request", ask)
+    yield Call("ada", "grant", Grant(request_id))
 
 
 ACCESS = Contract(

@@ -1,4 +1,4 @@
-"""The methods after a grant: the owner encrypts a version's key for the recipient, which then fetches the data."""
+"""Delivery of granted data: the owner encrypts a version's key for the recipient, which then fetches the data."""
 
 from node.base.types import Digest
 from node.ledger.contracts import sharing
@@ -8,54 +8,54 @@ from node.ledger.contracts.access.types import Basis, Fetch, Fetched, Seal, Seal
 from node.ledger.contracts.contract import Context, Rejected
 
 
-def seal(context: Context, asked: Seal) -> None:
+def seal(context: Context, call: Seal) -> None:
     """Record that the owner encrypted a version's key for the recipient. A later envelope replaces an earlier one."""
-    found = _known(context, asked.basis)
-    if owner_of(found) != context.org:
+    permission = _load_basis(context, call.basis)
+    if owner_of(permission) != context.org:
         raise Rejected("not-owner", "Only the owner of the data set seals its keys.")
-    _require_standing(context, found, asked.version)
-    known = store.sealed(context, asked.basis, asked.version)
-    if known is not None and known.envelope == asked.envelope:
+    _require_valid(context, permission, call.version)
+    previous = store.sealed(context, call.basis, call.version)
+    if previous is not None and previous.envelope == call.envelope:
         raise Rejected("already-sealed", "This very envelope is on the ledger already.")
-    if known is None and context.get(store.due_key(found.data, asked.basis, asked.version)) is None:
-        # The recipient downloads and stores each envelope by itself, so an owner could fill its disk with them.
+    if previous is None and context.get(store.due_key(permission.data, call.basis, call.version)) is None:
+        # The recipient stores every envelope automatically, so unsolicited ones could fill its disk.
         raise Rejected("not-due", "Nobody waits for this key; it is due when the recipient fetches the version.")
-    context.store(store.sealed_key(asked.basis, asked.version), Sealed(asked.envelope, context.time_ms))
-    context.delete(store.due_key(found.data, asked.basis, asked.version))
-    context.put(store.unfetched_key(found.recipient, asked.basis, asked.version), b"")
-    store.emit(context, "sealed", found, asked.version)
+    context.store(store.sealed_key(call.basis, call.version), Sealed(call.envelope, context.time_ms))
+    context.delete(store.due_key(permission.data, call.basis, call.version))
+    context.put(store.unfetched_key(permission.recipient, call.basis, call.version), b"")
+    store.emit(context, "sealed", permission, call.version)
 
 
-def fetch(context: Context, asked: Fetch) -> None:
+def fetch(context: Context, call: Fetch) -> None:
     """Record that the recipient fetches a version. If its key is not encrypted yet, the owner's daemon has to do it."""
-    found = _known(context, asked.basis)
-    if found.recipient != context.org:
-        raise Rejected("not-recipient", f"Only {found.recipient} fetches on this basis.")
-    _require_standing(context, found, asked.version)
-    if store.sealed(context, asked.basis, asked.version) is None:
-        context.put(store.due_key(found.data, asked.basis, asked.version), b"")
+    permission = _load_basis(context, call.basis)
+    if permission.recipient != context.org:
+        raise Rejected("not-recipient", f"Only {permission.recipient} fetches on this basis.")
+    _require_valid(context, permission, call.version)
+    if store.sealed(context, call.basis, call.version) is None:
+        context.put(store.due_key(permission.data, call.basis, call.version), b"")
     context.store(
         store.fetch_key(context.transaction),
-        Fetched(asked.basis, asked.version, context.org, found.data, context.time_ms),
+        Fetched(call.basis, call.version, context.org, permission.data, context.time_ms),
     )
-    context.delete(store.unfetched_key(context.org, asked.basis, asked.version))
-    store.count_fetch(context, found)
-    store.emit(context, "fetched", found, asked.version, words=context.transaction.hex())
+    context.delete(store.unfetched_key(context.org, call.basis, call.version))
+    store.count_fetch(context, permission)
+    store.emit(context, "fetched", permission, call.version, words=context.transaction.hex())
 
 
-def _known(context: Context, id_: Digest) -> Basis:
-    found = basis(context.ledger, id_)
-    if found is None:
+def _load_basis(context: Context, id_: Digest) -> Basis:
+    permission = basis(context.ledger, id_)
+    if permission is None:
         raise Rejected("unknown-basis", "No request or authorisation of this id is on the ledger.")
-    return found
+    return permission
 
 
-def _require_standing(context: Context, found: Basis, version: int) -> None:
+def _require_valid(context: Context, permission: Basis, version: int) -> None:
     if context.protocol >= 2:
-        refusal = refusal_of_release(context.ledger, found, time_ms=context.time_ms)
+        refusal = refusal_of_release(context.ledger, permission, time_ms=context.time_ms)
     else:
-        refusal = refusal_of_basis(context.ledger, found.id, time_ms=context.time_ms)
+        refusal = refusal_of_basis(context.ledger, permission.id, time_ms=context.time_ms)
     if refusal:
         raise Rejected(*refusal)
-    if sharing.version(context.other(sharing.NAME), found.data, version) is None:
+    if sharing.version(context.other(sharing.NAME), permission.data, version) is None:
         raise Rejected("unknown-version", "The data set has no version of this number.")

@@ -16,9 +16,9 @@ def request(access: View, id_: Digest) -> Request | None:
     return access.load(Request, request_key(id_))
 
 
-def open_requests(access: View, place: str) -> Iterator[Digest]:
-    """Requests that wait or are granted. `place` is `owner`, `owner/name` or `owner/name/requester`."""
-    for key, _ in access.scan(f"open/{place}/"):
+def open_requests(access: View, scope: str) -> Iterator[Digest]:
+    """Pending and granted requests. `scope` is `owner`, `owner/name` or `owner/name/requester`."""
+    for key, _ in access.scan(f"open/{scope}/"):
         yield _id_in(key)
 
 
@@ -72,15 +72,15 @@ def counts_by_member(access: View, data: str) -> dict[OrgId, Counts]:
 
 
 def open_count(access: View, data: str, org: OrgId) -> int:
-    """The number of a member's requests for a data set that wait or are granted."""
+    """The number of a member's pending and granted requests for a data set."""
     return sum(1 for _ in open_requests(access, f"{data}/{org}"))
 
 
 def add_counts(context: Context, data: str, org: OrgId, *, grants: int = 0, fetches: int = 0) -> None:
     """Add to the counts of the member and of all members."""
     for key in (_counts_key(data, org), _counts_key(data, None)):
-        known = context.load(Counts, key) or Counts()
-        context.store(key, replace(known, grants=known.grants + grants, fetches=known.fetches + fetches))
+        current = context.load(Counts, key) or Counts()
+        context.store(key, replace(current, grants=current.grants + grants, fetches=current.fetches + fetches))
 
 
 def count_fetch(context: Context, basis: Basis) -> None:
@@ -90,7 +90,7 @@ def count_fetch(context: Context, basis: Basis) -> None:
 
 
 def emit(context: Context, name: str, basis: Basis, version: int = 0, words: str = "", rule_line: int = 0) -> None:
-    """Tell daemons, operators and auditors what happened; the body is an `AccessEvent`."""
+    """Add an `AccessEvent` to the receipt."""
     context.emit(name, encode(AccessEvent(basis.id, basis.data, basis.recipient, version, words, rule_line)))
 
 
@@ -99,9 +99,9 @@ def request_key(id_: Digest) -> str:
     return f"request/{id_.hex()}"
 
 
-def open_key(id_: Digest, found: Request) -> str:
-    """The key that exists while a request waits or is granted; its value is empty."""
-    return f"open/{found.data}/{found.requester}/{id_.hex()}"
+def open_key(id_: Digest, record: Request) -> str:
+    """The marker key of a pending or granted request."""
+    return f"open/{record.data}/{record.requester}/{id_.hex()}"
 
 
 def sealed_key(basis: Digest, version: int) -> str:

@@ -8,11 +8,11 @@ from node.ledger.contracts.agreements import Operation
 
 WORDS_CHARACTERS_MAX = 1_000
 OPEN_MAX = 64
-"""How many requests of one member for one data set may wait or be granted at the same time."""
+"""Maximum number of pending and granted requests per member and data set."""
 
 
 class State(enum.IntEnum):
-    """The state of a request. Only requests that wait or are granted can still change."""
+    """The state of a request. Only `WAITING` and `GRANTED` can still change."""
 
     WAITING = 1
     GRANTED = 2
@@ -23,7 +23,7 @@ class State(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """`request`: the caller wants to use a data set. The request's id is the transaction's digest."""
+    """`request`: request access to a data set. The request's id is the transaction's id."""
 
     data: str
     """`owner/name`."""
@@ -80,7 +80,7 @@ class Fetch:
     """`fetch`: the recipient is about to receive a version. The fetch's id is the transaction's digest."""
 
     basis: Digest
-    """A granted request, or an `authorize` of sharing."""
+    """The id of a granted request or of a `sharing.authorize` transaction."""
     version: int
 
 
@@ -113,7 +113,7 @@ class Sealed:
 
 @dataclass(frozen=True, slots=True)
 class Fetched:
-    """A fetch. It permits to receive chunks while its basis is valid."""
+    """A recorded fetch, which entitles the recipient to the chunks while its basis is valid."""
 
     basis: Digest
     version: int
@@ -132,7 +132,7 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class Basis:
-    """The permission for a use of data: a request, or an `authorize` of the contract `sharing`."""
+    """The permission for a use of data: a request, or a `sharing.authorize` transaction."""
 
     id: Digest
     data: str

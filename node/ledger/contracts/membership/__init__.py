@@ -1,7 +1,7 @@
-"""Who belongs to the network: the founders in the genesis, and organisations that the members admit by vote.
+"""Network membership: the founders in the genesis, and the organisations that members admit by vote.
 
 A motion passes when a quorum of the current members supports it. An admitted organisation is a candidate until it shows
-with `ready` that it has caught up. Accepted changes of the members wait in a queue and come into force two blocks
+with `ready` that it has caught up. Accepted changes to the member set are queued and take effect two blocks
 later, at most max(1, floor((n - 1) / 3)) of them with each block.
 
 ===============================  ==================================================================================
@@ -21,7 +21,7 @@ key                              value
 ``recovered/<org>/<height>``     `Recovered`: an operator let the member vote again after a lost vote log
 ``cel/<height>``                 the version of CEL that is used from this height on
 ``upgrade``                      int; the protocol version adopted in this block, moved to `sys/protocol` at its end
-``epoch``                        int; grows whenever members that may connect, certificates or addresses change
+``epoch``                        int; incremented whenever the allowed peers, certificates or addresses change
 ===============================  ==================================================================================
 
 Refusals: already-admitted, already-leaving, already-ready, already-revoked, already-supported, bad-card, bad-height,

@@ -15,18 +15,18 @@ one card, after which no vote could replace it."""
 DAY_MS = 24 * 3_600_000
 ROTATION_MS = 30 * DAY_MS
 ROTATIONS_AT_ONCE = 12
-"""How often a member may change its node key in a row, plus once for every `ROTATION_MS`. Each change adds a step to
-all later trust paths. Without this limit, they could reach `light.STEPS_MAX` in a day."""
+"""Burst size of the rate limit on node key rotations, which refills by one every `ROTATION_MS`. Each rotation adds a
+step to all later trust paths, which could otherwise reach `light.STEPS_MAX` in a day."""
 
 
 def present(context: Context, call: Present) -> None:
-    """The method `present`. Any member may submit any organisation's card."""
+    """Publish an organisation's new card. Any member may submit it."""
     body = call.card.body
-    known = store.card_of(context, body.org)
-    if known is None or not store.may_connect(context, body.org):
+    current = store.card_of(context, body.org)
+    if current is None or not store.may_connect(context, body.org):
         raise Rejected("not-a-member", "The card's organisation is not in this network; a motion must admit it.")
     check_card(context, call.card)
-    key = known.body.organisation_key
+    key = current.body.organisation_key
     if body.organisation_key != key:
         if store.is_revoked(context, body.org, key):
             raise Rejected("revoked-key", "The organisation key on the ledger was revoked; a motion must replace it.")
@@ -43,16 +43,16 @@ def check_card(context: Context, card: Card) -> None:
     body = card.body
     if fault := card_fault(card, context.time_ms, context.frame.verify):
         raise Rejected(*fault)
-    known = store.card_of(context, body.org)
-    last = 0 if known is None else known.body.sequence
+    current = store.card_of(context, body.org)
+    last = 0 if current is None else current.body.sequence
     if body.sequence <= last:
         raise Rejected("old-card", f"The ledger has card {last} of it; number the new one higher.")
     if body.sequence > last + SEQUENCE_STEP_MAX:
         raise Rejected("bad-card", f"The ledger has card {last} of it; number the new one {last + 1}.")
     if any(store.is_revoked(context, body.org, key) for key in store.keys_of(body)):
         raise Rejected("revoked-key", "A key of this card was revoked; make a new one.")
-    standing = store.status_of(context, body.org)
-    if known is not None and standing is not None and body.node_key != known.body.node_key:
+    status = store.status_of(context, body.org)
+    if current is not None and status is not None and body.node_key != current.body.node_key:
         _check_rekey(context, body.org)
 
 
@@ -60,9 +60,9 @@ def take_card(context: Context, card: Card) -> None:
     """Make a checked card the organisation's newest. A new node key is queued, and comes into force later."""
     body = card.body
     keep_card(context, card, context.time_ms)
-    standing = store.status_of(context, body.org)
-    if standing is not None:
-        context.store(f"standing/{body.org}", MemberStatus(standing.state, standing.since, body.tls_until_ms))
+    status = store.status_of(context, body.org)
+    if status is not None:
+        context.store(f"standing/{body.org}", MemberStatus(status.state, status.since, body.tls_until_ms))
     if _changes_key_in_force(context, body):
         accept_change(context, Rekey(body.org, body.node_key))
     context.emit("card", body.org.encode())
@@ -71,32 +71,32 @@ def take_card(context: Context, card: Card) -> None:
 def keep_card(membership: WritableView, card: Card, time_ms: int) -> None:
     """Store the card, its certificate next to the previous one, and its keys."""
     body = card.body
-    kept = membership.load(Certificates, f"certificates/{body.org}")
-    if kept is None or kept.current != body.tls_certificate:
-        replaced = None if kept is None else kept.current
-        until_ms = 0 if kept is None else time_ms + TLS_OVERLAP_MS
-        if kept is not None and kept.previous is not None:
-            membership.delete(f"overlap/{kept.previous_until_ms:020d}/{body.org}")
+    certificates = membership.load(Certificates, f"certificates/{body.org}")
+    if certificates is None or certificates.current != body.tls_certificate:
+        replaced = None if certificates is None else certificates.current
+        until_ms = 0 if certificates is None else time_ms + TLS_OVERLAP_MS
+        if certificates is not None and certificates.previous is not None:
+            membership.delete(f"overlap/{certificates.previous_until_ms:020d}/{body.org}")
         if replaced is not None:
             membership.put(f"overlap/{until_ms:020d}/{body.org}", b"")
         membership.store(f"certificates/{body.org}", Certificates(body.tls_certificate, replaced, until_ms))
     for key in store.keys_of(body):
-        known = store.known_key(membership, body.org, key)
-        is_organisation_key = key == body.organisation_key or (known is not None and known.is_organisation_key)
+        record = store.known_key(membership, body.org, key)
+        is_organisation_key = key == body.organisation_key or (record is not None and record.is_organisation_key)
         membership.store(store.key_key(body.org, key), KnownKey(is_organisation_key, revoked=False))
     membership.store(f"card/{body.org}", card)
     store.raise_epoch(membership)
 
 
 def end_overlaps(membership: WritableView, time_ms: int) -> None:
-    """Delete replaced certificates whose time is over. Runs at the beginning of each block."""
+    """Delete replaced certificates whose overlap period has ended. Runs at the start of each block."""
     for key, _ in membership.scan("overlap/"):
         _, until, org = key.split("/")
         if int(until) > time_ms:
             break
-        kept = membership.load(Certificates, f"certificates/{org}")
-        assert kept is not None, "an overlap has its certificates"
-        membership.store(f"certificates/{org}", Certificates(kept.current, None, 0))
+        certificates = membership.load(Certificates, f"certificates/{org}")
+        assert certificates is not None, "an overlap has its certificates"
+        membership.store(f"certificates/{org}", Certificates(certificates.current, None, 0))
         membership.delete(key)
         store.raise_epoch(membership)
 

@@ -14,7 +14,7 @@ from node.ledger.contracts.membership.types import Change, Departure, Join, Reke
 
 
 def changes_max(members: MemberSet) -> int:
-    """How many changes one block may take from the queue."""
+    """Maximum number of changes that one block may take from the queue."""
     return max(1, members.faults_max)
 
 

@@ -9,14 +9,14 @@ from node.ledger.contracts.membership.types import Join, Leave, Ready, Recovered
 
 
 def ready(context: Context, call: Ready) -> None:
-    """The method `ready`."""
-    standing = store.status_of(context, context.org)
-    if standing is None or standing.state is not State.CANDIDATE:
+    """Queue the calling candidate to become a member, once it shows the state root of a recent block."""
+    status = store.status_of(context, context.org)
+    if status is None or status.state is not State.CANDIDATE:
         raise Rejected("not-a-candidate", "Only a candidate tells that it is ready.")
     if context.org in coming_members(context, context.frame.next_members).keys:
         raise Rejected("already-ready", "You told so already and will be in force soon.")
     if any(queued.change.org == context.org for _, queued in store.queue(context)):
-        # The queue contains its joining and its leaving already. To join once more, it needs a new vote.
+        # Both its join and its departure are queued. Joining again takes a new vote.
         raise Rejected("already-leaving", "You are leaving already; a motion must admit you again.")
     known = system.root_at(context.ledger, call.height)
     if known is None:
@@ -32,7 +32,7 @@ def ready(context: Context, call: Ready) -> None:
 
 
 def leave(context: Context, call: Leave) -> None:
-    """The method `leave`."""
+    """Remove the caller from the network, unless it is the last member."""
     coming = coming_members(context, context.frame.next_members).keys
     if context.org in coming and len(coming) == 1:
         raise Rejected("last-member", "You are the last member; admit another before you leave.")
@@ -43,7 +43,7 @@ def leave(context: Context, call: Leave) -> None:
 
 
 def recovered(context: Context, call: Recovered) -> None:
-    """The method `recovered`. It warns the others: a member that votes again too early may contradict itself."""
+    """Record that the caller votes again after losing its vote log, as a warning that it might equivocate."""
     key = f"recovered/{context.org}/{call.height:020d}"
     if call.height > context.height:
         raise Rejected("unknown-height", "The chain has no such height yet.")

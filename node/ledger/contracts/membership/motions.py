@@ -26,14 +26,14 @@ from node.ledger.contracts.membership.types import (
 )
 
 ADOPT_AHEAD_MIN = 2
-"""The least number of blocks between a vote on a version of CEL and the first block that uses it."""
+"""Minimum number of blocks between the vote on a CEL version and the first block that uses it."""
 ADOPT_AHEAD_MAX = 10_000_000
 MOTIONS_PER_ORG_MAX = 16
-"""How many motions of one organisation may be open at the same time."""
+"""Maximum number of open motions per organisation."""
 
 
 def support(context: Context, call: Support) -> None:
-    """The method `support`."""
+    """Vote for a motion."""
     vote(context, call.motion)
 
 
@@ -42,18 +42,18 @@ def vote(context: Context, proposed: Motion) -> None:
     _check_voter(context)
     _check(context, proposed)
     id_ = motion_id(proposed)
-    found = store.open_motion(context, id_)
-    if found is not None and found.until_ms < context.time_ms:
+    record = store.open_motion(context, id_)
+    if record is not None and record.until_ms < context.time_ms:
         # An expired motion starts again without its earlier supporters.
-        _close(context, id_, found)
-        found = None
-    motion = found or _opened(context, proposed)
+        _close(context, id_, record)
+        record = None
+    motion = record or _open_motion(context, proposed)
     supporters = tuple(sorted({*motion.supporters, context.org}))
     # Count only supporters that are members now.
     counted = sum(1 for org in supporters if org in context.members.keys)
     if counted >= context.members.quorum:
         _close(context, id_, motion)
-        _pass(context, proposed)
+        _enact(context, proposed)
         context.emit("passed", id_)
     elif context.org in motion.supporters:
         raise Rejected("already-supported", "You support this motion already; the others must decide.")
@@ -63,21 +63,21 @@ def vote(context: Context, proposed: Motion) -> None:
 
 
 def withdraw(context: Context, call: Withdraw) -> None:
-    """The method `withdraw`."""
-    found = store.open_motion(context, call.motion)
-    if found is None or context.org not in found.supporters:
+    """Withdraw the caller's vote. A motion without supporters is closed."""
+    record = store.open_motion(context, call.motion)
+    if record is None or context.org not in record.supporters:
         raise Rejected("not-supported", "You support no open motion of this id; list them: lepton network motions.")
-    rest = tuple(org for org in found.supporters if org != context.org)
+    rest = tuple(org for org in record.supporters if org != context.org)
     if rest:
-        context.store(_key(call.motion), OpenMotion(found.motion, found.opener, found.until_ms, rest))
+        context.store(_key(call.motion), OpenMotion(record.motion, record.opener, record.until_ms, rest))
     else:
-        _close(context, call.motion, found)
+        _close(context, call.motion, record)
     context.emit("withdrawn", call.motion)
 
 
 def suspend_now(context: Context, org: OrgId) -> bool:
     """Suspend a member without a motion. Returns False if it is not a member, or the last one."""
-    if _refusal_to_part(context, org) is not None:
+    if _departure_refusal(context, org) is not None:
         return False
     accept_change(context, Departure(org, State.SUSPENDED))
     return True
@@ -87,8 +87,8 @@ def _key(id_: Digest) -> str:
     return f"motion/{id_.hex()}"
 
 
-def _opened_key(id_: Digest, found: OpenMotion) -> str:
-    return f"opened/{found.until_ms:020d}/{found.opener}/{id_.hex()}"
+def _opened_key(id_: Digest, record: OpenMotion) -> str:
+    return f"opened/{record.until_ms:020d}/{record.opener}/{id_.hex()}"
 
 
 def _check_voter(context: Context) -> None:
@@ -96,9 +96,9 @@ def _check_voter(context: Context) -> None:
         raise Rejected("not-in-force", "Only members in force decide on motions.")
 
 
-def _opened(context: Context, motion: Motion) -> OpenMotion:
+def _open_motion(context: Context, motion: Motion) -> OpenMotion:
     """Open a new motion of the caller. Deletes expired motions first, so that the state does not grow without limit."""
-    mine = 0
+    own_count = 0
     # The keys have all that is needed here. Motions contain cards, and decoding all of them would be slow.
     for key, _ in context.scan("opened/"):
         _, until_ms, opener, id_ = key.split("/")
@@ -106,47 +106,47 @@ def _opened(context: Context, motion: Motion) -> OpenMotion:
             context.delete(key)
             context.delete(f"motion/{id_}")
         elif opener == context.org:
-            mine += 1
-    if mine >= MOTIONS_PER_ORG_MAX:
+            own_count += 1
+    if own_count >= MOTIONS_PER_ORG_MAX:
         raise Rejected("too-many-motions", f"{MOTIONS_PER_ORG_MAX} motions of yours are open; withdraw one first.")
-    found = OpenMotion(motion, context.org, context.time_ms + context.frame.parameters.motion_ms, ())
-    context.put(_opened_key(motion_id(motion), found), b"")
-    return found
+    record = OpenMotion(motion, context.org, context.time_ms + context.frame.parameters.motion_ms, ())
+    context.put(_opened_key(motion_id(motion), record), b"")
+    return record
 
 
-def _close(context: Context, id_: Digest, found: OpenMotion) -> None:
+def _close(context: Context, id_: Digest, record: OpenMotion) -> None:
     context.delete(_key(id_))
-    context.delete(_opened_key(id_, found))
+    context.delete(_opened_key(id_, record))
 
 
 def _check(context: Context, motion: Motion) -> None:
     """Raise `Rejected` for a motion that could not take effect now, so that nobody votes on it in vain."""
     match motion:
         case Admit(card):
-            standing = store.status_of(context, card.body.org)
-            if standing is not None and standing.state in (State.CANDIDATE, State.MEMBER):
+            status = store.status_of(context, card.body.org)
+            if status is not None and status.state in (State.CANDIDATE, State.MEMBER):
                 raise Rejected("already-admitted", "The organisation is in the network; it presents new cards itself.")
-            if standing is not None and standing.state is State.REMOVED:
+            if status is not None and status.state is State.REMOVED:
                 _check_same_organisation(context, card)
             if store.card_of(context, card.body.org) != card:
                 check_card(context, card)
             else:
                 _check_known_card(context, card.body.org)
         case Suspend(org):
-            if refusal := _refusal_to_part(context, org):
+            if refusal := _departure_refusal(context, org):
                 raise Rejected(*refusal)
         case Remove(org):
-            standing = store.status_of(context, org)
-            if standing is None or standing.state is State.REMOVED:
+            status = store.status_of(context, org)
+            if status is None or status.state is State.REMOVED:
                 raise Rejected("not-a-member", "There is no such organisation in the network to remove.")
-            leaves_set = standing.state is State.MEMBER or org in _coming(context)
-            if leaves_set and (refusal := _refusal_to_part(context, org)):
+            leaves_set = status.state is State.MEMBER or org in _upcoming_keys(context)
+            if leaves_set and (refusal := _departure_refusal(context, org)):
                 raise Rejected(*refusal)
         case Revoke(org, key):
-            known = store.known_key(context, org, key)
-            if known is None:
+            key_record = store.known_key(context, org, key)
+            if key_record is None:
                 raise Rejected("unknown-key", "This organisation never had such a key; compare its card.")
-            if known.revoked:
+            if key_record.revoked:
                 raise Rejected("already-revoked", "The key is revoked already.")
         case Adopt(version, from_height):
             if not is_cel_version(version):
@@ -166,7 +166,7 @@ def _check(context: Context, motion: Motion) -> None:
             assert_never(motion)
 
 
-def _pass(context: Context, motion: Motion) -> None:
+def _enact(context: Context, motion: Motion) -> None:
     match motion:
         case Admit(card):
             if store.card_of(context, card.body.org) != card:
@@ -190,20 +190,20 @@ def _pass(context: Context, motion: Motion) -> None:
 
 def part(context: Context, org: OrgId) -> None:
     """Remove an organisation from the network: through the queue if it votes or soon will, else at once."""
-    if org in _coming(context):
+    if org in _upcoming_keys(context):
         accept_change(context, Departure(org, State.REMOVED))
     else:
         store.set_status(context, org, State.REMOVED, context.next_height)
 
 
 def _revoke(context: Context, org: OrgId, key: PublicKey) -> None:
-    known = store.known_key(context, org, key)
-    assert known is not None, "checked when the motion was supported"
-    context.store(store.key_key(org, key), replace(known, revoked=True))
+    key_record = store.known_key(context, org, key)
+    assert key_record is not None, "checked when the motion was supported"
+    context.store(store.key_key(org, key), replace(key_record, revoked=True))
     store.raise_epoch(context)
     # A thief could vote with the stolen key, so its owner is suspended until it is admitted with a new one. The last
     # member is not suspended, because nobody could admit it again.
-    if _coming(context).get(org) == key:
+    if _upcoming_keys(context).get(org) == key:
         suspend_now(context, org)
 
 
@@ -214,8 +214,8 @@ def _check_same_organisation(context: Context, card: Card) -> None:
     key that it ever had is accepted, unless it was revoked, because the newest may be a thief's.
     """
     org = card.body.org
-    known = store.known_key(context, org, card.body.organisation_key)
-    if known is None or not known.is_organisation_key:
+    key_record = store.known_key(context, org, card.body.organisation_key)
+    if key_record is None or not key_record.is_organisation_key:
         raise Rejected(
             "name-taken",
             f"{org} was an organisation with another organisation key, whose rights stand under this name: "
@@ -233,12 +233,12 @@ def _check_known_card(context: Context, org: OrgId) -> None:
         raise Rejected("term-over", "The TLS term of this card is over; the organisation needs a new card.")
 
 
-def _coming(context: Context) -> dict[OrgId, PublicKey]:
+def _upcoming_keys(context: Context) -> dict[OrgId, PublicKey]:
     return coming_members(context, context.frame.next_members).keys
 
 
-def _refusal_to_part(context: Context, org: OrgId) -> tuple[str, str] | None:
-    coming = _coming(context)
+def _departure_refusal(context: Context, org: OrgId) -> tuple[str, str] | None:
+    coming = _upcoming_keys(context)
     if org not in coming:
         return "not-a-member", "The organisation is no member, or is leaving already."
     if len(coming) == 1:

@@ -22,12 +22,12 @@ UPGRADE_KEY = "upgrade"
 
 def cel_version_at(membership: View, height: Height) -> str | None:
     """The version of cel-expr-python that was adopted for this height; None if it is still the genesis's."""
-    found = None
+    version = None
     for key, value in membership.scan("cel/"):
         if key > cel_key(height):
             break
-        found = value.decode()
-    return found
+        version = value.decode()
+    return version
 
 
 def cel_coming(membership: View, height: Height) -> Iterator[tuple[Height, str]]:
@@ -56,12 +56,12 @@ def take_upgrade(membership: WritableView) -> int | None:
 
 
 def card_of(membership: View, org: OrgId) -> Card | None:
-    """The newest card of an organisation, whatever its standing."""
+    """The newest card of an organisation, whatever its status."""
     return membership.load(Card, f"card/{org}")
 
 
 def status_of(membership: View, org: OrgId) -> MemberStatus | None:
-    """The organisation's standing; None if it was never admitted."""
+    """The organisation's status; None if it was never admitted."""
     return membership.load(MemberStatus, f"standing/{org}")
 
 
@@ -78,21 +78,21 @@ def candidates(membership: View) -> tuple[OrgId, ...]:
 
 def may_connect(membership: View, org: OrgId) -> bool:
     """Whether the organisation is a member in force or a candidate."""
-    standing = status_of(membership, org)
-    return standing is not None and standing.state in (State.CANDIDATE, State.MEMBER)
+    status = status_of(membership, org)
+    return status is not None and status.state in (State.CANDIDATE, State.MEMBER)
 
 
 def certificates_of(membership: View, org: OrgId) -> tuple[bytes, ...]:
     """The TLS certificates (DER) that the organisation may show now, newest first, without revoked ones."""
-    kept = membership.load(Certificates, f"certificates/{org}")
-    if kept is None:
+    certificates = membership.load(Certificates, f"certificates/{org}")
+    if certificates is None:
         return ()
-    found = (kept.current,) if kept.previous is None else (kept.current, kept.previous)
-    return tuple(certificate for certificate in found if not is_revoked(membership, org, fingerprint(certificate)))
+    valid = (certificates.current,) if certificates.previous is None else (certificates.current, certificates.previous)
+    return tuple(certificate for certificate in valid if not is_revoked(membership, org, fingerprint(certificate)))
 
 
 def epoch(membership: View) -> int:
-    """A number that grows whenever members that may connect, certificates or addresses change."""
+    """A counter that is incremented whenever the allowed peers, certificates or addresses change."""
     value = membership.get("epoch")
     return 0 if value is None else decode(int, value)
 
@@ -114,8 +114,8 @@ def known_key(membership: View, org: OrgId, key: PublicKey) -> KnownKey | None:
 
 def is_revoked(membership: View, org: OrgId, key: PublicKey) -> bool:
     """Whether the members revoked this key of the organisation."""
-    known = known_key(membership, org, key)
-    return known is not None and known.revoked
+    record = known_key(membership, org, key)
+    return record is not None and record.revoked
 
 
 def key_key(org: OrgId, key: PublicKey) -> str:
@@ -156,7 +156,7 @@ def has_queue(membership: View) -> bool:
 def set_status(membership: WritableView, org: OrgId, state: State, since: Height) -> None:
     """Set an organisation's state. Its card must be on the ledger."""
     card = card_of(membership, org)
-    assert card is not None, f"{org} has a standing and so a card"
+    assert card is not None, f"{org} has a status, so it has a card"
     membership.store(f"standing/{org}", MemberStatus(state, since, card.body.tls_until_ms))
     if state is State.CANDIDATE:
         membership.put(f"candidate/{org}", b"")
@@ -166,7 +166,7 @@ def set_status(membership: WritableView, org: OrgId, state: State, since: Height
 
 
 def raise_epoch(membership: WritableView) -> None:
-    """Note that members that may connect, certificates or addresses have changed."""
+    """Increment `epoch`."""
     membership.put("epoch", encode(epoch(membership) + 1))
 
 

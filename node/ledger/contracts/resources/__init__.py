@@ -1,13 +1,13 @@
-"""Resources: what organisations lend each other, who has it, and who gave and used how much.
+"""Resource sharing between organisations: offers, leases and fair-share accounts.
 
-An organisation makes one offer. Others apply for a lease; an application waits until a provider with room lends. A
-lease reserves a part of the provider's machines, or space for copies of data sets, until a block time.
+Each organisation has at most one offer. An application for a lease is pending until a provider with free capacity
+accepts it. A lease reserves cores, memory, GPUs or replica storage until a given block time.
 
 =============================  ==================================================================
 key                            value
 =============================  ==================================================================
 ``offer/<org>``                `Offer`
-``lease/<id>``                 `Lease`: an application, or what became of it, until it is released
+``lease/<id>``                 `Lease`: an application or a lease, until it is released
 ``waiting/<holder>/<id>``      empty; exists while the application waits
 ``lent/<provider>/<id>``       empty; exists until the provider has released the lease
 ``account/<org>``              `Account`
@@ -44,7 +44,7 @@ from node.ledger.contracts.resources.types import (
 
 
 def offer(resources: View, org: OrgId) -> Offer | None:
-    """What the organisation lends."""
+    """The organisation's offer, if it has one."""
     return resources.load(Offer, f"offer/{org}")
 
 
@@ -52,9 +52,9 @@ def offers(resources: View) -> Iterator[tuple[OrgId, Offer]]:
     """All offers, by organisation."""
     for key, _ in resources.scan("offer/"):
         org = OrgId(key.removeprefix("offer/"))
-        found = offer(resources, org)
-        assert found is not None, "the scan found it"
-        yield org, found
+        current = offer(resources, org)
+        assert current is not None, "the scan found it"
+        yield org, current
 
 
 def lease(resources: View, id_: Digest) -> Lease | None:
@@ -64,41 +64,44 @@ def lease(resources: View, id_: Digest) -> Lease | None:
 
 def lent(resources: View, provider: OrgId) -> Iterator[tuple[Digest, Lease]]:
     """The provider's leases that it has not released yet."""
-    return _listed(resources, f"lent/{provider}/")
+    return _scan_leases(resources, f"lent/{provider}/")
 
 
 def waiting(resources: View, holder: OrgId | None = None) -> Iterator[tuple[Digest, Lease]]:
-    """The applications that wait, or those of one organisation."""
-    return _listed(resources, "waiting/" if holder is None else f"waiting/{holder}/")
+    """All pending applications, or those of one organisation."""
+    return _scan_leases(resources, "waiting/" if holder is None else f"waiting/{holder}/")
 
 
 def free(resources: View, provider: OrgId) -> Amount:
-    """What the provider offers and has not lent."""
-    found = offer(resources, provider)
-    left = Amount() if found is None else found.total
-    for _, one in lent(resources, provider):
-        left -= one.amount
+    """The part of the provider's offer that is not leased."""
+    current = offer(resources, provider)
+    left = Amount() if current is None else current.total
+    for _, active in lent(resources, provider):
+        left -= active.amount
     return left
 
 
 def why_not_lent(resources: View, provider: OrgId, wanted: Lease, time_ms: int) -> str | None:
-    """Why the provider doesn't lend this now, in words for the applicant; None if it does."""
-    found = offer(resources, provider)
-    if found is None:
+    """Why the provider cannot grant this lease now; None if it can.
+
+    The text is shown after the provider's name. It is never stored on the ledger.
+    """
+    current = offer(resources, provider)
+    if current is None:
         return "offers nothing"
     if wanted.holder == provider:
-        return "is the applicant itself"
-    if found.orgs and wanted.holder not in found.orgs:
-        return "does not lend to you"
-    if lacks := found.most.lacking(wanted.amount):
-        return f"lends less for one lease: {_in_words(found.most, lacks)}"
-    if wanted.length_ms > found.length_ms_max:
-        return f"lends for {found.length_ms_max // 60_000} minutes at most"
-    if not found.is_open(time_ms):
-        return f"lends from {_clock(found.from_minute)} to {_clock(found.until_minute)} UTC"
-    if lacks := free(resources, provider).lacking(wanted.amount):
-        ends = min(one.until_ms for _, one in lent(resources, provider))
-        return f"has lent too much of it; the next lease ends in {max(0, ends - time_ms) // 60_000} minutes"
+        return "cannot lease to itself"
+    if current.orgs and wanted.holder not in current.orgs:
+        return "does not offer resources to your organisation"
+    if exceeded := current.most.lacking(wanted.amount):
+        return f"allows at most {_format_amount(current.most, exceeded)} per lease"
+    if wanted.length_ms > current.length_ms_max:
+        return f"allows leases of at most {_count(current.length_ms_max // 60_000, 'minute')}"
+    if not current.is_open(time_ms):
+        return f"is only available from {_format_time(current.from_minute)} to {_format_time(current.until_minute)} UTC"
+    if exceeded := free(resources, provider).lacking(wanted.amount):
+        ends = min(active.until_ms for _, active in lent(resources, provider))
+        return f"lacks free capacity; the next lease ends in {_count(max(0, ends - time_ms) // 60_000, 'minute')}"
     return None
 
 
@@ -110,9 +113,9 @@ def _offer(context: Context, call: Offer) -> None:
         context.emit("offered", encode(call))
         return
     hours = (call.from_minute, call.until_minute)
-    if not _fits(total) or not _fits(most) or total.lacking(most):
+    if not _in_bounds(total) or not _in_bounds(most) or total.lacking(most):
         raise Rejected("bad-offer", "Offer whole numbers, and for one lease no more than in total.")
-    if not 0 < call.length_ms_max <= LENGTH_MS_MAX or not all(0 <= one < MINUTES_OF_DAY for one in hours):
+    if not 0 < call.length_ms_max <= LENGTH_MS_MAX or not all(0 <= minute < MINUTES_OF_DAY for minute in hours):
         raise Rejected("bad-offer", "A lease lasts up to a year, and hours are minutes of the day.")
     if len(call.orgs) > ORGS_MAX or call.orgs != tuple(sorted(set(call.orgs))):
         raise Rejected("bad-offer", f"Name at most {ORGS_MAX} organisations, each once, in ascending order.")
@@ -122,7 +125,7 @@ def _offer(context: Context, call: Offer) -> None:
 
 def _apply(context: Context, call: Apply) -> None:
     _require_member(context)
-    if not _fits(call.amount) or call.amount == Amount():
+    if not _in_bounds(call.amount) or call.amount == Amount():
         raise Rejected("bad-amount", "Ask for whole numbers, and for more than nothing.")
     _require_length(call.length_ms)
     _require_length(call.wait_ms)
@@ -131,10 +134,10 @@ def _apply(context: Context, call: Apply) -> None:
             "too-many", f"At most {APPLICATIONS_MAX} of your applications wait at a time; release one first."
         )
     now = context.time_ms
-    made = Lease(context.org, call.amount, call.length_ms, now, now + call.wait_ms)
-    context.store(_key(context.transaction), made)
+    application = Lease(context.org, call.amount, call.length_ms, now, now + call.wait_ms)
+    context.store(_key(context.transaction), application)
     context.put(f"waiting/{context.org}/{context.transaction.hex()}", b"")
-    _emit(context, "applied", context.transaction, made)
+    _emit(context, "applied", context.transaction, application)
 
 
 def _lend(context: Context, call: Lend) -> None:
@@ -144,75 +147,75 @@ def _lend(context: Context, call: Lend) -> None:
     if sum(1 for _ in context.scan(f"lent/{context.org}/")) >= LEASES_MAX:
         raise Rejected("too-many", f"You have lent to {LEASES_MAX} already; wait until one ends.")
     fitting = [
-        Waiting(id_, found.holder, found.asked_ms)
+        Waiting(id_, record.holder, record.asked_ms)
         for id_ in call.applications
-        if (found := lease(context, id_)) is not None
-        and found.provider is None
-        and found.until_ms > context.time_ms
-        and why_not_lent(context, context.org, found, context.time_ms) is None
+        if (record := lease(context, id_)) is not None
+        and record.provider is None
+        and record.until_ms > context.time_ms
+        and why_not_lent(context, context.org, record, context.time_ms) is None
     ]
     if not fitting:
         raise Rejected("nothing-fits", "None of these applications waits any longer, or fits what you offer.")
     chosen = choose(context, fitting)
-    found = lease(context, chosen.id)
-    assert found is not None, "it was chosen from those that exist"
+    record = lease(context, chosen.id)
+    assert record is not None, "it was chosen from those that exist"
     now = context.time_ms
-    made = replace(found, provider=context.org, since_ms=now, until_ms=now + found.length_ms)
-    context.store(_key(chosen.id), made)
-    context.delete(f"waiting/{found.holder}/{chosen.id.hex()}")
+    updated = replace(record, provider=context.org, since_ms=now, until_ms=now + record.length_ms)
+    context.store(_key(chosen.id), updated)
+    context.delete(f"waiting/{record.holder}/{chosen.id.hex()}")
     context.put(f"lent/{context.org}/{chosen.id.hex()}", b"")
-    _emit(context, "lent", chosen.id, made)
+    _emit(context, "lent", chosen.id, updated)
 
 
 def _renew(context: Context, call: Renew) -> None:
-    found = _known(context, call.lease)
-    if found.holder != context.org:
+    record = _load_lease(context, call.lease)
+    if record.holder != context.org:
         raise Rejected("not-holder", "Only the holder renews a lease.")
-    if found.provider is None or found.why or found.until_ms <= context.time_ms:
+    if record.provider is None or record.why or record.until_ms <= context.time_ms:
         raise Rejected("wrong-state", "The lease has not begun or has ended; apply for a new one.")
     _require_length(call.length_ms)
-    standing = offer(context, found.provider)
-    if standing is None or call.length_ms > standing.length_ms_max:
+    current_offer = offer(context, record.provider)
+    if current_offer is None or call.length_ms > current_offer.length_ms_max:
         raise Rejected("bad-length", "The provider no longer lends for so long; ask for less.")
-    made = replace(found, length_ms=call.length_ms, until_ms=context.time_ms + call.length_ms)
-    context.store(_key(call.lease), made)
-    _emit(context, "renewed", call.lease, made)
+    updated = replace(record, length_ms=call.length_ms, until_ms=context.time_ms + call.length_ms)
+    context.store(_key(call.lease), updated)
+    _emit(context, "renewed", call.lease, updated)
 
 
 def _release(context: Context, call: Release) -> None:
-    found = _known(context, call.lease)
+    record = _load_lease(context, call.lease)
     require_reason(call.why)
-    if context.org == found.provider:
+    if context.org == record.provider:
         context.delete(_key(call.lease))
         context.delete(f"lent/{context.org}/{call.lease.hex()}")
-        held_ms = min(context.time_ms, found.until_ms) - found.since_ms
-        pay(context, found.holder, context.org, core_ms(found.amount, held_ms))
-        _emit(context, "released", call.lease, found, call.why)
-    elif context.org != found.holder:
+        held_ms = min(context.time_ms, record.until_ms) - record.since_ms
+        pay(context, record.holder, context.org, core_ms(record.amount, held_ms))
+        _emit(context, "released", call.lease, record, call.why)
+    elif context.org != record.holder:
         raise Rejected("not-party", "Only the holder and the provider end a lease.")
-    elif found.provider is None:
+    elif record.provider is None:
         context.delete(_key(call.lease))
-        context.delete(f"waiting/{found.holder}/{call.lease.hex()}")
-        _emit(context, "released", call.lease, found, call.why)
+        context.delete(f"waiting/{record.holder}/{call.lease.hex()}")
+        _emit(context, "released", call.lease, record, call.why)
     else:
-        ended = replace(found, why=call.why or "no longer needed", until_ms=min(context.time_ms, found.until_ms))
+        ended = replace(record, why=call.why or "no longer needed", until_ms=min(context.time_ms, record.until_ms))
         context.store(_key(call.lease), ended)
-        _emit(context, "ended", call.lease, found, call.why)
+        _emit(context, "ended", call.lease, record, call.why)
 
 
-def _listed(resources: View, prefix: str) -> Iterator[tuple[Digest, Lease]]:
+def _scan_leases(resources: View, prefix: str) -> Iterator[tuple[Digest, Lease]]:
     for key, _ in resources.scan(prefix):
         id_ = Digest(bytes.fromhex(key.rpartition("/")[2]))
-        found = lease(resources, id_)
-        assert found is not None, "a lease is listed as long as it exists"
-        yield id_, found
+        record = lease(resources, id_)
+        assert record is not None, "a lease is listed as long as it exists"
+        yield id_, record
 
 
-def _known(context: Context, id_: Digest) -> Lease:
-    found = lease(context, id_)
-    if found is None:
+def _load_lease(context: Context, id_: Digest) -> Lease:
+    record = lease(context, id_)
+    if record is None:
         raise Rejected("unknown-lease", "No lease has this id, or it has been released.")
-    return found
+    return record
 
 
 def _require_member(context: Context) -> None:
@@ -225,21 +228,30 @@ def _require_length(length_ms: int) -> None:
         raise Rejected("bad-length", "Ask for a time of up to a year.")
 
 
-def _fits(amount: Amount) -> bool:
-    return all(0 <= getattr(amount, one.name) <= AMOUNT_MAX for one in fields(amount))
+def _in_bounds(amount: Amount) -> bool:
+    return all(0 <= getattr(amount, field.name) <= AMOUNT_MAX for field in fields(amount))
 
 
-def _in_words(amount: Amount, names: tuple[str, ...]) -> str:
-    units = {"cpu": "cores", "memory_mb": "MB of memory", "gpu": "GPUs", "storage_mb": "MB of storage"}
-    return ", ".join(f"{getattr(amount, name)} {units[name]}" for name in names)
+def _format_amount(amount: Amount, names: tuple[str, ...]) -> str:
+    texts = {
+        "cpu": _count(amount.cpu, "core"),
+        "memory_mb": f"{amount.memory_mb} MB of memory",
+        "gpu": _count(amount.gpu, "GPU"),
+        "storage_mb": f"{amount.storage_mb} MB of storage",
+    }
+    return " and ".join(texts[name] for name in names)
 
 
-def _clock(minute: int) -> str:
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
+def _format_time(minute: int) -> str:
     return f"{minute // 60:02}:{minute % 60:02}"
 
 
-def _emit(context: Context, event: str, id_: Digest, found: Lease, words: str = "") -> None:
-    context.emit(event, encode(LeaseEvent(id_, found.holder, found.provider, words)))
+def _emit(context: Context, event: str, id_: Digest, record: Lease, reason: str = "") -> None:
+    context.emit(event, encode(LeaseEvent(id_, record.holder, record.provider, reason)))
 
 
 def _key(id_: Digest) -> str:

@@ -1,4 +1,7 @@
-"""Who gave and used how much, and who is next because of that. The contract `tasks` keeps its accounts here, too."""
+"""Fair-share scheduling: each organisation's balance of core time decides who is served next.
+
+The `tasks` contract uses the same accounts.
+"""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -10,18 +13,18 @@ from node.ledger.contracts.resources.types import Account, Amount
 
 NAME = "resources"
 HOUR_MS = 3_600_000
-FORGOTTEN_PART = 256
-"""A balance moves towards zero by this part in each hour, and by 1 at least."""
+DECAY_DIVISOR = 256
+"""Each hour, a balance decays towards zero by 1/256 of its value, and by at least 1."""
 TURNS = 4
-"""Of so many turns one serves who has waited longest, whatever the balances."""
+"""One turn in `TURNS` goes to the owner that has waited longest, so that low balances do not starve."""
 GPU_CORES = 16
-"""A GPU counts as much as so many cores."""
+"""The price of a GPU, in cores."""
 CORE_MS_MAX = (1 << 63) - 1
 """The largest amount that an account can store."""
 
 
 class Waiting(NamedTuple):
-    """Something that waits for a member with room."""
+    """A task or lease application that is waiting for capacity."""
 
     id: Digest
     owner: OrgId
@@ -30,54 +33,54 @@ class Waiting(NamedTuple):
 
 def account(resources: View, org: OrgId, time_ms: int) -> Account:
     """The organisation's account at this block time."""
-    found = resources.load(Account, _key(org)) or Account()
-    hour, balance = time_ms // HOUR_MS, found.balance
-    for _ in range(found.hour, hour):
+    stored = resources.load(Account, _key(org)) or Account()
+    hour, balance = time_ms // HOUR_MS, stored.balance
+    for _ in range(stored.hour, hour):
         if not balance:
             break
-        part = max(1, abs(balance) // FORGOTTEN_PART)
-        balance += part if balance < 0 else -part
-    return replace(found, balance=balance, hour=max(hour, found.hour))
+        decay = max(1, abs(balance) // DECAY_DIVISOR)
+        balance += decay if balance < 0 else -decay
+    return replace(stored, balance=balance, hour=max(hour, stored.hour))
 
 
 def pay(context: Context, payer: OrgId, receiver: OrgId | None, core_ms: int) -> None:
-    """Book work that `receiver` did for `payer`. With None it is only set aside; a negative amount is paid back."""
+    """Charge `payer` for work by `receiver`. Without a receiver, reserve the amount, or refund it if it is negative."""
     if payer == receiver or not core_ms:
         return
-    book = context.acting_on(NAME)
-    mine = account(book, payer, context.time_ms)
-    balance, used = _saturated(context, mine.balance - core_ms), _saturated(context, mine.used + core_ms)
-    book.store(_key(payer), replace(mine, balance=balance, used=used))
+    accounts = context.acting_on(NAME)
+    paying = account(accounts, payer, context.time_ms)
+    balance, used = _saturated(context, paying.balance - core_ms), _saturated(context, paying.used + core_ms)
+    accounts.store(_key(payer), replace(paying, balance=balance, used=used))
     if receiver is not None:
-        theirs = account(book, receiver, context.time_ms)
-        balance, gave = _saturated(context, theirs.balance + core_ms), _saturated(context, theirs.gave + core_ms)
-        book.store(_key(receiver), replace(theirs, balance=balance, gave=gave))
+        receiving = account(accounts, receiver, context.time_ms)
+        balance, gave = _saturated(context, receiving.balance + core_ms), _saturated(context, receiving.gave + core_ms)
+        accounts.store(_key(receiver), replace(receiving, balance=balance, gave=gave))
 
 
 def choose(context: Context, waiting: Iterable[Waiting]) -> Waiting:
-    """Who is next: the owner with the highest balance; in every fourth turn of the caller, who has waited longest."""
-    book = context.acting_on(NAME)
-    caller = account(book, context.org, context.time_ms)
-    book.store(_key(context.org), replace(caller, turns=caller.turns + 1))
-    chosen = next_of(book, waiting, context.time_ms, by_age=caller.turns % TURNS == TURNS - 1)
-    owner = account(book, chosen.owner, context.time_ms)
-    book.store(_key(chosen.owner), replace(owner, served_ms=context.time_ms))
+    """Choose whom to serve: the owner with the highest balance or, every fourth turn, the one that waited longest."""
+    accounts = context.acting_on(NAME)
+    caller = account(accounts, context.org, context.time_ms)
+    accounts.store(_key(context.org), replace(caller, turns=caller.turns + 1))
+    chosen = next_of(accounts, waiting, context.time_ms, by_age=caller.turns % TURNS == TURNS - 1)
+    owner = account(accounts, chosen.owner, context.time_ms)
+    accounts.store(_key(chosen.owner), replace(owner, served_ms=context.time_ms))
     return chosen
 
 
 def next_of(resources: View, waiting: Iterable[Waiting], time_ms: int, *, by_age: bool) -> Waiting:
-    """The one that is served next, of at least one."""
-    return min(waiting, key=lambda one: rank(resources, one, time_ms, by_age=by_age))
+    """The entry to serve next. `waiting` must not be empty."""
+    return min(waiting, key=lambda entry: rank(resources, entry, time_ms, by_age=by_age))
 
 
-def rank(resources: View, one: Waiting, time_ms: int, *, by_age: bool = False) -> tuple[int, int, bytes]:
-    """The place in the order by balance, or by when the owner was served last; the lowest is served first."""
-    found = account(resources, one.owner, time_ms)
-    return found.served_ms if by_age else -found.balance, one.since_ms, one.id
+def rank(resources: View, entry: Waiting, time_ms: int, *, by_age: bool = False) -> tuple[int, int, bytes]:
+    """The sort key, by balance or by the time when the owner was last served. The lowest is served first."""
+    owner = account(resources, entry.owner, time_ms)
+    return owner.served_ms if by_age else -owner.balance, entry.since_ms, entry.id
 
 
 def core_ms(amount: Amount, time_ms: int) -> int:
-    """The price of this part of a machine for so long."""
+    """The price of using `amount` for `time_ms`, in core-milliseconds."""
     return (amount.cpu + GPU_CORES * amount.gpu) * time_ms
 
 

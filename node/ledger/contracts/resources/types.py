@@ -5,11 +5,11 @@ from dataclasses import dataclass, fields
 from node.base.types import Digest, OrgId
 
 LENGTH_MS_MAX = 366 * 24 * 3_600_000
-"""The longest lease."""
+"""Maximum duration of a lease."""
 APPLICATIONS_MAX = 16
-"""Applications that one organisation may have waiting, and that a provider names at once."""
+"""Maximum number of pending applications per organisation, and of applications in one `lend`."""
 LEASES_MAX = 64
-"""Leases that one provider may have given at the same time."""
+"""Maximum number of active leases per provider."""
 ORGS_MAX = 64
 AMOUNT_MAX = 1 << 40
 MINUTES_OF_DAY = 24 * 60
@@ -17,44 +17,44 @@ MINUTES_OF_DAY = 24 * 60
 
 @dataclass(frozen=True, slots=True)
 class Amount:
-    """A part of an organisation's machines."""
+    """An amount of compute and storage resources."""
 
     cpu: int = 0
     """Cores."""
     memory_mb: int = 0
     gpu: int = 0
     storage_mb: int = 0
-    """For encrypted copies of data sets."""
+    """Storage for encrypted replicas of data sets."""
 
     def __add__(self, other: "Amount") -> "Amount":
-        return Amount(*(getattr(self, one.name) + getattr(other, one.name) for one in fields(self)))
+        return Amount(*(getattr(self, field.name) + getattr(other, field.name) for field in fields(self)))
 
     def __sub__(self, other: "Amount") -> "Amount":
-        return Amount(*(getattr(self, one.name) - getattr(other, one.name) for one in fields(self)))
+        return Amount(*(getattr(self, field.name) - getattr(other, field.name) for field in fields(self)))
 
     def lacking(self, wanted: "Amount") -> tuple[str, ...]:
-        """Of what `wanted` has more than this; empty if it fits."""
-        return tuple(one.name for one in fields(self) if getattr(wanted, one.name) > getattr(self, one.name))
+        """The names of the fields in which `wanted` exceeds this amount; empty if it fits."""
+        return tuple(field.name for field in fields(self) if getattr(wanted, field.name) > getattr(self, field.name))
 
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """`offer`: what the caller lends to others from now on. It replaces the offer before; one of nothing ends it."""
+    """`offer`: replace the caller's offer. An empty `total` withdraws it."""
 
     total: Amount
     most: Amount
-    """The most for one lease."""
+    """The limit per lease."""
     length_ms_max: int
     """The longest lease."""
     orgs: tuple[OrgId, ...] = ()
-    """For whom, sorted; empty for every member."""
+    """The organisations that may use it, sorted; empty for all members."""
     from_minute: int = 0
-    """Of the day, in UTC. Outside of these hours nothing new begins."""
+    """Start of the daily window, in minutes after midnight UTC. No new work starts outside the window."""
     until_minute: int = 0
-    """The same as `from_minute` for the whole day. A smaller one lies on the next day."""
+    """End of the window. Equal to `from_minute` means all day; a smaller value is on the next day."""
 
     def is_open(self, time_ms: int) -> bool:
-        """Whether `time_ms` lies in the offer's hours."""
+        """Whether `time_ms` is within the offer's daily window."""
         minute = time_ms // 60_000 % MINUTES_OF_DAY
         length = (self.until_minute - self.from_minute) % MINUTES_OF_DAY
         return not length or (minute - self.from_minute) % MINUTES_OF_DAY < length
@@ -62,17 +62,17 @@ class Offer:
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """`apply`: the caller wants a lease. Its id is the transaction's."""
+    """`apply`: apply for a lease. The lease's id is the transaction's id."""
 
     amount: Amount
     length_ms: int
     wait_ms: int
-    """How long it waits for a provider."""
+    """How long the application stays pending."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lend:
-    """`lend`: the caller has room for one of these applications; the contract chooses which."""
+    """`lend`: the caller has capacity for one of these applications; the contract chooses which."""
 
     applications: tuple[Digest, ...]
 
@@ -87,7 +87,7 @@ class Renew:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """`release`: the holder takes its application back or ends its lease; the provider ends it and has cleaned up."""
+    """`release`: the holder withdraws its application or ends its lease; the provider ends it after cleaning up."""
 
     lease: Digest
     why: str
@@ -102,29 +102,29 @@ class Lease:
     length_ms: int
     asked_ms: int
     until_ms: int
-    """The end of the waiting, then of the lease."""
+    """When the application expires or, once it is accepted, the lease."""
     provider: OrgId | None = None
     """None while the application waits."""
     since_ms: int = 0
     """When the lease began."""
     why: str = ""
-    """Why the holder ended it before its time; the provider has yet to clean up."""
+    """Why the holder ended the lease early. If set, the provider has yet to clean up."""
 
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """What an organisation gave to others and used of theirs, in milliseconds of one core."""
+    """The compute time that an organisation provided and used, in core-milliseconds."""
 
     balance: int = 0
-    """What it gave less what it used, with what is long ago counting less."""
+    """Provided minus used, with exponential decay."""
     gave: int = 0
     used: int = 0
     hour: int = 0
-    """Of block time, up to which the balance has been moved towards zero."""
+    """The hour of block time up to which decay has been applied."""
     turns: int = 0
-    """How often the organisation took work."""
+    """The number of times that the organisation took work."""
     served_ms: int = 0
-    """When somebody took work for it last."""
+    """When a member last took work for this organisation."""
 
 
 @dataclass(frozen=True, slots=True)

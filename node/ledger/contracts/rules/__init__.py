@@ -1,9 +1,9 @@
 """Organisations' own contracts: ordered conditions in CEL that decide on requests for their data.
 
-A contract consists of lines, each with a condition and an outcome (allow, refuse or error), and a default. Its
-conditions are checked when it is deployed (`node.base.expressions`), so that every member comes to the same decision in
-a known time. A condition that is neither true nor false refuses the request. Versions never change; an upgrade names
-the height from which it decides. The contract `access` asks for decisions.
+A contract consists of lines, each with a condition and an outcome (allow, refuse or error), and a default. The
+conditions are validated at deployment (`node.base.expressions`), so evaluation is deterministic and bounded in cost.
+A condition that fails to evaluate refuses the request. Versions are immutable; an upgrade names the height at which it
+takes effect. The `access` contract calls `decide`.
 
 ====================================  ============================================================
 key                                   value
@@ -86,10 +86,10 @@ def decide(ledger: Readable, frame: Frame, data: str, facts: Facts) -> Decision 
     The cost is charged to the requester's part of the block's budget. Raises `Unacceptable` if too little is left.
     """
     rules = view(ledger, NAME)
-    found = binding(rules, data, frame.height)
-    if found is None:
+    bound = binding(rules, data, frame.height)
+    if bound is None:
         return None
-    contract, planned = found
+    contract, planned = bound
 
     def pay(rules_: RuleSet) -> RuleSet:
         # Charge for compiling, once per contract and block, because a member that was just started has to do it.
@@ -100,8 +100,8 @@ def decide(ledger: Readable, frame: Frame, data: str, facts: Facts) -> Decision 
         compiled = ready(planned.digest, lambda: pay(_rules_of(rules, contract, planned.number)))
     except BrokenRules as broken:
         # The network may have adopted a version of CEL that does not accept this contract.
-        written = pay(_rules_of(rules, contract, planned.number))
-        return _undecided(contract, planned, broken) if data.partition("/")[2] in written.data else None
+        rule_set = pay(_rules_of(rules, contract, planned.number))
+        return _undecided(contract, planned, broken) if data.partition("/")[2] in rule_set.data else None
     pay(compiled.rules)
     if data.partition("/")[2] not in compiled.rules.data:
         return None
@@ -110,8 +110,8 @@ def decide(ledger: Readable, frame: Frame, data: str, facts: Facts) -> Decision 
 
 
 def _undecided(contract: str, planned: Planned, broken: BrokenRules) -> Decision:
-    words = "the network's version of CEL does not take this contract, which refuses; its owner must upgrade it"
-    return Decision(Outcome.REFUSE, contract, planned.number, broken.line, UNDECIDED, words)
+    message = "the network's version of CEL does not take this contract, which refuses; its owner must upgrade it"
+    return Decision(Outcome.REFUSE, contract, planned.number, broken.line, UNDECIDED, message)
 
 
 def _rules_of(rules: View, contract: str, number: int) -> RuleSet:

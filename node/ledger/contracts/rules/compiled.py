@@ -27,18 +27,18 @@ from node.ledger.contracts.rules.types import Decision, Outcome, RuleSet
 LINES_MAX = 64
 DATES_MAX = 16
 DATA_MAX = 64
-"""The most data sets of one contract."""
+"""Maximum number of data sets per contract."""
 WORDS_MAX = 200
-"""The length of a line's message, which becomes part of receipts."""
+"""Maximum length of a line's message, which becomes part of receipts."""
 SOURCE_CHARACTERS_MAX = 8_192
-"""The length of all conditions together."""
+"""Maximum total length of a contract's conditions."""
 COST_MAX = 10_000
-"""The most steps that a decision may take: about a millisecond."""
+"""Maximum number of steps per decision: about a millisecond."""
 COST_OF_COMPILING, COST_PER_LINE, COST_PER_CHARACTER = 10_000, 500, 20
 """The cost of compiling, in steps of a tenth of a microsecond: a millisecond for the contract, fifty microseconds for
 each condition, and two for each character."""
 TIME_MS_LIMIT = 1 << 53
-KEPT_MAX = 256
+CACHED_MAX = 256
 """How many compiled contracts are cached. Each needs about ten kilobytes."""
 
 ALLOWED, REFUSED, ERROR, UNDECIDED = "allowed-by-rule", "refused-by-rule", "error-by-rule", "rule-undecided"
@@ -62,28 +62,28 @@ class Compiled:
     """A checked and compiled contract."""
 
     rules: RuleSet
-    ladder: ConditionList
+    conditions: ConditionList
 
     @property
     def cost(self) -> int:
-        """The most steps that a decision can take."""
-        return self.ladder.cost
+        """The worst-case number of steps for a decision."""
+        return self.conditions.cost
 
     def decide(self, facts: Facts, contract: str, version: int) -> Decision:
         """Decide on a request. Equal facts give equal decisions."""
         values = values_of(facts)
         for date in self.rules.dates:
             values[f"dates.{date.name}"] = date.time_ms
-        match self.ladder.first_match(values):
+        match self.conditions.first_match(values):
             case Hit(index):
                 line = self.rules.lines[index]
                 return Decision(line.then, contract, version, index + 1, _CODES[line.then], line.words)
             case Missed():
-                rest = self.rules.otherwise
-                return Decision(rest.then, contract, version, 0, _CODES[rest.then], rest.words)
+                default = self.rules.otherwise
+                return Decision(default.then, contract, version, 0, _CODES[default.then], default.words)
             case EvaluationFailed(index):
-                words = "the condition came to neither true nor false, which refuses"
-                return Decision(Outcome.REFUSE, contract, version, index + 1, UNDECIDED, words)
+                message = "the condition came to neither true nor false, which refuses"
+                return Decision(Outcome.REFUSE, contract, version, index + 1, UNDECIDED, message)
 
 
 def compiling_cost(rules: RuleSet) -> int:
@@ -92,7 +92,7 @@ def compiling_cost(rules: RuleSet) -> int:
 
 
 def _source_characters(rules: RuleSet) -> int:
-    """The length of all conditions together."""
+    """The total length of the conditions."""
     return sum(len(line.when) for line in rules.lines)
 
 
@@ -107,23 +107,23 @@ def compile_rules(rules: RuleSet) -> Compiled:
         except ExpressionError as error:
             reason = f"The condition of line {number} is refused: {error.sentence}."
             raise BrokenRules(f"rule-{error.reason.value}", reason, number, error) from error
-    ladder = ConditionList(language, conditions)
-    if ladder.cost > COST_MAX:
-        reason = f"The conditions may take {ladder.cost} steps together, {COST_MAX} at most are allowed."
+    condition_list = ConditionList(language, conditions)
+    if condition_list.cost > COST_MAX:
+        reason = f"The conditions may take {condition_list.cost} steps together, {COST_MAX} at most are allowed."
         raise BrokenRules(f"rule-{Reason.TOO_COSTLY.value}", reason)
-    return Compiled(rules, ladder)
+    return Compiled(rules, condition_list)
 
 
 def ready(digest: Digest, load: Callable[[], RuleSet]) -> Compiled:
     """The compiled contract with this digest, from the cache or from `load`. Raises `BrokenRules`."""
-    kept = _KEPT.pop(digest, None) or _compiled_or_broken(load())
-    _KEPT[digest] = kept
-    if len(_KEPT) > KEPT_MAX:
+    cached = _KEPT.pop(digest, None) or _compiled_or_broken(load())
+    _KEPT[digest] = cached
+    if len(_KEPT) > CACHED_MAX:
         del _KEPT[next(iter(_KEPT))]
-    if isinstance(kept, BrokenRules):
+    if isinstance(cached, BrokenRules):
         # Raise a copy, because an exception that was raised keeps its stack frames in memory.
-        raise BrokenRules(kept.code, kept.reason, kept.line)
-    return kept
+        raise BrokenRules(cached.code, cached.reason, cached.line)
+    return cached
 
 
 def _compiled_or_broken(rules: RuleSet) -> Compiled | BrokenRules:
@@ -138,7 +138,7 @@ _KEPT: dict[Digest, Compiled | BrokenRules] = {}
 
 
 def _check_shape(rules: RuleSet) -> None:
-    words = [rules.otherwise.words, *(line.words for line in rules.lines)]
+    messages = [rules.otherwise.words, *(line.words for line in rules.lines)]
     if not is_data_name(rules.name):
         raise BrokenRules("bad-name", "A contract's name is 1 to 63 of a-z, 0-9, '.', '-' and '_'.")
     if len(rules.data) > DATA_MAX or not _ascending(rules.data) or not all(map(is_data_name, rules.data)):
@@ -147,13 +147,13 @@ def _check_shape(rules: RuleSet) -> None:
     if len(rules.dates) > DATES_MAX or not _ascending(tuple(date.name for date in rules.dates)):
         raise BrokenRules("bad-dates", f"There are at most {DATES_MAX} dates, ascending by name, each once.")
     for date in rules.dates:
-        if not _is_word(date.name) or not 0 <= date.time_ms < TIME_MS_LIMIT:
+        if not _is_identifier(date.name) or not 0 <= date.time_ms < TIME_MS_LIMIT:
             raise BrokenRules(
                 "bad-dates", "A date's name is a word of a-z, 0-9 and '_', its time milliseconds from 1970."
             )
     if len(rules.lines) > LINES_MAX:
         raise BrokenRules("too-many-lines", f"A contract has at most {LINES_MAX} lines.")
-    if not all(is_text(text, WORDS_MAX) for text in words):
+    if not all(is_text(text, WORDS_MAX) for text in messages):
         raise BrokenRules("bad-words", f"A line's words are one line of at most {WORDS_MAX} characters.")
     if _source_characters(rules) > SOURCE_CHARACTERS_MAX:
         reason = f"The conditions have at most {SOURCE_CHARACTERS_MAX} characters together."
@@ -164,11 +164,11 @@ def _ascending(names: tuple[str, ...]) -> bool:
     return all(first < second for first, second in pairwise(names))
 
 
-def _is_word(text: str) -> bool:
+def _is_identifier(text: str) -> bool:
     return 0 < len(text) <= 32 and text.isascii() and text.isidentifier() and text == text.lower()
 
 
-@lru_cache(maxsize=KEPT_MAX)
+@lru_cache(maxsize=CACHED_MAX)
 def condition_language(dates: tuple[str, ...]) -> Language:
     """The language of conditions in a contract with these dates."""
     return Language({**VARIABLES, **{f"dates.{name}": Number() for name in dates}})

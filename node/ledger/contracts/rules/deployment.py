@@ -9,7 +9,7 @@ from node.ledger.contracts.rules.compiled import BrokenRules, compiling_cost, re
 from node.ledger.contracts.rules.types import Deploy, Planned, RuleSet, Schedule, Upgrade, Version, rules_digest
 
 CONTRACTS_MAX = 64
-"""The most contracts of one organisation."""
+"""Maximum number of contracts per organisation."""
 PLANNED_MAX = 8
 """How many versions of a contract may be in force or planned."""
 VERSIONS_MAX = 10_000
@@ -20,7 +20,7 @@ AHEAD_MAX = 1_000_000
 
 
 def deploy(context: Context, call: Deploy) -> None:
-    """The method `deploy`."""
+    """Publish a new contract, which takes effect in the next block."""
     contract = f"{context.org}/{call.rules.name}"
     if store.schedule_of(context, contract) is not None:
         raise Rejected("already-deployed", "You have a contract of this name; upgrade it.")
@@ -28,11 +28,11 @@ def deploy(context: Context, call: Deploy) -> None:
         raise Rejected("too-many-contracts", f"An organisation has at most {CONTRACTS_MAX} contracts; upgrade one.")
     if not call.rules.data:
         raise Rejected("bad-data", "A contract is for at least one data set of yours.")
-    _add(context, contract, Schedule(0, ()), call.rules, context.next_height)
+    _add_version(context, contract, Schedule(0, ()), call.rules, context.next_height)
 
 
 def upgrade(context: Context, call: Upgrade) -> None:
-    """The method `upgrade`."""
+    """Publish a contract's next version, which takes effect at a future height."""
     contract = f"{context.org}/{call.rules.name}"
     schedule = store.schedule_of(context, contract)
     if schedule is None:
@@ -48,23 +48,23 @@ def upgrade(context: Context, call: Upgrade) -> None:
         raise Rejected("bad-height", reason)
     if schedule.versions >= VERSIONS_MAX:
         raise Rejected("too-many-versions", f"A contract has at most {VERSIONS_MAX} versions; deploy another one.")
-    _add(context, contract, schedule, call.rules, from_height)
+    _add_version(context, contract, schedule, call.rules, from_height)
 
 
-def _add(context: Context, contract: str, schedule: Schedule, rules: RuleSet, from_height: Height) -> None:
+def _add_version(context: Context, contract: str, schedule: Schedule, rules: RuleSet, from_height: Height) -> None:
     # Charge first, because a broken contract costs as much as a valid one.
     context.frame.budget.spend(context.org, compiling_cost(rules))
     digest = rules_digest(rules)
     _check(context, rules, digest)
     number = schedule.versions + 1
     # Keep the version in force at this height, because later transactions in this block may need its decision.
-    still = schedule.since(context.height)
-    if len(still) >= PLANNED_MAX:
+    remaining = schedule.since(context.height)
+    if len(remaining) >= PLANNED_MAX:
         raise Rejected("too-many-planned", f"{PLANNED_MAX - 1} versions are to come already; wait for one of them.")
     _bind(context, rules)
     version = Version(context.org, number, rules, digest, from_height, context.time_ms, context.transaction)
     context.store(store.version_key(contract, number), version)
-    planned = (*still, Planned(number, from_height, digest))
+    planned = (*remaining, Planned(number, from_height, digest))
     context.store(store.schedule_key(contract), Schedule(number, planned))
     context.emit("deployed" if number == 1 else "upgraded", encode(planned[-1]))
 

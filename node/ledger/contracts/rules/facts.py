@@ -39,9 +39,9 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts.agreements import PARTIES_MAX, PURPOSES_MAX
 
 _NAME_BYTES_MAX = 64
-"""The length of an organisation's or a data set's name."""
+"""Maximum length of an organisation's or a data set's name."""
 WORDS_BYTES_MAX = 2_000
-"""The length of a purpose or a title: 500 characters of up to four bytes."""
+"""Maximum length of a purpose or a title: 500 characters of up to four bytes."""
 OPERATIONS_MAX = 8
 
 VARIABLES: Mapping[str, Kind] = {
@@ -122,7 +122,7 @@ class Facts:
 
 
 def values_of(facts: Facts) -> dict[str, Value]:
-    """The values of the variables. Without an agreement, only `agreement.present` has one of `agreement.*`."""
+    """The values of the variables. Without an agreement, `agreement.present` is the only `agreement.*` variable set."""
     data, counts, agreement = facts.data, facts.counts, facts.agreement
     values: dict[str, Value] = {
         "requester": facts.requester,

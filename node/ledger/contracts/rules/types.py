@@ -14,7 +14,7 @@ class Outcome(enum.IntEnum):
     ALLOW = 1
     REFUSE = 2
     ERROR = 3
-    """The request makes no sense: its transaction is rejected, and no request is recorded."""
+    """The request is invalid: its transaction is rejected, and no request is recorded."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +103,7 @@ class Planned:
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """Says which version of a contract decides at which height."""
+    """Which version of a contract applies at which height."""
 
     versions: int
     """The number of versions."""
@@ -112,12 +112,12 @@ class Schedule:
 
     def at(self, height: Height) -> Planned | None:
         """The version in force at this height; None before the first."""
-        return next((one for one in reversed(self.planned) if one.from_height <= height), None)
+        return next((version for version in reversed(self.planned) if version.from_height <= height), None)
 
     def since(self, height: Height) -> tuple[Planned, ...]:
         """The version in force at this height, and all later ones."""
         current = self.at(height)
-        return tuple(one for one in self.planned if current is None or one.number >= current.number)
+        return tuple(version for version in self.planned if current is None or version.number >= current.number)
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,8 +131,8 @@ class Decision:
     line: int
     """The line that decided, from 1; 0 for the default."""
     code: str
-    """`allowed-by-rule`, `refused-by-rule`, `error-by-rule`, or `rule-undecided`: a condition that came to neither true
-    nor false, which refuses."""
+    """`allowed-by-rule`, `refused-by-rule`, `error-by-rule`, or `rule-undecided`: a condition failed to
+    evaluate, which refuses the request."""
     words: str
     """The owner's message to the requester; may be empty."""
 
@@ -140,5 +140,5 @@ class Decision:
     def sentence(self) -> str:
         """The decision as a sentence for receipts."""
         where = f"line {self.line}" if self.line else "the default"
-        said = f": {self.words}" if self.words else ""
-        return f"By {where} of {self.contract}, version {self.version}{said}"
+        message = f": {self.words}" if self.words else ""
+        return f"By {where} of {self.contract}, version {self.version}{message}"

@@ -1,20 +1,20 @@
-"""Tasks: an organisation has a program run for many items, by members with free capacity or where the data are.
+"""Distributed tasks: a program is run once per item, on members with free capacity or on the members that own the data.
 
-The owner proposes; members take ranges of items and report digests of the results; the owner fetches these and accepts
-or refuses them. Programs, items and results are never on the ledger.
+The owner proposes a task. Members (runners) take ranges of items and report digests of the results. The owner fetches
+and verifies the results, and accepts or refuses them. Programs, items and results are never on the ledger.
 
 =============================================  ================================================================
 key                                            value
 =============================================  ================================================================
 ``task/<id>``                                  `Task`: what was proposed, by whom
 ``progress/<id>``                              `Progress`
-``runner/<id>/<org>``                          `Runner`: what this member did for the task, or why it did nothing
+``runner/<id>/<org>``                          `Runner`: this member's item counts, or why it declined
 ``active/<owner>/<id>``                        empty; exists until the task ends
 ``listed/all/...``                             tasks, newest first: `Context.enlist`
 ``range/<id>/<start>``                         `ItemRange`: items that are taken and not accepted
-``again/<id>/<time>/<start>``                  empty; from when the range is given to somebody else, too
+``again/<id>/<time>/<start>``                  empty; when the range may be assigned to another runner
 ``held/<org>/<id>/<start>``                    empty; this member works on the range
-``due/<owner>/<id>/<start>/<org>``             empty; this member's result waits for the owner's judgement
+``due/<owner>/<id>/<start>/<org>``             empty; this member's result awaits verification by the owner
 =============================================  ================================================================
 
 Refusals: not-member, bad-name, bad-items, bad-needs, bad-time, bad-purpose, bad-data, too-many, unknown-data, no-basis,
@@ -86,22 +86,22 @@ from node.ledger.contracts.tasks.types import (
     Verdict,
 )
 
-COST_OF_LOOKING = 1_000
+PERMISSION_CHECK_STEPS = 1_000
 """Steps charged for checking the permission to use one data set."""
 
 
-def why_not_used(ledger: Readable, found: Task, source: Source, *, time_ms: int) -> Refusal | None:
-    """Why the task's owner may not have a program run on this data set now; None if it may."""
+def why_not_used(ledger: Readable, record: Task, source: Source, *, time_ms: int) -> Refusal | None:
+    """Why the task's owner may not run a program on this data set now; None if it may."""
     if source.basis is None:
         return None
-    whys = [
-        access.why_not_usable(ledger, source.basis, found.owner, source.data, operation, time_ms=time_ms)
+    reasons = [
+        access.why_not_usable(ledger, source.basis, record.owner, source.data, operation, time_ms=time_ms)
         for operation in (Operation.COMPUTE, Operation.STATISTICS)
     ]
-    if None not in whys:
-        return Refusal("not-usable", f"{source.data}: {whys[0]}")
+    if None not in reasons:
+        return Refusal("not-usable", f"{source.data}: {reasons[0]}")
     basis = access.basis(ledger, source.basis)
-    if basis is not None and basis.purpose not in ("", found.terms.purpose):
+    if basis is not None and basis.purpose not in ("", record.terms.purpose):
         return Refusal("purpose-outside", f"{source.data}: It was granted for another purpose: {basis.purpose}.")
     return None
 
@@ -110,27 +110,27 @@ def _propose(context: Context, terms: Propose) -> None:
     for code, holds, reason in _conditions(context, terms):
         if not holds:
             raise Rejected(code, reason)
-    found = Task(context.org, terms, context.time_ms)
-    context.frame.budget.spend(context.org, COST_OF_LOOKING * len(terms.sources))
+    record = Task(context.org, terms, context.time_ms)
+    context.frame.budget.spend(context.org, PERMISSION_CHECK_STEPS * len(terms.sources))
     for source in terms.sources:
         if sharing.data_set(context.other(sharing.NAME), source.data) is None:
             raise Rejected("unknown-data", "No data set of this name is registered; list the data sets.")
         if source.basis is None and data_owner(source.data) != context.org:
             raise Rejected("no-basis", "The data set is another's: name the grant that lets you compute on it.")
-        if refusal := why_not_used(context.ledger, found, source, time_ms=context.time_ms):
+        if refusal := why_not_used(context.ledger, record, source, time_ms=context.time_ms):
             raise Rejected(*refusal)
     id_ = context.transaction
-    context.store(store.task_key(id_), found)
+    context.store(store.task_key(id_), record)
     context.store(store.progress_key(id_), Progress())
     context.put(store.active_key(context.org, id_), b"")
     context.enlist("all", id_.hex())
     store.emit(context, "proposed", id_, context.org, count=terms.items, words=terms.name)
     if not terms.items:
-        ranges.end(context, id_, found, TaskState.DONE, "")
+        ranges.end(context, id_, record, TaskState.DONE, "")
 
 
 def _conditions(context: Context, terms: Propose) -> list[tuple[str, bool, str]]:
-    needs = [getattr(terms.needs, one.name) for one in fields(terms.needs)]
+    needs = [getattr(terms.needs, need.name) for need in fields(terms.needs)]
     names = [source.data for source in terms.sources]
     return [
         ("not-member", context.org in context.members.keys, "Only a member proposes a task."),
@@ -143,7 +143,7 @@ def _conditions(context: Context, terms: Propose) -> list[tuple[str, bool, str]]
         ("bad-items", 0 <= terms.items <= ITEMS_MAX, f"A task has up to {ITEMS_MAX} items."),
         (
             "bad-needs",
-            terms.needs.cpu >= 1 and not terms.needs.storage_mb and all(0 <= one <= AMOUNT_MAX for one in needs),
+            terms.needs.cpu >= 1 and not terms.needs.storage_mb and all(0 <= need <= AMOUNT_MAX for need in needs),
             "An item needs at least one core, and no storage.",
         ),
         (
@@ -168,95 +168,97 @@ def _conditions(context: Context, terms: Propose) -> list[tuple[str, bool, str]]
 def _take(context: Context, call: Take) -> None:
     if len(call.reports) > REPORTS_MAX or len(call.willing) > WILLING_MAX:
         raise Rejected("too-many", f"Report at most {REPORTS_MAX} ranges and name at most {WILLING_MAX} tasks.")
-    for one in call.reports:
-        ranges.report(context, RangeId(one.task, one.start), one.result)
-    given = _give(context, call)
-    if not given and not call.reports:
+    for report in call.reports:
+        ranges.report(context, RangeId(report.task, report.start), report.result)
+    assigned = _assign(context, call)
+    if not assigned and not call.reports:
         raise Rejected("nothing-to-take", "None of these tasks has items for you now.")
 
 
-def _give(context: Context, call: Take) -> bool:
-    """Give the caller a range of one of the tasks, if there is any."""
+def _assign(context: Context, call: Take) -> bool:
+    """Assign the caller a range of one of the tasks. Returns whether there was one."""
     if call.items_max < 1 or sum(1 for _ in context.scan(f"held/{context.org}/")) >= HELD_MAX:
         return False
-    holder = _holder(context, call)
-    found = {}
+    holder = _lease_holder(context, call)
+    candidates = {}
     for id_ in call.willing:
-        known = task(context, id_)
-        if known is None or holder not in (None, known.owner):
+        record = task(context, id_)
+        if record is None or holder not in (None, record.owner):
             continue
-        chosen = next_range(context, context.org, id_, known, call.items_max, time_ms=context.time_ms)
+        chosen = next_range(context, context.org, id_, record, call.items_max, time_ms=context.time_ms)
         if chosen is not None:
-            waits_since = progress(context, id_).served_ms or known.proposed_ms
-            found[id_] = (resources.Waiting(id_, known.owner, waits_since), known, chosen)
-    if not found:
+            waits_since = progress(context, id_).served_ms or record.proposed_ms
+            candidates[id_] = (resources.Waiting(id_, record.owner, waits_since), record, chosen)
+    if not candidates:
         return False
-    first = resources.choose(context, [waiting for waiting, _, _ in found.values()])
-    _, known, chosen = found[first.id]
-    ranges.give(context, first.id, known, chosen, leased=holder is not None)
+    first = resources.choose(context, [waiting for waiting, _, _ in candidates.values()])
+    _, record, chosen = candidates[first.id]
+    ranges.give(context, first.id, record, chosen, leased=holder is not None)
     return True
 
 
-def _holder(context: Context, call: Take) -> str | None:
-    """Whose items alone the caller may run with this part of its machines; None for anybody's."""
+def _lease_holder(context: Context, call: Take) -> str | None:
+    """The holder of the lease, whose tasks are the only ones that may run in it; None without a lease."""
     if call.lease is None:
         return None
-    found = resources.lease(context.other(resources.NAME), call.lease)
-    if found is None or found.provider != context.org or found.until_ms <= context.time_ms:
+    lease = resources.lease(context.other(resources.NAME), call.lease)
+    if lease is None or lease.provider != context.org or lease.until_ms <= context.time_ms:
         raise Rejected("not-lent", "You have lent nothing under this id, or the lease has ended.")
-    return found.holder
+    return lease.holder
 
 
 def _judge(context: Context, call: Judge) -> None:
-    found = _own(context, call.task)
+    record = _load_as_owner(context, call.task)
     if len(call.judgements) > REPORTS_MAX:
         raise Rejected("too-many", f"Judge at most {REPORTS_MAX} ranges at once.")
     judged = 0
-    for one in call.judgements:
-        if not 0 <= one.item_ms <= PRICE_MS_MAX or len(one.again) > AGAIN_MAX:
+    for verdict in call.judgements:
+        if not 0 <= verdict.item_ms <= PRICE_MS_MAX or len(verdict.again) > AGAIN_MAX:
             raise Rejected("bad-price", "An item takes up to a year, and some hundred ranges are run again at most.")
-        if not is_text(one.fault, REASON_CHARACTERS_MAX):
+        if not is_text(verdict.fault, REASON_CHARACTERS_MAX):
             raise Rejected("bad-reason", "Say in one line what is wrong.")
         # The codec decodes a tuple of any length.
-        if context.protocol >= 2 and not all(len(span) == 2 and ranges.is_within(found, *span) for span in one.again):
-            raise Rejected("bad-range", f"A range to run again must be within the task's {found.terms.items} items.")
-        place = RangeId(call.task, one.start)
-        known = item_range(context, place)
-        run = None if known is None else next((run for run in known.runs if run.org == one.runner), None)
-        if known is None or run is None or run.result is None:
+        if context.protocol >= 2 and not all(
+            len(span) == 2 and ranges.is_within(record, *span) for span in verdict.again
+        ):
+            raise Rejected("bad-range", f"A range to run again must be within the task's {record.terms.items} items.")
+        range_id = RangeId(call.task, verdict.start)
+        reported = item_range(context, range_id)
+        run = None if reported is None else next((run for run in reported.runs if run.org == verdict.runner), None)
+        if reported is None or run is None or run.result is None:
             continue
         judged += 1
-        if one.fault:
-            ranges.refuse(context, call.task, found, one)
+        if verdict.fault:
+            ranges.refuse(context, call.task, record, verdict)
         else:
-            ranges.accept(context, place, found, known, run, one.item_ms)
+            ranges.accept(context, range_id, record, reported, run, verdict.item_ms)
     if not judged:
         raise Rejected("nothing-reported", "None of these ranges waits for your judgement.")
 
 
 def _decline(context: Context, call: Decline) -> None:
-    found = store.known(context, call.task)
+    record = store.known(context, call.task)
     _require_active(context, call.task)
     if not call.why or not is_text(call.why, REASON_CHARACTERS_MAX):
         raise Rejected("bad-reason", "Say in one line why you don't take part.")
-    mine = runner(context, call.task, context.org)
-    context.store(store.runner_key(call.task, context.org), replace(mine, declined=call.why))
-    store.emit(context, "declined", call.task, found.owner, context.org, words=call.why)
+    caller = runner(context, call.task, context.org)
+    context.store(store.runner_key(call.task, context.org), replace(caller, declined=call.why))
+    store.emit(context, "declined", call.task, record.owner, context.org, words=call.why)
 
 
 def _stop(context: Context, call: Stop) -> None:
-    found = _own(context, call.task)
+    record = _load_as_owner(context, call.task)
     if not is_text(call.why, REASON_CHARACTERS_MAX):
         raise Rejected("bad-reason", "Give the reason in one line.")
-    ranges.end(context, call.task, found, TaskState.STOPPED, call.why or "stopped by its owner")
+    ranges.end(context, call.task, record, TaskState.STOPPED, call.why or "stopped by its owner")
 
 
-def _own(context: Context, id_: Digest) -> Task:
-    found = store.known(context, id_)
-    if found.owner != context.org:
+def _load_as_owner(context: Context, id_: Digest) -> Task:
+    record = store.known(context, id_)
+    if record.owner != context.org:
         raise Rejected("not-owner", "Only the task's owner judges its results and stops it.")
     _require_active(context, id_)
-    return found
+    return record
 
 
 def _require_active(context: Context, id_: Digest) -> None:

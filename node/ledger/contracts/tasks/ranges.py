@@ -1,9 +1,11 @@
-"""Which items a member is given, and what becomes of them.
+"""Assigns ranges of items to runners, and tracks each range until its results are accepted.
 
-A range has at most twice as many items as were accepted of the member before, and a quarter of an even share of what is
-left. So a lost, slow or lazy member holds little. Quick items are the exception: each range costs two transactions, so
-it may always have about a second of work. Ranges have no deadline: when no items are left, the oldest range goes to
-somebody else, too, and the first accepted result counts.
+Range sizes grow as in slow start: a range has at most twice as many items as the runner has had accepted, and at most a
+quarter of an even share of the remaining items. This limits what an offline, slow or malicious runner can hold up. Fast
+items are the exception: each range costs two transactions, so it may always have about a second of work.
+
+Ranges have no deadline. Once all items are assigned, the oldest range is also assigned to another runner (speculative
+execution), and the first accepted result counts.
 """
 
 from dataclasses import dataclass, replace
@@ -19,41 +21,41 @@ from node.ledger.contracts.tasks.types import ItemRange, Run, Task, TaskState, V
 SHARE_PARTS = 4
 RANGE_MS_MIN = 1_000
 AHEAD_MS = 3_000
-"""Members take a range so long before they have room for it, because taking it and fetching its inputs needs time."""
+"""How early runners take their next range, to hide the latency of the transaction and of fetching the inputs."""
 MINUTE_MS = 60_000
-LOOKED_AT_MAX = 16
-"""Old ranges that are looked at for one that the member doesn't work on already."""
+SCANNED_MAX = 16
+"""Maximum number of assigned ranges to scan for one that the runner is not already working on."""
 
 
 @dataclass(frozen=True, slots=True)
 class Next:
-    """What a member would be given of a task."""
+    """The range that a runner would be assigned next."""
 
     start: int
     count: int
     found: ItemRange | None = None
-    """The range, if others work on it already."""
+    """The existing range, if this is a reassignment."""
     is_too_large: bool = False
-    """Whether it was cut for a larger machine than this member's, so that a further member should get it soon."""
+    """Whether the range exceeds this runner's capacity, in which case it is reassigned sooner."""
 
 
 def next_range(tasks: View, org: OrgId, id_: Digest, task: Task, items_max: int, *, time_ms: int) -> Next | None:
-    """What the member may take of this task now; None if there is nothing for it."""
+    """The range that the member may take now; None if there is none."""
     progress, runner = store.progress(tasks, id_), store.runner(tasks, id_, org)
     if runner.refused or store.why_over(task, progress, time_ms) is not None:
         return None
     if task.terms.sources:
-        # Only the data's owner can run these; each is given once, in their order.
-        own = [place for place, source in enumerate(task.terms.sources) if data_owner(source.data) == org]
+        # Only the data's owner can run these; each is assigned once, in order.
+        own = [index for index, source in enumerate(task.terms.sources) if data_owner(source.data) == org]
         return Next(own[runner.taken], 1) if runner.taken < len(own) else None
     left = task.terms.items - progress.given
     if left:
         members = progress.runners + (not runner.taken)
         share = -(-left // (SHARE_PARTS * members))
-        # The measured item may be far quicker than the others, so nobody gets a large part of the task this way.
+        # The measured item may be much faster than the rest, so cap this size at a share of the task.
         quick = min(RANGE_MS_MIN // (progress.item_ms or MINUTE_MS), task.terms.items // (SHARE_PARTS * members))
         return Next(progress.given, min(items_max, left, max(1, quick, min(2 * runner.accepted, share))))
-    return _taken_before(tasks, org, id_, items_max, time_ms)
+    return _range_to_reassign(tasks, org, id_, items_max, time_ms)
 
 
 def is_within(task: Task, start: int, count: int) -> bool:
@@ -62,23 +64,23 @@ def is_within(task: Task, start: int, count: int) -> bool:
 
 
 def give(context: Context, id_: Digest, task: Task, chosen: Next, *, leased: bool) -> None:
-    """Give the range to the caller."""
-    now, progress, place = context.time_ms, store.progress(context, id_), RangeId(id_, chosen.start)
-    found = chosen.found
-    if found is None:
-        # Until the price is known, an item counts as a minute, so that nobody gets much for nothing.
+    """Assign the range to the caller, and reserve its price from the owner's account."""
+    now, progress, range_id = context.time_ms, store.progress(context, id_), RangeId(id_, chosen.start)
+    record = chosen.found
+    if record is None:
+        # Until the price is known, an item counts as a minute, so that unpriced work is not free.
         price_ms = 0 if leased or task.owner == context.org else progress.item_ms or MINUTE_MS
         reserved = chosen.count * price_ms * _cores(task)
         pay(context, task.owner, None, reserved)
-        found = ItemRange(chosen.count, (), now, reserved)
+        record = ItemRange(chosen.count, (), now, reserved)
         progress = replace(progress, given=progress.given + chosen.count)
     else:
-        context.delete(store.again_key(place, found.again_ms))
-    # The more often it was given away, the longer it waits for the next.
+        context.delete(store.again_key(range_id, record.again_ms))
+    # Linear backoff: each assignment lengthens the wait before the next one.
     usual_ms = min(chosen.count * progress.item_ms, max(MINUTE_MS, progress.item_ms))
-    again_ms = now + (AHEAD_MS + (0 if chosen.is_too_large else usual_ms)) * (1 + len(found.runs))
-    _keep(context, place, replace(found, runs=(*found.runs, Run(context.org, leased)), again_ms=again_ms))
-    context.put(store.held_key(context.org, place), b"")
+    again_ms = now + (AHEAD_MS + (0 if chosen.is_too_large else usual_ms)) * (1 + len(record.runs))
+    _store_range(context, range_id, replace(record, runs=(*record.runs, Run(context.org, leased)), again_ms=again_ms))
+    context.put(store.held_key(context.org, range_id), b"")
     runner = store.runner(context, id_, context.org)
     context.store(store.runner_key(id_, context.org), replace(runner, taken=runner.taken + chosen.count, declined=""))
     runners = progress.runners + (not runner.taken)
@@ -87,99 +89,99 @@ def give(context: Context, id_: Digest, task: Task, chosen: Next, *, leased: boo
     store.emit(context, "taken", id_, task.owner, context.org, chosen.start, chosen.count)
 
 
-def report(context: Context, place: RangeId, result: Digest) -> None:
-    """The caller has run a range. What others finished first, or the owner stopped, is passed over."""
-    found, task = store.item_range(context, place), store.task(context, place.task)
-    run = None if found is None else next((one for one in found.runs if one.org == context.org), None)
-    if found is None or run is None or task is None or run.result is not None:
+def report(context: Context, range_id: RangeId, result: Digest) -> None:
+    """Record the caller's result. It is ignored if another runner finished first or the task was stopped."""
+    record, task = store.item_range(context, range_id), store.task(context, range_id.task)
+    run = None if record is None else next((other for other in record.runs if other.org == context.org), None)
+    if record is None or run is None or task is None or run.result is not None:
         return
     if task.owner == context.org:
-        accept(context, place, task, found, run, 0)
+        accept(context, range_id, task, record, run, 0)
         return
-    runs = tuple(replace(one, result=result) if one == run else one for one in found.runs)
-    context.store(store.range_key(place), replace(found, runs=runs))
-    context.put(store.due_key(task.owner, place, context.org), b"")
-    store.emit(context, "reported", place.task, task.owner, context.org, place.start, found.count, result.hex())
+    runs = tuple(replace(other, result=result) if other == run else other for other in record.runs)
+    context.store(store.range_key(range_id), replace(record, runs=runs))
+    context.put(store.due_key(task.owner, range_id, context.org), b"")
+    store.emit(context, "reported", range_id.task, task.owner, context.org, range_id.start, record.count, result.hex())
 
 
-def accept(context: Context, place: RangeId, task: Task, found: ItemRange, run: Run, item_ms: int) -> None:
-    """Count the range's items as done, by this member."""
-    id_ = place.task
-    forget(context, place, task, found)
+def accept(context: Context, range_id: RangeId, task: Task, record: ItemRange, run: Run, item_ms: int) -> None:
+    """Count the range's items as done, and pay the runner."""
+    id_ = range_id.task
+    forget(context, range_id, task, record)
     if not run.leased:
-        pay(context, task.owner, run.org, found.count * item_ms * _cores(task))
+        pay(context, task.owner, run.org, record.count * item_ms * _cores(task))
     runner = store.runner(context, id_, run.org)
-    context.store(store.runner_key(id_, run.org), replace(runner, accepted=runner.accepted + found.count))
+    context.store(store.runner_key(id_, run.org), replace(runner, accepted=runner.accepted + record.count))
     progress = store.progress(context, id_)
-    progress = replace(progress, accepted=progress.accepted + found.count, item_ms=item_ms or progress.item_ms)
-    store.emit(context, "accepted", id_, task.owner, run.org, place.start, found.count)
+    progress = replace(progress, accepted=progress.accepted + record.count, item_ms=item_ms or progress.item_ms)
+    store.emit(context, "accepted", id_, task.owner, run.org, range_id.start, record.count)
     context.store(store.progress_key(id_), progress)
     if progress.accepted == task.terms.items:
         end(context, id_, task, TaskState.DONE, "")
 
 
-def refuse(context: Context, id_: Digest, task: Task, judged: Verdict) -> None:
-    """End the member's part in the task. What it works on is for others at once, and so are the `again` ranges."""
-    org, now = judged.runner, context.time_ms
-    for mine in list(store.held(context, org, id_)):
-        found = store.item_range(context, mine)
-        assert found is not None, "a member holds ranges that are not done"
-        context.delete(store.held_key(org, mine))
-        context.delete(store.due_key(task.owner, mine, org))
-        context.delete(store.again_key(mine, found.again_ms))
-        runs = tuple(run for run in found.runs if run.org != org)
-        _keep(context, mine, replace(found, runs=runs, again_ms=now))
+def refuse(context: Context, id_: Digest, task: Task, verdict: Verdict) -> None:
+    """Exclude the runner from the task. Its current ranges and the `again` ranges can be reassigned immediately."""
+    org, now = verdict.runner, context.time_ms
+    for held_id in list(store.held(context, org, id_)):
+        record = store.item_range(context, held_id)
+        assert record is not None, "a member holds ranges that are not done"
+        context.delete(store.held_key(org, held_id))
+        context.delete(store.due_key(task.owner, held_id, org))
+        context.delete(store.again_key(held_id, record.again_ms))
+        runs = tuple(run for run in record.runs if run.org != org)
+        _store_range(context, held_id, replace(record, runs=runs, again_ms=now))
     runner, progress = store.runner(context, id_, org), store.progress(context, id_)
     accepted = progress.accepted
-    for start, count in judged.again:
-        place = RangeId(id_, start)
-        if 0 < count <= accepted and start + count <= progress.given and store.item_range(context, place) is None:
+    for start, count in verdict.again:
+        range_id = RangeId(id_, start)
+        if 0 < count <= accepted and start + count <= progress.given and store.item_range(context, range_id) is None:
             accepted -= count
-            _keep(context, place, ItemRange(count, (), now, 0))
-    context.store(store.runner_key(id_, org), replace(runner, refused=judged.fault))
+            _store_range(context, range_id, ItemRange(count, (), now, 0))
+    context.store(store.runner_key(id_, org), replace(runner, refused=verdict.fault))
     context.store(store.progress_key(id_), replace(progress, runners=progress.runners - 1, accepted=accepted))
-    store.emit(context, "refused", id_, task.owner, org, judged.start, words=judged.fault)
+    store.emit(context, "refused", id_, task.owner, org, verdict.start, words=verdict.fault)
 
 
 def end(context: Context, id_: Digest, task: Task, state: TaskState, why: str) -> None:
-    """End the task, and what members still do for it."""
-    places = [RangeId(id_, int(key.rpartition("/")[2])) for key, _ in context.scan(f"range/{id_.hex()}/")]
-    for place in places:
-        found = store.item_range(context, place)
-        assert found is not None, "the scan found it"
-        forget(context, place, task, found)
+    """End the task and delete its outstanding ranges."""
+    range_ids = [RangeId(id_, int(key.rpartition("/")[2])) for key, _ in context.scan(f"range/{id_.hex()}/")]
+    for range_id in range_ids:
+        record = store.item_range(context, range_id)
+        assert record is not None, "the scan found it"
+        forget(context, range_id, task, record)
     progress = store.progress(context, id_)
     context.store(store.progress_key(id_), replace(progress, state=state, why=why, ended_ms=context.time_ms))
     context.delete(store.active_key(task.owner, id_))
     store.emit(context, state.name.lower(), id_, task.owner, words=why)
 
 
-def forget(context: Context, place: RangeId, task: Task, found: ItemRange) -> None:
-    """Delete a range, and pay back what was reserved for it."""
-    pay(context, task.owner, None, -found.reserved)
-    context.delete(store.range_key(place))
-    context.delete(store.again_key(place, found.again_ms))
-    for run in found.runs:
-        context.delete(store.held_key(run.org, place))
-        context.delete(store.due_key(task.owner, place, run.org))
+def forget(context: Context, range_id: RangeId, task: Task, record: ItemRange) -> None:
+    """Delete a range and refund its reservation."""
+    pay(context, task.owner, None, -record.reserved)
+    context.delete(store.range_key(range_id))
+    context.delete(store.again_key(range_id, record.again_ms))
+    for run in record.runs:
+        context.delete(store.held_key(run.org, range_id))
+        context.delete(store.due_key(task.owner, range_id, run.org))
 
 
-def _taken_before(tasks: View, org: OrgId, id_: Digest, items_max: int, time_ms: int) -> Next | None:
-    """The range that has waited longest for a second member."""
-    for key in [key for key, _ in islice(tasks.scan(f"again/{id_.hex()}/"), LOOKED_AT_MAX)]:
+def _range_to_reassign(tasks: View, org: OrgId, id_: Digest, items_max: int, time_ms: int) -> Next | None:
+    """The assigned range that has waited longest for another runner."""
+    for key in [key for key, _ in islice(tasks.scan(f"again/{id_.hex()}/"), SCANNED_MAX)]:
         _, _, again_ms, start = key.split("/")
         if int(again_ms) > time_ms:
             return None
-        found = store.item_range(tasks, RangeId(id_, int(start)))
-        assert found is not None, "what is given again exists"
-        if all(run.org != org for run in found.runs):
-            return Next(int(start), found.count, found, found.count > items_max)
+        record = store.item_range(tasks, RangeId(id_, int(start)))
+        assert record is not None, "a range that awaits reassignment exists"
+        if all(run.org != org for run in record.runs):
+            return Next(int(start), record.count, record, record.count > items_max)
     return None
 
 
-def _keep(context: Context, place: RangeId, found: ItemRange) -> None:
-    context.store(store.range_key(place), found)
-    context.put(store.again_key(place, found.again_ms), b"")
+def _store_range(context: Context, range_id: RangeId, record: ItemRange) -> None:
+    context.store(store.range_key(range_id), record)
+    context.put(store.again_key(range_id, record.again_ms), b"")
 
 
 def _cores(task: Task) -> int:

@@ -20,7 +20,7 @@ class RangeId(NamedTuple):
 
 
 class Due(NamedTuple):
-    """A reported range that the task's owner has yet to judge."""
+    """A reported range that the task's owner has yet to verify."""
 
     task: Digest
     start: int
@@ -33,10 +33,10 @@ def task(tasks: View, id_: Digest) -> Task | None:
 
 
 def progress(tasks: View, id_: Digest) -> Progress:
-    """How far an existing task is."""
-    found = tasks.load(Progress, progress_key(id_))
-    assert found is not None, "every task has its progress"
-    return found
+    """The progress of an existing task."""
+    record = tasks.load(Progress, progress_key(id_))
+    assert record is not None, "every task has its progress"
+    return record
 
 
 def item_range(tasks: View, id_: RangeId) -> ItemRange | None:
@@ -45,12 +45,12 @@ def item_range(tasks: View, id_: RangeId) -> ItemRange | None:
 
 
 def runner(tasks: View, id_: Digest, org: OrgId) -> Runner:
-    """What a member did for a task."""
+    """A member's record for a task."""
     return tasks.load(Runner, runner_key(id_, org)) or Runner()
 
 
 def runners(tasks: View, id_: Digest) -> Iterator[tuple[OrgId, Runner]]:
-    """Who did something for a task, refused it, or was refused."""
+    """The members that took items of a task, declined it or were excluded from it."""
     for key, value in tasks.scan(runner_key(id_, OrgId(""))):
         yield OrgId(key.rpartition("/")[2]), decode(Runner, value)
 
@@ -67,45 +67,45 @@ def is_active(tasks: View, id_: Digest) -> bool:
 
 
 def held(tasks: View, org: OrgId, id_: Digest | None = None) -> Iterator[RangeId]:
-    """The ranges that a member works on, or has reported and not heard of since."""
+    """The ranges that a member is running, or has reported and awaits a verdict on."""
     for key, _ in tasks.scan(f"held/{org}/" if id_ is None else f"held/{org}/{id_.hex()}/"):
-        _, _, found, start = key.split("/")
-        yield RangeId(Digest(bytes.fromhex(found)), int(start))
+        _, _, task_id, start = key.split("/")
+        yield RangeId(Digest(bytes.fromhex(task_id)), int(start))
 
 
 def due(tasks: View, owner: OrgId) -> Iterator[Due]:
-    """The reported ranges that this owner has yet to judge."""
+    """The reported ranges that this owner has yet to verify."""
     for key, _ in tasks.scan(f"due/{owner}/"):
-        _, _, found, start, org = key.split("/")
-        yield Due(Digest(bytes.fromhex(found)), int(start), OrgId(org))
+        _, _, task_id, start, org = key.split("/")
+        yield Due(Digest(bytes.fromhex(task_id)), int(start), OrgId(org))
 
 
-def why_over(found: Task, now: Progress, time_ms: int) -> str | None:
-    """Why nobody takes items of this task any more; None if members do."""
-    if now.state is not TaskState.ACTIVE:
-        return now.why or "all items are done"
-    if not now.started_ms:
-        late = time_ms >= found.proposed_ms + found.terms.start_within_ms
-        return "nobody began it within its time (start_within)" if late else None
-    late = time_ms >= now.started_ms + found.terms.run_at_most_ms
-    return "it did not end within its time (run_at_most)" if late else None
+def why_over(record: Task, current: Progress, time_ms: int) -> str | None:
+    """Why the task's items can no longer be taken; None if they can."""
+    if current.state is not TaskState.ACTIVE:
+        return current.why or "all items are done"
+    if not current.started_ms:
+        late = time_ms >= record.proposed_ms + record.terms.start_within_ms
+        return "no member started it before the start_within deadline" if late else None
+    late = time_ms >= current.started_ms + record.terms.run_at_most_ms
+    return "it exceeded its run_at_most time limit" if late else None
 
 
 def why_not_served(ledger: Readable, id_: Digest, peer: OrgId, *, time_ms: int) -> str | None:
     """Why the peer may not have the task's inputs from its owner; None if it may."""
     tasks = view(ledger, NAME)
-    found = task(tasks, id_)
-    if found is None:
+    record = task(tasks, id_)
+    if record is None:
         return "There is no such task on the ledger."
-    return why_over(found, progress(tasks, id_), time_ms)
+    return why_over(record, progress(tasks, id_), time_ms)
 
 
 def known(context: Context, id_: Digest) -> Task:
-    """The task, or a refusal."""
-    found = task(context, id_)
-    if found is None:
+    """The task. Raises `Rejected` if it does not exist."""
+    record = task(context, id_)
+    if record is None:
         raise Rejected("unknown-task", "No task has this id; list the tasks to see theirs.")
-    return found
+    return record
 
 
 def emit(
@@ -129,40 +129,40 @@ def proposed_in(writes: Writes) -> set[Digest]:
 
 
 def task_key(id_: Digest) -> str:
-    """The terms, which never change."""
+    """The key of the `Task`, which never changes."""
     return f"task/{id_.hex()}"
 
 
 def progress_key(id_: Digest) -> str:
-    """How far the task is."""
+    """The key of the task's `Progress`."""
     return f"progress/{id_.hex()}"
 
 
 def range_key(id_: RangeId) -> str:
-    """Items that are taken and not accepted."""
+    """The key of an `ItemRange`."""
     return f"range/{id_.task.hex()}/{id_.start:07}"
 
 
 def runner_key(id_: Digest, org: OrgId) -> str:
-    """One member's part."""
+    """The key of a `Runner`."""
     return f"runner/{id_.hex()}/{org}"
 
 
 def active_key(owner: OrgId, id_: Digest) -> str:
-    """Exists until the task ends."""
+    """The marker key of an active task."""
     return f"active/{owner}/{id_.hex()}"
 
 
 def again_key(id_: RangeId, again_ms: int) -> str:
-    """In the order in which ranges are given to somebody else, too."""
+    """The marker key that orders ranges by the time when they may be reassigned."""
     return f"again/{id_.task.hex()}/{again_ms:016}/{id_.start:07}"
 
 
 def held_key(org: OrgId, id_: RangeId) -> str:
-    """Exists while the member works on the range."""
+    """The marker key of a range that the member is running."""
     return f"held/{org}/{id_.task.hex()}/{id_.start:07}"
 
 
 def due_key(owner: OrgId, id_: RangeId, runner: OrgId) -> str:
-    """Exists while the runner's result waits for the owner's judgement."""
+    """The marker key of a result that awaits the owner's verdict."""
     return f"due/{owner}/{id_.task.hex()}/{id_.start:07}/{runner}"

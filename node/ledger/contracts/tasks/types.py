@@ -10,15 +10,15 @@ NAME_CHARACTERS_MAX = 100
 ITEMS_MAX = 1_000_000
 DATA_MAX = 64
 ACTIVE_MAX = 16
-"""Tasks that one organisation may have at the same time."""
+"""Maximum number of active tasks per organisation."""
 WILLING_MAX = 16
-"""Tasks that a member names when it takes work."""
+"""Maximum number of tasks in one `take`."""
 HELD_MAX = 64
-"""Ranges that one member may work on at the same time."""
+"""Maximum number of ranges that one member may hold at a time."""
 REPORTS_MAX = 64
-"""Reports, or judgements, in one transaction."""
+"""Maximum number of reports or verdicts in one transaction."""
 AGAIN_MAX = 256
-"""Accepted ranges that one judgement has run again."""
+"""Maximum number of accepted ranges that one verdict may schedule to run again."""
 TIME_MS_MAX = 366 * 24 * 3_600_000
 PRICE_MS_MAX = TIME_MS_MAX
 REASON_CHARACTERS_MAX = 1_000
@@ -34,7 +34,7 @@ class TaskState(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A data set that a task works on, at its owner."""
+    """A data set that a task runs on, on its owner's machine."""
 
     data: str
     """`owner/name`."""
@@ -44,60 +44,60 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class Propose:
-    """`propose`: the caller wants a program run for each item. The task's id is the transaction's."""
+    """`propose`: create a task that runs a program once per item. The task's id is the transaction's id."""
 
     name: str
     program: Digest
     """The SHA-256 of its source."""
     inputs: Digest
-    """Of the document with program, items and settings, which members fetch from the caller."""
+    """The digest of the document with the program, items and settings, which runners fetch from the caller."""
     items: int
     sources: tuple[Source, ...]
-    """If there are any, item i runs only at the owner of the i-th."""
+    """If not empty, item i runs only on the member that owns source i."""
     purpose: str
-    """Of using the data; that of the grants."""
+    """The purpose of the data use, which must match the grants."""
     needs: Amount
-    """What one item takes."""
+    """The resources that one item needs."""
     start_within_ms: int
     run_at_most_ms: int
-    """From the first item taken."""
+    """Counted from when the first item is taken."""
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The caller has run a range."""
+    """The result of a range that the caller has run."""
 
     task: Digest
     start: int
     result: Digest
-    """Of the document with the results, which the task's owner fetches from the caller."""
+    """The digest of the results document, which the task's owner fetches from the caller."""
 
 
 @dataclass(frozen=True, slots=True)
 class Take:
-    """`take`: report what is done, and ask for more items. The contract chooses one of the tasks named."""
+    """`take`: report finished ranges and request a new one. The contract chooses among the tasks in `willing`."""
 
     reports: tuple[Report, ...]
     willing: tuple[Digest, ...]
     """Empty to report only."""
     items_max: int
-    """What the caller does in about a minute."""
+    """The number of items that the caller can run in about a minute."""
     lease: Digest | None = None
-    """The lease in which the work runs; it is paid for by that."""
+    """The lease that the work runs in and is paid by."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What the task's owner found of a reported range."""
+    """The owner's verdict on a reported range."""
 
     start: int
     runner: OrgId
     item_ms: int
-    """How long one item took at the owner: its price, for each core that it needs."""
+    """How long one item took on the owner's machine. This is its price per core."""
     fault: str
     """What is wrong with the result; empty to accept it."""
     again: tuple[tuple[int, int], ...] = ()
-    """With a fault: accepted ranges of the same runner that others are to run again, each as first item and count."""
+    """With a fault: the runner's earlier accepted ranges that others must run again, as (start, count)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,19 +135,19 @@ class Task:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """How far a task is."""
+    """A task's progress."""
 
     state: TaskState = TaskState.ACTIVE
     why: str = ""
     given: int = 0
-    """Items that somebody has taken, from the first on; of a task on data, their number."""
+    """The number of items assigned so far. Unless the task runs on data sets, they are assigned in order."""
     accepted: int = 0
     runners: int = 0
-    """Members that have taken items and were not refused."""
+    """The number of members that have taken items and were not excluded."""
     started_ms: int = 0
     """When the first item was taken; 0 before."""
     served_ms: int = 0
-    """When an item was taken last."""
+    """When an item was last taken."""
     item_ms: int = 0
     """The last price of an item."""
     ended_ms: int = 0
@@ -170,20 +170,20 @@ class ItemRange:
     count: int
     runs: tuple[Run, ...]
     again_ms: int
-    """From when it is given to somebody else, too, if no other items are left."""
+    """When the range may also be assigned to another runner, if no unassigned items are left."""
     reserved: int
-    """What the task's owner has paid for it so far."""
+    """The core-milliseconds reserved for it from the owner's account."""
 
 
 @dataclass(frozen=True, slots=True)
 class Runner:
-    """What one member did for a task."""
+    """One member's record for a task."""
 
     taken: int = 0
-    """Items that it was given."""
+    """The number of items assigned to it."""
     accepted: int = 0
     refused: str = ""
-    """What was wrong with its result; it gets no further items."""
+    """Why the owner refused its result. If set, it gets no more items."""
     declined: str = ""
     """Why it doesn't take part."""
 

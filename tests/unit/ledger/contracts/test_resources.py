@@ -122,10 +122,10 @@ def test_a_lease_is_renewed_as_long_as_the_offer_allows():
 @pytest.mark.parametrize(
     ("standing", "wanted", "why"),
     [
-        (OFFER, Apply(WHOLE, 1, 1), "lends less for one lease: 4 cores, 8000 MB of memory"),
-        (OFFER, Apply(HALF, HOUR_MS + 1, 1), "lends for 60 minutes at most"),
-        (Offer(WHOLE, HALF, HOUR_MS, (CID,)), APPLY, "does not lend to you"),
-        (Offer(WHOLE, HALF, HOUR_MS, (), 18 * 60, 6 * 60), APPLY, "lends from 18:00 to 06:00 UTC"),
+        (OFFER, Apply(WHOLE, 1, 1), "allows at most 4 cores and 8000 MB of memory per lease"),
+        (OFFER, Apply(HALF, HOUR_MS + 1, 1), "allows leases of at most 60 minutes"),
+        (Offer(WHOLE, HALF, HOUR_MS, (CID,)), APPLY, "does not offer resources to your organisation"),
+        (Offer(WHOLE, HALF, HOUR_MS, (), 18 * 60, 6 * 60), APPLY, "is only available from 18:00 to 06:00 UTC"),
         (Offer(Amount(), HALF, HOUR_MS), APPLY, "offers nothing"),
         (OFFER, APPLY, None),
     ],
@@ -153,7 +153,7 @@ def test_when_something_fits_again():
 
     why = why_not_lent(made.view, ADA, found, made.time_ms)
 
-    assert why == "has lent too much of it; the next lease ends in 59 minutes"
+    assert why == "lacks free capacity; the next lease ends in 59 minutes"
 
 
 @pytest.mark.parametrize(
