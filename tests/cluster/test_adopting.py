@@ -80,7 +80,7 @@ async def test_who_lacks_the_adopted_cel_waits_and_says_so(tmp_path, tools):
         assert "1 of 3 votes. Other members vote with: lepton network support" in opened
         assert f"adopt {LATER}" in listed
         assert f"from height {first} on, contracts are evaluated with CEL {LATER}" in passed
-        assert f"from height {first} on, contracts are evaluated with CEL {LATER}" in announced
+        assert f"from height {first}, contracts require CEL {LATER}" in announced
         assert waiting == verified["height"] == first - 1
         assert "not voting" in shown
         for told in (status, doctor):

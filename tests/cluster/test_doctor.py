@@ -26,7 +26,7 @@ async def test_the_doctor_says_who_blocks_the_quorum_and_what_to_do(tmp_path, to
     site = tools.Site(tmp_path / "net", ["ada", "bob", "cid", "dot"])
     site.found("doctor")
     code, before = doctor(tools, site.folder("ada"))
-    assert (code, said(before, "daemon", "problem")) == (PROBLEMS, ["it does not run"])
+    assert (code, said(before, "daemon", "problem")) == (PROBLEMS, ["not running"])
     assert doctor(tools, tmp_path)[0] == CANNOT_RUN
     try:
         await site.start()
@@ -51,7 +51,7 @@ async def test_the_doctor_says_who_blocks_the_quorum_and_what_to_do(tmp_path, to
     assert (blocked_code, blocked["healthy"]) == (PROBLEMS, False)
     (problem,) = [found for found in blocked["findings"] if found["severity"] == "problem"]
     assert problem["area"] == "quorum"
-    assert problem["advice"] == "bring back 1 of: cid, dot"
+    assert problem["advice"] == "reconnect at least 1 of: cid, dot"
     assert len(said(blocked, "links", "warning")) == 2
     clocks = [peer["clock_ahead_ms"] for peer in whole["readings"]["daemon"]["peers"]]
     assert all(ms is not None and abs(ms) < 1_000 for ms in clocks), "daemons of one machine share its clock"

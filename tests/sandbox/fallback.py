@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 import pytest
-from tests.confinement.walls import data, tried  # noqa: F401
+from tests.sandbox.isolation import data, tried  # noqa: F401
 
 from node.app.folder.settings import Learning
 from node.app.tasks.engines import engine_of

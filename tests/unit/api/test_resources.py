@@ -21,5 +21,5 @@ def test_units_may_be_spelled_out():
 
 @pytest.mark.parametrize("text", ["2", "2 GB", "two hours", "9" * 400 + "h"])
 def test_what_is_no_time_is_refused(text):
-    with pytest.raises(AmountError, match="is not a time"):
+    with pytest.raises(AmountError, match="is not a duration"):
         duration_ms(text)
