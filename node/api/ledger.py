@@ -176,7 +176,7 @@ class Ledger:
 
     async def damage(self, *, progress: Callable[[int], None] = lambda _done: None) -> ChainBroken | None:
         """Return the first error in the stored chain, or None if it is valid."""
-        return await run_in_thread(lambda: backup.damage_of(self._folder, self._genesis(), progress))
+        return await run_in_thread(lambda: backup.find_damage(self._folder, self._genesis(), progress))
 
     def set_aside(self) -> Path:
         """Move a corrupt database aside so that the daemon resyncs from its peers. Stop the daemon first."""

@@ -12,7 +12,7 @@ from node.api.session import Question, Session
 from node.api.shapes import Membership, Motion
 from node.app.common.versions import installed_cel_version
 from node.app.daemon.applicants import Applicant
-from node.app.folder.creation import found_alone
+from node.app.folder.creation import create_solo_network
 from node.base.codec import decode
 from node.base.types import Digest, Height, Parameters, PublicKey, is_cel_version
 from node.edge.storage import read_card
@@ -53,7 +53,7 @@ class Network:
         """
         chosen = parameters or Parameters(cel_version=installed_cel_version())
         session = self._session
-        return found_alone(session.folder, name, chosen, session.passphrase).body.digest
+        return create_solo_network(session.folder, name, chosen, session.passphrase).body.digest
 
     async def invite(self, *, days: int = 7) -> Invited:
         """Create an invite that is valid for `days`. It grants no access: the members still vote on admission."""

@@ -22,7 +22,7 @@ EXPLAINED = (ExplainedError, OSError)
 """Exceptions that commands report in one sentence."""
 
 
-def fault_lines(error: "ValidationError") -> list[str]:
+def validation_errors(error: "ValidationError") -> list[str]:
     """One line per validation error, with its location. List indices start at 1."""
     lines = []
     for fault in error.errors(include_url=False, include_input=False):
@@ -35,6 +35,6 @@ def fault_lines(error: "ValidationError") -> list[str]:
 
 def describe_errors(error: "ValidationError") -> str:
     """The first `LISTED_ERRORS_MAX` errors in one sentence, and the number of others."""
-    lines = fault_lines(error)
+    lines = validation_errors(error)
     more = len(lines) - LISTED_ERRORS_MAX
     return "; ".join(lines[:LISTED_ERRORS_MAX]) + (f"; and {more} more" if more > 0 else "")

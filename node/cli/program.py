@@ -13,7 +13,7 @@ from node.app.tasks.builtin import TASK_PROGRAMS
 from node.cli.common import CommandError, Json, ask, console, legible, print_json, print_table, write_out
 from node.cli.jobfile import print_trial, trial_as_json, trial_progress
 from node.cli.table import say_notes
-from node.learning.program.catalog import is_shipped, shipped
+from node.learning.program.catalog import builtin_programs, is_builtin
 from node.learning.spec.recipe import Program
 from node.programs.sandbox import describe_sandbox
 
@@ -35,11 +35,11 @@ def new(
 
     Example: lepton program new mine.py
     """
-    if example not in shipped():
-        raise CommandError(f"unknown example {example!r}; choose one of: {', '.join(shipped())}")
+    if example not in builtin_programs():
+        raise CommandError(f"unknown example {example!r}; choose one of: {', '.join(builtin_programs())}")
     if file.exists():
         raise CommandError(f"{file} already exists; choose another file name")
-    write_out(file, shipped()[example])
+    write_out(file, builtin_programs()[example])
     console.print(
         f"Wrote {file}. Edit it, then test it with: lepton program check {file} --data FILE --label COLUMN",
         soft_wrap=True,
@@ -160,9 +160,9 @@ def list_programs(context: typer.Context, json: Json = False) -> None:
     """
     allowed = Member(context.obj.dir).programs.allowed()
     if json:
-        print_json({"shipped": list(shipped()), "allowed": [path.stem for path in allowed]})
+        print_json({"shipped": list(builtin_programs()), "allowed": [path.stem for path in allowed]})
         return
-    rows = [(name, "built-in") for name in shipped()]
+    rows = [(name, "built-in") for name in builtin_programs()]
     for path in allowed:
         builtin = TASK_PROGRAMS.name_of(path.stem)
         rows.append((path.stem, "allowed by you" if builtin is None else f"allowed by you: built-in {builtin}"))
@@ -171,7 +171,7 @@ def list_programs(context: typer.Context, json: Json = False) -> None:
 
 def _sandbox(context: typer.Context, program: Program) -> str:
     """Describe the sandbox that the program would run in."""
-    if is_shipped(program) or TASK_PROGRAMS.name_of(program.digest):
+    if is_builtin(program) or TASK_PROGRAMS.name_of(program.digest):
         return "none (built-in program)"
     folder = Folder(context.obj.dir)
     return describe_sandbox(unconfined=folder.settings.exists() and read_settings(folder.root).learning.unconfined)

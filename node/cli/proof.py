@@ -10,7 +10,7 @@ import typer
 from node.app.common.units import counted
 from node.app.formats.auditfile import FORMAT as AUDIT_FORMAT
 from node.app.formats.auditfile import audit_in, check_readable, readable_audit
-from node.app.formats.prooffile import proof_in, read_shown, readable
+from node.app.formats.prooffile import proof_in, read_proof_json, readable
 from node.cli.audit import show_audit
 from node.cli.common import Json, ask, legible, print_json, print_table, print_text, say, write_out
 from node.edge.storage import read_genesis
@@ -71,9 +71,9 @@ def verify(
 
     Example: lepton verify proof.json --genesis genesis.json
     """
-    first = read_shown(proof[0])
+    first = read_proof_json(proof[0])
     if first.get("format") == AUDIT_FORMAT or len(proof) > 1:
-        show_verified(put_together([_verified_audit(path, genesis) for path in proof]), as_json=json)
+        show_verified(merge_audit_parts([_verified_audit(path, genesis) for path in proof]), as_json=json)
         return
     parsed = proof_in(proof[0], first)
     verify_proof(read_genesis(genesis), parsed)
@@ -105,14 +105,14 @@ def _what_is_proven(proof: Proof) -> str:
 
 
 def _verified_audit(path: Path, genesis: Path) -> Audit:
-    document = read_shown(path)
+    document = read_proof_json(path)
     audit = audit_in(path, document)
     verify_audit(read_genesis(genesis), audit)
     check_readable(path, document, audit)
     return audit
 
 
-def put_together(parts: Sequence[Audit]) -> Audit:
+def merge_audit_parts(parts: Sequence[Audit]) -> Audit:
     """Merge the parts of an audit. They may come in any order: a shell lists audit-2.json before audit.json."""
     return joined(sorted(parts, key=lambda part: part.from_ms))
 

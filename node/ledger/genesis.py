@@ -87,7 +87,7 @@ def genesis_writes(genesis: Genesis) -> Writes:
     overlay.put(set_key(Height(1)), encode(members))
     protocol.activate(overlay, genesis.body.protocol)
     for card in genesis.body.cards:
-        membership.found_member(WritableView(overlay, membership.NAME), card)
+        membership.add_founder(WritableView(overlay, membership.NAME), card)
     changes = overlay.changes()
     tree = updated(MemoryState(), changes)
     return Writes(tuple(changes), tree.pages, tree.top_levels)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from statistics import mean
 
 from node.base.ports import LearnerError
-from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import judge
 from node.learning.spec.recipe import FILES_VARIABLE
@@ -81,13 +81,13 @@ def measure(
             )
         )
     progress("Centralized baseline", len(shares), len(shares) + 1)
-    pooled = train_alone(recipe, [share.train for share in shares], rounds)
+    pooled = train_baseline(recipe, [share.train for share in shares], rounds)
     return Comparison(tuple(members), _evaluate(federated_model, shares), _evaluate(pooled, shares))
 
 
 def _train_local_only(recipe: bytes, share: Share, rounds: int, say: Callable[[str], None]) -> bytes | None:
     try:
-        return train_alone(recipe, [share.train], rounds)
+        return train_baseline(recipe, [share.train], rounds)
     except LearnerError as error:
         say(f"No local-only baseline for {share.org}: {error}")
         return None

@@ -10,11 +10,11 @@ import pytest
 from sklearn.linear_model import LogisticRegressionCV
 
 from node.base.types import OrgId
-from node.learning.data.features import features_of, statistics_of, to_train_on
-from node.learning.data.ranges import outside_recipe, unlike_others
+from node.learning.data.features import features_of, statistics_of, training_data
+from node.learning.data.ranges import distribution_warnings, outside_recipe
 from node.learning.data.split import split, write_table
 from node.learning.data.table import read_rows, read_table
-from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.metrics import evaluate
 from node.learning.evaluation.predict import score
 from node.learning.spec.preprocessing import prepare
@@ -50,7 +50,7 @@ def test_every_file_fits_its_job(name):
 
     assert set(job) == {"name", "purpose", "rounds", "members", "recipe"}
     assert prepare(recipe, combine(recipe, blobs)).length > 0
-    assert unlike_others(recipe, blobs) == []
+    assert distribution_warnings(recipe, blobs) == []
     files = {path.name for path in (SCENARIOS / name).iterdir()} - {"job.json"}
     assert set(job["members"].values()) == files
 
@@ -94,7 +94,7 @@ def train_together(recipe_json: bytes, rounds: int, parts: Parts) -> float:
     recipe = parse_recipe(recipe_json)
     rows = {org: read_rows(recipe, files[0], labelled=True) for org, files in parts.items()}
     plan = prepare(recipe, combine(recipe, {org: statistics_of(recipe, own) for org, own in rows.items()}))
-    inputs = {org: to_train_on(plan, own) for org, own in rows.items()}
+    inputs = {org: training_data(plan, own) for org, own in rows.items()}
     shares = weights_of([own.count for own in rows.values()])
     model = initial_parameters(plan)
     for training_round in range(1, rounds + 1):
@@ -151,8 +151,10 @@ def test_the_hospitals_gain_by_training_together(tmp_path):
 
     for parts in (cut(seed, tmp_path) for seed in SEEDS):
         together.append(train_together(recipe_json, job["rounds"], parts))
-        pooled.append(area_of(train_alone(recipe_json, [files[0] for files in parts.values()], job["rounds"]), parts))
-        alone.extend(area_of(train_alone(recipe_json, [files[0]], job["rounds"]), parts) for files in parts.values())
+        pooled.append(
+            area_of(train_baseline(recipe_json, [files[0] for files in parts.values()], job["rounds"]), parts)
+        )
+        alone.extend(area_of(train_baseline(recipe_json, [files[0]], job["rounds"]), parts) for files in parts.values())
         careful.append(careful_area(recipe_json, parts))
 
     assert np.mean(together) >= 0.98 * np.mean(pooled)

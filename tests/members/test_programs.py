@@ -13,7 +13,7 @@ from node.app.tasks.allowlist import Programs
 from node.base.codec import encode
 from node.engine.training.files import STARTS
 from node.learning.evaluation.predict import judge
-from node.learning.program.catalog import shipped
+from node.learning.program.catalog import builtin_programs
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, program_in
@@ -61,7 +61,7 @@ def seen(cluster, job):
 
 async def test_a_program_is_trained_together_and_another_job_goes_on_from_it(monkeypatch):
     async with Cluster(members=3, network="memory") as cluster:
-        job = await proposed(cluster, shipped()["perceptron"])
+        job = await proposed(cluster, builtin_programs()["perceptron"])
         paths = [write_rows(member) for member in cluster.running]
         for member in cluster.running:
             outcome = await member.up.backend.approve(job, "rows.csv", "", b"")
@@ -91,7 +91,7 @@ async def test_a_program_is_trained_together_and_another_job_goes_on_from_it(mon
 
 
 async def test_a_member_runs_no_program_that_its_operator_did_not_allow():
-    source = shipped()["perceptron"] + "# changed\n"
+    source = builtin_programs()["perceptron"] + "# changed\n"
     async with Cluster(members=2, network="memory") as cluster:
         record = await cluster["m1"].submit("training", "propose", encode(terms(source)))
         await cluster.until_height(record.height)

@@ -7,7 +7,7 @@ import random
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
 from node.base.codec import encode
-from node.learning.program.catalog import shipped
+from node.learning.program.catalog import builtin_programs
 from node.learning.spec.recipe import program_in
 from node.ledger.contracts.training import JobTerms
 from node.testing.cluster import Cluster
@@ -25,7 +25,7 @@ def loss(model, batch):
 RECIPE = {
     "label": "ill",
     "columns": [{"kind": "numeric", "name": "a"}],
-    "model": {"kind": "program", "source": shipped()["perceptron"] + FAILING},
+    "model": {"kind": "program", "source": builtin_programs()["perceptron"] + FAILING},
     "training": {"epochs": 5, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.01},
     "seed": 0,
 }

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from node.app.common.versions import installed_cel_version
-from node.app.folder.lock import only_daemon
+from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, SettingsError
 from node.base.codec import DecodeError
 from node.base.crypto import verify
@@ -81,7 +81,7 @@ def import_chain(folder: Folder, genesis: Genesis, file: Path, progress: Progres
 
     The database is renamed into place at the end, so that a crash leaves no incomplete one.
     """
-    with only_daemon(folder):
+    with exclusive_lock(folder):
         if folder.ledger.exists():
             raise SettingsError(f"{folder.root} already has a chain; import into a folder that has none")
         draft = folder.ledger.with_name("importing.sqlite")
@@ -115,7 +115,7 @@ def prune_chain(folder: Folder, genesis: Genesis, keep: int) -> tuple[Height, He
 
     if not folder.ledger.exists():
         raise SettingsError(f"{folder.root} has no chain yet")
-    with only_daemon(folder):
+    with exclusive_lock(folder):
         pruned = asyncio.run(prune())
         try:
             shrink(folder.ledger)
@@ -126,7 +126,7 @@ def prune_chain(folder: Folder, genesis: Genesis, keep: int) -> tuple[Height, He
         return pruned
 
 
-def damage_of(folder: Folder, genesis: Genesis, progress: Progress) -> ChainBroken | None:
+def find_damage(folder: Folder, genesis: Genesis, progress: Progress) -> ChainBroken | None:
     """The first damage in the member's chain, at height 0 if it cannot be read at all; None if the chain is valid.
 
     Raises `OSError`, and `OtherCel` if the installed version of CEL cannot verify it, which is not damage.
@@ -154,7 +154,7 @@ def set_aside(folder: Folder) -> Path:
 
     The daemon will fetch the chain from its peers. Raises `SettingsError` while the daemon runs, `OSError`.
     """
-    with only_daemon(folder):
+    with exclusive_lock(folder):
         number = 1
         while (destination := folder.root / f"damaged-{number}").exists():
             number += 1

@@ -55,7 +55,7 @@ from node.engine.replica import Replica
 from node.engine.submitter import Submitter
 from node.engine.supervisor import Supervisor
 from node.engine.sync import SnapshotSync, Terms
-from node.engine.tasks import Leaving, TaskDependencies, TaskEngine
+from node.engine.tasks import ReleasePolicy, TaskDependencies, TaskEngine
 from node.engine.training import EgressPolicy, TrainingEngine
 from node.engine.transfer import TransferDependencies, TransferEngine
 from node.ledger.apply import members_at_head
@@ -394,7 +394,7 @@ class MemberNode:
                 submit=submit,
                 why_not_allowed=program_rule(self._folder, self.store.state),
                 data=OwnDataSets(rows, self.store.state),
-                leaving=Leaving(limits.result_bytes, limits.review),
+                leaving=ReleasePolicy(limits.result_bytes, limits.review),
                 log=lambda text: self._log.info("tasks", note=text),
             )
         )

@@ -17,7 +17,7 @@ from node.app.daemon.transaction_log import subject
 from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import shown_recipe
+from node.app.formats.jobfile import recipe_for_display
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import LearnerError, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
@@ -94,7 +94,7 @@ class Backend:
             "notes": list(self._approvals.notes(job)),
             "figures": read_figures(training, job, self._training.figures(job.id)),
             "unused_rounds": read_unused_rounds(training, job, self._org),
-            "recipe": shown_recipe(job.terms.recipe),
+            "recipe": recipe_for_display(job.terms.recipe),
         }
         return [details]
 

@@ -18,7 +18,7 @@ from node.app.daemon.file_limits import settle_descriptors
 from node.app.daemon.join_port import join_port
 from node.app.daemon.metrics import Metrics
 from node.app.daemon.transaction_log import Journal, overhearing
-from node.app.folder.lock import only_daemon
+from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, Settings, SettingsError
 from node.base.types import Genesis, OrgId, chain_id
 from node.edge.storage import MemberKeys, load_member_keys, read_genesis
@@ -59,7 +59,7 @@ def run_daemon(
             f"{root} belongs to no network yet. Install the network's genesis file: "
             f"lepton --dir {root} network install GENESIS"
         )
-    with only_daemon(folder):
+    with exclusive_lock(folder):
         keys = MemberKeys(load_member_keys(root, ask_passphrase()))
         genesis = read_genesis(folder.genesis)
         verify_genesis(genesis)

@@ -8,7 +8,7 @@ from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Download, VaultError
-from node.engine.transfer import Goal, NoCopy, TransferEngine, shown_goal
+from node.engine.transfer import DownloadTarget, NoCopy, TransferEngine, describe_target
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, Fetch, State, store
 from node.ledger.contracts.agreements import Operation
@@ -73,12 +73,12 @@ class Transfers:
         newest = sharing.data_set(view(self._state, sharing.NAME), data)
         if newest is None:
             raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
-        number, goals = version or newest.number, list[Goal]()
+        number, goals = version or newest.number, list[DownloadTarget]()
         work = asyncio.ensure_future(self._engine.restore(name, number, goals.append))
         try:
             while not work.done():
                 await asyncio.wait((work,), timeout=REPORT_EVERY_S)
-                yield {"data": data, "version": number, **shown_goal(goals[-1] if goals else None)}
+                yield {"data": data, "version": number, **describe_target(goals[-1] if goals else None)}
             restored = await work
         except (NoCopy, VaultError) as error:
             raise OperatorRefusal(str(error)) from error
@@ -87,7 +87,7 @@ class Transfers:
         finally:
             work.cancel()
             await asyncio.gather(work, return_exceptions=True)
-        yield {"data": data, "version": number, **shown_goal(goals[-1]), "place": restored.place}
+        yield {"data": data, "version": number, **describe_target(goals[-1]), "place": restored.place}
 
     async def _announce(self, grant: Basis, number: int) -> Download:
         outcome = await self._submit(access.NAME, "fetch", encode(Fetch(grant.id, number)), FETCH_WAIT_S)

@@ -149,7 +149,7 @@ def install_network(root: Path, genesis_file: Path) -> tuple[Genesis, Digest, bo
     return genesis, chain, founder_card is not None
 
 
-def found_alone(root: Path, name: str, parameters: Parameters, prompt: Callable[[], str] | None) -> Genesis:
+def create_solo_network(root: Path, name: str, parameters: Parameters, prompt: Callable[[], str] | None) -> Genesis:
     """Create a network with this organisation as its only founder.
 
     Raises the same errors as `sign_network` and `install_network`.

@@ -9,7 +9,7 @@ from node.base.locks import take_lock
 
 
 @contextmanager
-def only_daemon(folder: Folder) -> Iterator[None]:
+def exclusive_lock(folder: Folder) -> Iterator[None]:
     """Hold the folder's lock. Raises `SettingsError` if a daemon is running."""
     try:
         lock = take_lock(folder.lock)

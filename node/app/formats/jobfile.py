@@ -15,7 +15,7 @@ from node.base.codec import encode
 from node.base.documents import read_json
 from node.base.errors import ExplainedError
 from node.base.types import OrgId, is_org_id
-from node.learning.program.catalog import shipped
+from node.learning.program.catalog import builtin_programs
 from node.learning.spec.recipe import parse_recipe
 from node.ledger.contracts.training import (
     DEADLINE_MS_MAX,
@@ -117,7 +117,7 @@ def with_program(file: Path, recipe: Any) -> Any:
         return recipe
     path = file.parent / name
     try:
-        builtin = shipped().get(name.removesuffix(".py"))
+        builtin = builtin_programs().get(name.removesuffix(".py"))
         source = builtin if builtin is not None and not path.exists() else path.read_text("utf-8-sig")
         files = model.get("files", [])
         if isinstance(files, list):
@@ -177,7 +177,7 @@ def _integer_field(file: Path, job: dict[str, Any], field: str, minimum_value: i
     return number
 
 
-def shown_recipe(recipe: bytes) -> Any:
+def recipe_for_display(recipe: bytes) -> Any:
     """Parse a recipe for display. Returns None for invalid JSON, so that a bad proposal can't break the job list."""
     try:
         return read_json(recipe)

@@ -29,7 +29,7 @@ def proof_text(proof: Proof) -> str:
     return json.dumps({**readable(proof), "proof": base64.b64encode(encode(proof, _PROOF)).decode()}, indent=2) + "\n"
 
 
-def read_shown(path: Path) -> dict[str, Any]:
+def read_proof_json(path: Path) -> dict[str, Any]:
     """Read the JSON of a proof or audit file without verifying it. Raises `ProofFileError`."""
     try:
         with path.open("rb") as file:
@@ -62,7 +62,7 @@ def proof_in(path: Path, shown: dict[str, Any]) -> Proof:
 
 def read_proof(path: Path) -> Proof:
     """The proof in the file, not verified yet. Raises `ProofFileError`."""
-    return proof_in(path, read_shown(path))
+    return proof_in(path, read_proof_json(path))
 
 
 def readable(proof: Proof) -> dict[str, Any]:

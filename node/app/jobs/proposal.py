@@ -27,7 +27,7 @@ def ready_to_propose(terms: JobTerms, folder: Folder, beside: Path | None = None
     recipe = parse_recipe(terms.recipe)
     if recipe.start is not None:
         return terms
-    file = one_shot.first_parameters(own_learner(folder.root, beside), terms.recipe)
+    file = one_shot.build_start_file(own_learner(folder.root, beside), terms.recipe)
     start = start_of(file)
     path = start_path(folder.models, Digest(bytes.fromhex(start.sha256)))
     make_private_folder(path.parent)

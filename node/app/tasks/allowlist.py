@@ -13,7 +13,7 @@ from node.base.errors import ExplainedError
 from node.base.machine import usable_cores
 from node.base.types import OrgId
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
-from node.learning.program.catalog import is_shipped
+from node.learning.program.catalog import is_builtin
 from node.learning.spec.recipe import Program, program_in
 from node.learning.worker.learner import ProcessLearner
 
@@ -46,7 +46,7 @@ class Programs:
 
     def is_allowed(self, program: Program) -> bool:
         """Whether the program is built in or was allowed by the operator."""
-        return is_shipped(program) or self.is_digest_allowed(program.digest)
+        return is_builtin(program) or self.is_digest_allowed(program.digest)
 
     def is_digest_allowed(self, digest: str) -> bool:
         """Whether the operator allowed the program with this SHA-256; for a built-in program, any version."""

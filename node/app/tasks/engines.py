@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from node.app.folder.settings import Settings
-from node.app.tasks.builtin import is_shipped
+from node.app.tasks.builtin import is_builtin
 from node.app.tasks.builtin.engine import CurrentBuiltins
 from node.base.work import WorkEngine, WorkProgram
 from node.edge.compute.dask.engine import DaskEngine
@@ -18,7 +18,7 @@ def engine_of(settings: Settings, root: Path | None = None) -> WorkEngine:
     """
 
     def needs_sandbox(program: WorkProgram) -> bool:
-        return not is_shipped(program)
+        return not is_builtin(program)
 
     unconfined = settings.learning.unconfined
     if root is not None and (settings.compute.scheduler or settings.compute.cluster):

@@ -18,7 +18,7 @@ from pydantic import BaseModel, ConfigDict, Field, JsonValue, ValidationError
 from node.app.common.units import duration_ms, size_mb
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs
-from node.app.tasks.builtin import shipped
+from node.app.tasks.builtin import builtin_programs
 from node.app.tasks.engines import engine_of
 from node.base.errors import ExplainedError, describe_errors
 from node.base.table_formats import TABLE_KINDS
@@ -157,7 +157,7 @@ def _document(path: Path, inputs: Inputs) -> bytes:
 
 
 def _program(root: Path, path: Path, named: str) -> WorkProgram:
-    if (builtin := shipped().get(named)) is not None:
+    if (builtin := builtin_programs().get(named)) is not None:
         return builtin
     local = path.parent / named
     if local.suffix == ".py" and local.is_file():
@@ -167,8 +167,8 @@ def _program(root: Path, path: Path, named: str) -> WorkProgram:
     if len(allowed) == 1:
         return WorkProgram(named, allowed[0].read_text("utf-8"))
     raise TaskFileError(
-        f"{path}: there is no program {named!r}: use one of {', '.join(shipped())}, a .py file next to the task file, "
-        "or the digest of an allowed program (see lepton program list)"
+        f"{path}: there is no program {named!r}: use one of {', '.join(builtin_programs())}, a .py file next "
+        "to the task file, or the digest of an allowed program (see lepton program list)"
     )
 
 

@@ -2,7 +2,7 @@
 
 from node.engine.tasks.documents import Inputs
 from node.engine.tasks.engine import TaskDependencies, TaskEngine
-from node.engine.tasks.runner import DataSets, Leaving
+from node.engine.tasks.runner import DataSets, ReleasePolicy
 from node.engine.tasks.store import TaskStore
 
-__all__ = ["DataSets", "Inputs", "Leaving", "TaskDependencies", "TaskEngine", "TaskStore"]
+__all__ = ["DataSets", "Inputs", "ReleasePolicy", "TaskDependencies", "TaskEngine", "TaskStore"]

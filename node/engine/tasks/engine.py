@@ -26,7 +26,7 @@ from node.engine.tasks.documents import DocumentError
 from node.engine.tasks.errors import contained, internal_error
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.requests import Serving
-from node.engine.tasks.runner import DataSets, Leaving, Place, RangeRunner
+from node.engine.tasks.runner import DataSets, Place, RangeRunner, ReleasePolicy
 from node.engine.tasks.store import TaskStore
 from node.engine.tasks.summary import Tally, tally_results
 from node.ledger.contracts import membership, resources, tasks
@@ -60,7 +60,7 @@ class TaskDependencies:
     why_not_allowed: Callable[[Digest, Task], str | None]
     """Returns the reason to decline the task's program, or None to run it."""
     data: DataSets
-    leaving: Leaving
+    leaving: ReleasePolicy
     log: Callable[[str], None]
 
 

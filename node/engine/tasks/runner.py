@@ -51,7 +51,7 @@ class DataSets(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Leaving:
+class ReleasePolicy:
     """The release policy for results computed on this organisation's data."""
 
     bytes_max: int
@@ -77,7 +77,7 @@ class RangeRunner:
         inputs: InputStore,
         task_store: TaskStore,
         data: DataSets,
-        leaving: Leaving,
+        leaving: ReleasePolicy,
         log: Callable[[str], None],
     ) -> None:
         self._org = org

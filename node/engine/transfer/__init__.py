@@ -6,7 +6,7 @@ control, and `sealing` and `keys` distribute the encryption keys.
 """
 
 from node.engine.transfer.copies import NoCopy
-from node.engine.transfer.engine import TransferDependencies, TransferEngine, shown_goal
-from node.engine.transfer.target import Goal
+from node.engine.transfer.engine import TransferDependencies, TransferEngine, describe_target
+from node.engine.transfer.target import DownloadTarget
 
-__all__ = ["Goal", "NoCopy", "TransferDependencies", "TransferEngine", "shown_goal"]
+__all__ = ["DownloadTarget", "NoCopy", "TransferDependencies", "TransferEngine", "describe_target"]

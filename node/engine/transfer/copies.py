@@ -23,7 +23,7 @@ from node.engine.transfer.library import Library
 from node.engine.transfer.requests import Keeping, RecordRequest
 from node.engine.transfer.sealing import Submit
 from node.engine.transfer.serving import record_info
-from node.engine.transfer.target import Goal, run_to_completion
+from node.engine.transfer.target import DownloadTarget, run_to_completion
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import replicas, resources, sharing
 from node.ledger.contracts.contract import view
@@ -116,7 +116,7 @@ class CopyKeeper:
         limit = f"this member keeps {self._bytes_max} bytes for others at most"
         return limit if room == self._bytes_max else f"{limit}, and {max(0, room)} of them for {owner} now"
 
-    async def get(self, data: str, number: int) -> Goal:
+    async def get(self, data: str, number: int) -> DownloadTarget:
         """Fetch a whole copy. Raises `OSError`, `CorruptSources`."""
         registered = _registered(self._state, data, number)
         claim, place = Keeping(data, number), ChunkPlace(self._copies.place)
@@ -124,7 +124,7 @@ class CopyKeeper:
             self._fetcher, lambda: self._holders(data, number), claim, registered.commitment, _chunks(registered)
         )
         record = await self._record(data, number)
-        goal = Goal(claim, digests, place, lambda: self._holders(data, number))
+        goal = DownloadTarget(claim, digests, place, lambda: self._holders(data, number))
         # Uninterruptible, or a chunk list could outlive its chunks. A release is handled afterwards.
         await run_to_completion(self._copies.begin, data, number, digests)
         await goal.look()
@@ -192,20 +192,20 @@ class Restorer:
         self._vault = vault
         self._data_private_keys = data_private_keys
 
-    async def restore(self, name: str, number: int, on_start: Callable[[Goal], None]) -> Version:
+    async def restore(self, name: str, number: int, on_start: Callable[[DownloadTarget], None]) -> Version:
         """Restore the record and the chunks. Raises `NoCopy`, `Busy`, `OSError`."""
         # Lock the vault: adding a dataset deletes chunks that have no record yet.
         with self._vault().alone():
             return await self._restore(name, number, on_start)
 
-    async def _restore(self, name: str, number: int, on_start: Callable[[Goal], None]) -> Version:
+    async def _restore(self, name: str, number: int, on_start: Callable[[DownloadTarget], None]) -> Version:
         data = f"{self._org}/{name}"
         registered = _registered(self._state, data, number)
         version = await asyncio.to_thread(self._library.own, data, registered)
         if version is None:
             version = await self._record(name, registered)
         place = ChunkPlace(version.place)
-        goal = Goal(Keeping(data, number), version.digests, place, lambda: holders(self._state, data, number))
+        goal = DownloadTarget(Keeping(data, number), version.digests, place, lambda: holders(self._state, data, number))
         missing = await goal.look()
         if missing and not any(holder != self._org for holder in goal.search.holders()):
             raise NoCopy(f"{missing} chunks of version {number} of {data} are missing, and no member has a copy")
@@ -256,7 +256,7 @@ class Restorer:
         Anyone can seal a forged record to the owner, but only the authentic one decrypts the manifest.
         """
         place = ChunkPlace(version.place)
-        goal = Goal(
+        goal = DownloadTarget(
             Keeping(version.data, number),
             version.digests[:1],
             place,

@@ -24,7 +24,7 @@ from node.engine.transfer.keys import Keys
 from node.engine.transfer.library import Library
 from node.engine.transfer.sealing import DataKeyOf, Sealing, Submit
 from node.engine.transfer.serving import Server
-from node.engine.transfer.target import Goal
+from node.engine.transfer.target import DownloadTarget
 from node.ledger.contracts import access, agreements, membership, replicas, sharing
 from node.ledger.contracts.contract import touches
 
@@ -184,7 +184,7 @@ class TransferEngine(Capability):
                 "state": "here",
                 "doing": "",
                 "why": "",
-                **shown_goal(None),
+                **describe_target(None),
                 "chunks": len(version.digests),
                 "done": len(version.digests),
             }
@@ -192,7 +192,7 @@ class TransferEngine(Capability):
             if version.received is not None
         ]
 
-    async def restore(self, name: str, number: int, begun: Callable[[Goal], None]) -> Version:
+    async def restore(self, name: str, number: int, begun: Callable[[DownloadTarget], None]) -> Version:
         """Restore one of this member's versions from copies. Raises `NoCopy`, `Busy`, `OSError`.
 
         `begun` is called with the download, for progress reports.
@@ -300,7 +300,7 @@ class TransferEngine(Capability):
             "state": state,
             "doing": "" if progress is None else progress.doing,
             "why": download.stopped,
-            **shown_goal(goal),
+            **describe_target(goal),
         }
 
 
@@ -315,7 +315,7 @@ async def _wait_for(event: asyncio.Event, seconds_max: float = LOOK_S) -> None:
             await event.wait()
 
 
-def shown_goal(goal: Goal | None) -> dict[str, Any]:
+def describe_target(goal: DownloadTarget | None) -> dict[str, Any]:
     """The progress of a download, for `--json`."""
     if goal is None:
         return {"chunks": 0, "done": 0, "sources": [], "fault": ""}

@@ -35,7 +35,7 @@ from node.engine.transfer.failures import isolated
 from node.engine.transfer.keys import Keys, ask_envelope
 from node.engine.transfer.requests import Claim, DigestsRequest, EnvelopeRequest, Fetching
 from node.engine.transfer.sealing import binding_of
-from node.engine.transfer.target import Goal, run_to_completion
+from node.engine.transfer.target import DownloadTarget, run_to_completion
 from node.ledger.contracts import access, replicas, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.contract import view
@@ -61,7 +61,7 @@ class FetchStatus:
     download: Download
     state: str = "waiting"
     doing: str = ""
-    goal: Goal | None = None
+    goal: DownloadTarget | None = None
 
 
 class VersionFetcher:
@@ -152,7 +152,7 @@ class VersionFetcher:
             await asyncio.to_thread(self._downloads.keep_digests, download.fetch, digests)
         place = ChunkPlace(self._vault().received_place)
         progress.doing = "checking for existing chunks"
-        goal = Goal(Fetching(download.fetch), digests, place, lambda: self._holders(download))
+        goal = DownloadTarget(Fetching(download.fetch), digests, place, lambda: self._holders(download))
         await goal.look()
         progress.state, progress.doing, progress.goal = "fetching", "", goal
         await self._fetcher.fetch(goal.search)

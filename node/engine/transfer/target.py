@@ -16,7 +16,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class Goal:
+class DownloadTarget:
     """A `Piece` whose chunks can come from several members at once."""
 
     def __init__(

@@ -83,7 +83,7 @@ def weights_of(recipe: Recipe, rows: Rows) -> Floats | None:
     return normalized
 
 
-def to_train_on(preprocessing: Preprocessing, rows: Rows) -> tuple[Matrix, Floats, Floats | None]:
+def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Matrix, Floats, Floats | None]:
     """Return features, labels and weights, with small groups suppressed for privacy. Raises `LearnerError`."""
     features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)
     weights = weights_of(preprocessing.recipe, rows)

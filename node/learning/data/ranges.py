@@ -56,7 +56,7 @@ def outside_model(preprocessing: Preprocessing, rows: Rows) -> dict[str, str]:
     return reasons
 
 
-def unlike_others(recipe: Recipe, blobs: Mapping[OrgId, bytes]) -> list[str]:
+def distribution_warnings(recipe: Recipe, blobs: Mapping[OrgId, bytes]) -> list[str]:
     """Return warnings about columns in which a member's statistics differ from those of most other members."""
     reported = {}
     for org, blob in sorted(blobs.items()):

@@ -17,7 +17,7 @@ from node.learning.training.model import train
 from node.learning.training.start_model import prepare_from, with_start_file
 
 
-def train_alone(recipe_json: bytes, data: Sequence[Path], rounds: int) -> bytes:
+def train_baseline(recipe_json: bytes, data: Sequence[Path], rounds: int) -> bytes:
     """Train one model on all files in `data`, and return the model file. Raises `LearnerError`.
 
     Uses the same recipe and number of rounds as the federated job, with scaling computed from these rows. Small groups

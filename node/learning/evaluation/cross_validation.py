@@ -9,7 +9,7 @@ from node.base.metrics import Evaluation
 from node.base.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.data.examples import read_rows
-from node.learning.data.features import statistics_of, to_train_on
+from node.learning.data.features import statistics_of, training_data
 from node.learning.data.table import Floats
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.predict import evaluate_rows
@@ -29,7 +29,7 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
         raise LearnerError(f"Too few rows ({rows.count}) for {folds} folds. Use fewer folds.")
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, kept)}, withheld=False)
     preprocessing, parameters = prepare_from(recipe, scaling, start)
-    features, labels, weights = to_train_on(preprocessing, kept)
+    features, labels, weights = training_data(preprocessing, kept)
     *_, parameters = train_rounds(preprocessing, parameters, features, labels, rounds, weights)
     return evaluate_rows(preprocessing, parameters, [held])
 

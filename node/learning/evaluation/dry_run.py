@@ -15,7 +15,7 @@ from pydantic import TypeAdapter
 
 from node.base.types import OrgId
 from node.learning.data.examples import read_rows
-from node.learning.data.features import statistics_of, to_train_on
+from node.learning.data.features import statistics_of, training_data
 from node.learning.data.split import split_rows
 from node.learning.data.summary import summarize
 from node.learning.evaluation.baseline import train_rounds
@@ -73,7 +73,7 @@ def try_job(
     kept, held = (rows.part(indices) for indices in split_rows(strata))
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, kept)}, withheld=False)
     preprocessing, parameters = prepare_from(recipe, scaling, start)
-    features, labels, weights = to_train_on(preprocessing, kept)
+    features, labels, weights = training_data(preprocessing, kept)
     norm, started_s = 0.0, time.monotonic()
     for number, trained in enumerate(train_rounds(preprocessing, parameters, features, labels, rounds, weights), 1):
         update = np.frombuffer(trained, "<f4") - np.frombuffer(parameters, "<f4")

@@ -36,12 +36,12 @@ TRAINING_PROGRAMS: Final = Catalog(
 )
 
 
-def shipped() -> dict[str, str]:
+def builtin_programs() -> dict[str, str]:
     """Their sources by name, such as `digits`."""
     return TRAINING_PROGRAMS.sources
 
 
-def is_shipped(program: Program) -> bool:
+def is_builtin(program: Program) -> bool:
     """Whether the program is a version of one of them."""
     return TRAINING_PROGRAMS.name_of(program.digest) is not None
 

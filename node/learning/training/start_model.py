@@ -18,7 +18,7 @@ from node.learning.spec.statistics import Scaling
 from node.learning.training.initialization import initial_parameters
 
 
-def first_parameters(recipe: Recipe) -> bytes:
+def build_start_file(recipe: Recipe) -> bytes:
     """Build the program's model and return its start file. Raises `LearnerError`."""
     module = build_reproducibly(recipe)
     tensors = {name: value.cpu().numpy().astype("<f4") for name, value in shared_tensors(module).items()}
@@ -32,7 +32,7 @@ def with_start_file(recipe: Recipe) -> tuple[Recipe, bytes]:
     """Return the recipe and a new start file if its program needs one, otherwise the unchanged recipe and b""."""
     if not isinstance(recipe.model, Program) or recipe.start is not None:
         return recipe, b""
-    file = first_parameters(recipe)
+    file = build_start_file(recipe)
     return recipe.model_copy(update={"start": start_of(file)}), file
 
 

@@ -20,7 +20,7 @@ from node.base.metrics import Evaluation
 from node.base.normalization import NormLayer
 from node.base.ports import LearnerError, PreparedModel, Statistics, Trained
 from node.base.types import Digest, OrgId
-from node.learning.program.catalog import is_shipped
+from node.learning.program.catalog import is_builtin
 from node.learning.spec import modelfile
 from node.learning.spec.preprocessing import pooled_layers
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, THREADS_VARIABLE, Program, program_in, start_in
@@ -202,7 +202,7 @@ class ProcessLearner:
                 "Review it with lepton program show, then run lepton program allow."
             )
         files = await asyncio.to_thread(self._files_of, program)
-        is_sandboxed = not is_shipped(program) and await asyncio.to_thread(uses_sandbox, unconfined=self._unconfined)
+        is_sandboxed = not is_builtin(program) and await asyncio.to_thread(uses_sandbox, unconfined=self._unconfined)
         return _Launch(self._command, self._hardware, files, self._files or Path("/"), is_sandboxed)
 
     def _files_of(self, program: Program) -> Mapping[str, Path]:

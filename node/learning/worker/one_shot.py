@@ -22,7 +22,7 @@ _JOB: Final = Digest(bytes(32))
 T = TypeVar("T")
 
 
-def first_parameters(learner: ProcessLearner, recipe: bytes) -> bytes:
+def build_start_file(learner: ProcessLearner, recipe: bytes) -> bytes:
     """Build the recipe's program and return its start file. Raises `LearnerError`."""
     return _run(learner, learner.start(_JOB, recipe))
 

@@ -13,9 +13,9 @@ import torch
 
 from node.base.ports import LearnerError
 from node.learning.data.examples import read_rows
-from node.learning.data.features import Matrix, to_train_on
+from node.learning.data.features import Matrix, training_data
 from node.learning.data.holdout import split_holdout
-from node.learning.data.ranges import unlike_others
+from node.learning.data.ranges import distribution_warnings
 from node.learning.data.summary import summarize
 from node.learning.data.table import Floats, Rows
 from node.learning.evaluation.dry_run import TRIAL, try_job
@@ -24,7 +24,7 @@ from node.learning.spec.preprocessing import Preprocessing, read_preprocessing, 
 from node.learning.spec.recipe import Recipe, canonical_json, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import train
-from node.learning.training.start_model import first_parameters, prepare_from
+from node.learning.training.start_model import build_start_file, prepare_from
 from node.programs.framing import FrameError
 from node.programs.serving import Answer, connect, limit_memory
 
@@ -65,7 +65,7 @@ class Worker:
                     loaded = self._load(parse_recipe(parts[0]), data)
                     self._answer(*summarize(parts[0], data, _split_key(header), loaded))
                 case "start":
-                    self._answer({"kind": "done"}, [first_parameters(parse_recipe(parts[0]))])
+                    self._answer({"kind": "done"}, [build_start_file(parse_recipe(parts[0]))])
                 case "prepare":
                     self._prepare(parts[0], parts[1], dict(zip(header["orgs"], parts[2:], strict=True)))
                 case "load":
@@ -93,7 +93,11 @@ class Worker:
         preprocessing, initial = prepare_from(recipe, scaling, start)
         parts = [write_preprocessing(preprocessing), initial]
         self._answer(
-            {"kind": "done", "length": preprocessing.length, "notes": [*scaling.notes, *unlike_others(recipe, blobs)]},
+            {
+                "kind": "done",
+                "length": preprocessing.length,
+                "notes": [*scaling.notes, *distribution_warnings(recipe, blobs)],
+            },
             parts,
         )
 
@@ -141,7 +145,7 @@ class Worker:
                 preprocessing.recipe, self._load(preprocessing.recipe, data), data, split_key
             )
             self._loaded = None
-            self._dataset = _Dataset(key, preprocessing, *to_train_on(preprocessing, rows), held_out)
+            self._dataset = _Dataset(key, preprocessing, *training_data(preprocessing, rows), held_out)
         return self._dataset
 
     def _load(self, recipe: Recipe, data: Path) -> Rows:

@@ -20,7 +20,7 @@ from rich.console import Console
 from node.app.folder.settings import Folder
 from node.base.types import Digest
 from node.edge.storage.reader import SqliteReader
-from node.learning.program.catalog import shipped
+from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, TrainingRound
 from node.ledger.contracts.training.store import training_rounds
@@ -68,7 +68,7 @@ async def measure_training(
     rounds = round_seconds(await asyncio.to_thread(read_records, cluster.folder(shares[0].org), job))
     model = root / "model"
     model.write_bytes(ended.model)
-    drills = await train_alone(root, model, shares, rounds_wanted)
+    drills = await train_baseline(root, model, shares, rounds_wanted)
     wall, training = statistics.median(rounds), statistics.median(drills)
     raw = {
         "round_p50_ms": wall * 1000,
@@ -83,7 +83,7 @@ async def measure_training(
 def perceptron() -> Scenario:
     """The scenario `digits` with a perceptron of ten million parameters."""
     digits = read_scenario("digits")
-    _, _, reading = shipped()["digits"].partition("def load_data(")
+    _, _, reading = builtin_programs()["digits"].partition("def load_data(")
     imports = "from typing import Any\nimport numpy as np\nimport pyarrow.parquet\n"
     model = {"kind": "program", "source": f"{imports}{PERCEPTRON}def load_data({reading}"}
     return replace(digits, recipe={**digits.recipe, "model": model})
@@ -115,7 +115,7 @@ def read_records(folder: Path, job: Digest) -> list[TrainingRound]:
         reader.close()
 
 
-async def train_alone(root: Path, model: Path, shares: list[Share], count: int) -> list[float]:
+async def train_baseline(root: Path, model: Path, shares: list[Share], count: int) -> list[float]:
     """Only the members' local trainings, begun together: seconds from "go" to the last one's end, for each."""
     arguments = [(share.org, str(model), str(share.train)) for share in shares]
     seconds = []

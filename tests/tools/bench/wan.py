@@ -32,7 +32,7 @@ from node.local.processes import START_S_MAX, ProcessCluster
 from node.local.run import settle
 from tests.tools.bench.figures import Figure, ratio
 from tests.tools.bench.namespaces import Namespaces, Shape
-from tests.tools.bench.training import read_records, round_seconds, train_alone, train_together
+from tests.tools.bench.training import read_records, round_seconds, train_baseline, train_together
 
 PORT = 7400
 FAR, FARTHER = Shape(delay_ms=50), Shape(delay_ms=150)
@@ -122,7 +122,7 @@ async def measure_big_model(root: Path) -> list[Figure]:
         ended = await settle(cluster, job)
     model = root / "model"
     model.write_bytes(ended.model)
-    training_s = statistics.median(await train_alone(root, model, cluster.shares, BIG_ROUNDS))
+    training_s = statistics.median(await train_baseline(root, model, cluster.shares, BIG_ROUNDS))
     round_s = statistics.median(round_seconds(records))
     count, values = len(cluster.orgs), len(open_model(ended.model)[1]) // 4
     minimum_s = 2 * (count - 1) / count * values * VALUE_BITS / (SLOW.rate_mbit * 1e6)

@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from node.api import InvalidArgument
 from node.cli.main import lepton
-from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.baseline import train_baseline
 
 
 def predicted(model, data, out):
@@ -37,7 +37,7 @@ def test_what_a_model_says_of_single_persons_is_for_its_owner_alone(tmp_path):
         "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
         "seed": 0,
     }
-    (tmp_path / "model.safetensors").write_bytes(train_alone(json.dumps(recipe).encode(), [rows], 1))
+    (tmp_path / "model.safetensors").write_bytes(train_baseline(json.dumps(recipe).encode(), [rows], 1))
 
     assert predicted(tmp_path / "model.safetensors", rows, out).exit_code == 0
 

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 from node.api import Member
 from node.cli.main import lepton
-from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.baseline import train_baseline
 
 
 def train(folder, classes):
@@ -25,7 +25,7 @@ def train(folder, classes):
         "training": {"epochs": 30, "batch_rows": None, "optimiser": "sgd", "learning_rate": 1.0},
         "seed": 0,
     }
-    (folder / "model.safetensors").write_bytes(train_alone(json.dumps(recipe).encode(), [folder / "train.csv"], 1))
+    (folder / "model.safetensors").write_bytes(train_baseline(json.dumps(recipe).encode(), [folder / "train.csv"], 1))
     (folder / "rows.csv").write_text(
         "account,code,seen,note,balance,months\n"
         "923456789012345689,12E3,2024-01-31T08:15:00+02:00,=1+1,-5,3\n"

@@ -12,12 +12,12 @@ from typer.testing import CliRunner
 
 from node.app.admin.audit import gather
 from node.app.formats.auditfile import audit_in, audit_text, check_readable, readable_audit
-from node.app.formats.prooffile import ProofFileError, read_shown
+from node.app.formats.prooffile import ProofFileError, read_proof_json
 from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId, Transaction
 from node.cli.main import lepton
-from node.cli.proof import put_together, show_verified
+from node.cli.proof import merge_audit_parts, show_verified
 from node.edge.storage import SqliteReader
 from node.edge.storage.sqlite import SqliteStore
 from node.ledger.audit import Audit, ProvenEntry, Subject, claims, joined, rows, verify_audit
@@ -433,7 +433,7 @@ def test_what_is_more_than_one_audit_holds_comes_in_parts_of_which_none_passes_f
     assert len(parts) > 1
     for part in parts:
         path.write_text(audit_text(part))
-        assert audit_in(path, read_shown(path)) == part
+        assert audit_in(path, read_proof_json(path)) == part
         verify_audit(story.founding.genesis, part, verify_hash)
         assert any("Only the times" in sentence for sentence in readable_audit(part)["not_proven"])
     assert [part.from_ms for part in parts] == [0, *(part.until_ms for part in parts[:-1])]
@@ -442,7 +442,7 @@ def test_what_is_more_than_one_audit_holds_comes_in_parts_of_which_none_passes_f
     assert [row.transaction for part in parts for row in rows(part)] == made
 
     whole = joined(parts)
-    assert put_together(parts[::-1]) == whole
+    assert merge_audit_parts(parts[::-1]) == whole
     assert [(claim.what, claim.is_whole) for claim in claims(whole, rows(whole))] == [
         ("versions", True),
         ("grants", True),
@@ -566,11 +566,11 @@ def test_an_entry_twice_and_an_entry_of_something_else_are_refused(
 def test_the_file_is_read_again_and_its_readable_part_is_held_against_its_bytes(tmp_path: Path, audit: Audit) -> None:
     path = tmp_path / "audit.json"
     path.write_text(audit_text(audit))
-    assert audit_in(path, read_shown(path)) == audit
-    check_readable(path, read_shown(path), audit)
+    assert audit_in(path, read_proof_json(path)) == audit
+    check_readable(path, read_proof_json(path), audit)
     path.write_text(audit_text(audit).replace("for our paper", "for our purse"))
     with pytest.raises(ProofFileError, match="do not trust this file"):
-        check_readable(path, read_shown(path), audit_in(path, read_shown(path)))
+        check_readable(path, read_proof_json(path), audit_in(path, read_proof_json(path)))
     path.write_text(audit_text(audit)[:-300])
     with pytest.raises(ProofFileError, match="is incomplete"):
-        read_shown(path)
+        read_proof_json(path)

@@ -36,10 +36,10 @@ def own(tmp_path):
 
 
 def test_the_shipped_scenarios_are_in_the_package_and_below_scripts():
-    shipped = {name: read_scenario(name) for name in scenario_names()}
+    builtin_programs = {name: read_scenario(name) for name in scenario_names()}
 
-    assert shipped.keys() == {"credit", "digits", "drives", "flights", "heart"}
-    for name, scenario in shipped.items():
+    assert builtin_programs.keys() == {"credit", "digits", "drives", "flights", "heart"}
+    for name, scenario in builtin_programs.items():
         assert scenario.folder.is_relative_to(Path(node.__file__).parent)
         below = Path(__file__).parents[3] / "scripts" / "scenarios" / name / "job.json"
         assert below.read_bytes() == (scenario.folder / "job.json").read_bytes()

@@ -8,7 +8,7 @@ from typing import Any
 from node.base.metrics import STEPS, Evaluation
 from node.base.types import OrgId
 from node.ledger.contracts.contract import View
-from node.ledger.contracts.training import JobView, Phase, figures_of, training_round
+from node.ledger.contracts.training import JobView, Phase, metrics_of, training_round
 from node.operator import shapes
 
 ROUNDS_SHOWN_MAX = 200
@@ -23,7 +23,7 @@ def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) ->
     rows = {approval.org: approval.rows for approval in job.approvals}
     entries: list[shapes.Figures] = []
     for number in sorted({*_newest(job), *(() if job.best is None else (job.best.training_round,))}):
-        reported, here = figures_of(training, job.id, number), own.get(number)
+        reported, here = metrics_of(training, job.id, number), own.get(number)
         if reported is None and here is None:
             continue
         members: dict[str, float] = (

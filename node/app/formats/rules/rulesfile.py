@@ -36,7 +36,7 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationEr
 
 from node.app.formats.rules.errors import RulesFileError
 from node.app.formats.rules.locations import FilePosition, spot_of
-from node.base.errors import fault_lines
+from node.base.errors import validation_errors
 from node.base.expressions import ExpressionError
 from node.ledger.contracts.rules import (
     BrokenRules,
@@ -176,7 +176,7 @@ def read_rules(path: Path) -> RulesFile:
     except UnicodeDecodeError as error:
         raise RulesFileError(f"{path} is not UTF-8 text") from error
     except ValidationError as error:
-        raise RulesFileError("\n".join(f"{path}: {line}" for line in fault_lines(error))) from error
+        raise RulesFileError("\n".join(f"{path}: {line}" for line in validation_errors(error))) from error
     except (ValueError, RecursionError) as error:
         # Python also raises these for numbers that are too long and lists that are nested too deeply.
         raise RulesFileError(f"{_with_position(path, str(error))}: this is not valid TOML") from error

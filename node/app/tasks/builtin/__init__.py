@@ -42,12 +42,12 @@ UNAPPROVED_ON_DATA: Final = frozenset({"statistics", "predict"})
 `predict` refuses datasets. The others take a schema or recipe from the task's owner, who can aim it at a single row."""
 
 
-def shipped() -> dict[str, WorkProgram]:
+def builtin_programs() -> dict[str, WorkProgram]:
     """By name."""
     return {name: WorkProgram(name, source) for name, source in TASK_PROGRAMS.sources.items()}
 
 
-def is_shipped(program: WorkProgram) -> bool:
+def is_builtin(program: WorkProgram) -> bool:
     """Whether the program is a version of one of them."""
     return TASK_PROGRAMS.name_of(program.digest) is not None
 
@@ -55,4 +55,4 @@ def is_shipped(program: WorkProgram) -> bool:
 def program_to_run(program: WorkProgram) -> WorkProgram:
     """The program itself; for a built-in program, the current version."""
     name = TASK_PROGRAMS.name_of(program.digest)
-    return program if name is None else shipped()[name]
+    return program if name is None else builtin_programs()[name]

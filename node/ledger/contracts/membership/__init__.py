@@ -31,7 +31,7 @@ too-many-motions, unknown-height, unknown-key, wrong-root.
 """
 
 from node.ledger.contracts.contract import Contract, Method
-from node.ledger.contracts.membership.cards import end_overlaps, found_member, present
+from node.ledger.contracts.membership.cards import add_founder, end_overlaps, present
 from node.ledger.contracts.membership.changes import changes_max, coming_members, take_changes
 from node.ledger.contracts.membership.lifecycle import leave, ready, recovered
 from node.ledger.contracts.membership.motions import support, suspend_now, vote, withdraw
@@ -109,6 +109,7 @@ __all__ = [
     "Suspend",
     "Upgrade",
     "Withdraw",
+    "add_founder",
     "candidates",
     "card_of",
     "cel_coming",
@@ -119,7 +120,6 @@ __all__ = [
     "end_overlaps",
     "epoch",
     "fingerprint",
-    "found_member",
     "has_queue",
     "is_revoked",
     "keys_of",

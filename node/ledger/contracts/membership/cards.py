@@ -85,7 +85,7 @@ def keep_card(membership: WritableView, card: Card, time_ms: int) -> None:
         is_organisation_key = key == body.organisation_key or (record is not None and record.is_organisation_key)
         membership.store(store.key_key(body.org, key), KnownKey(is_organisation_key, revoked=False))
     membership.store(f"card/{body.org}", card)
-    store.raise_epoch(membership)
+    store.increment_epoch(membership)
 
 
 def end_overlaps(membership: WritableView, time_ms: int) -> None:
@@ -98,10 +98,10 @@ def end_overlaps(membership: WritableView, time_ms: int) -> None:
         assert certificates is not None, "an overlap has its certificates"
         membership.store(f"certificates/{org}", Certificates(certificates.current, None, 0))
         membership.delete(key)
-        store.raise_epoch(membership)
+        store.increment_epoch(membership)
 
 
-def found_member(membership: WritableView, card: Card) -> None:
+def add_founder(membership: WritableView, card: Card) -> None:
     """Write the entries of a founder."""
     keep_card(membership, card, 0)
     store.set_status(membership, card.body.org, State.MEMBER, Height(1))

@@ -57,7 +57,7 @@ def take_changes(membership: WritableView, members: MemberSet, height: Height) -
             case Rekey(org, _):
                 if (replaced := members.keys.get(org)) is not None:
                     membership.put(f"replaced/{org}", replaced)
-                store.raise_epoch(membership)
+                store.increment_epoch(membership)
             case _:
                 assert_never(queued.change)
     return apply_changes(members, (queued.change for _, queued in due)) if due else members

@@ -200,7 +200,7 @@ def _revoke(context: Context, org: OrgId, key: PublicKey) -> None:
     key_record = store.known_key(context, org, key)
     assert key_record is not None, "checked when the motion was supported"
     context.store(store.key_key(org, key), replace(key_record, revoked=True))
-    store.raise_epoch(context)
+    store.increment_epoch(context)
     # A thief could vote with the stolen key, so its owner is suspended until it is admitted with a new one. The last
     # member is not suspended, because nobody could admit it again.
     if _upcoming_keys(context).get(org) == key:

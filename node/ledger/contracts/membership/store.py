@@ -162,10 +162,10 @@ def set_status(membership: WritableView, org: OrgId, state: State, since: Height
         membership.put(f"candidate/{org}", b"")
     else:
         membership.delete(f"candidate/{org}")
-    raise_epoch(membership)
+    increment_epoch(membership)
 
 
-def raise_epoch(membership: WritableView) -> None:
+def increment_epoch(membership: WritableView) -> None:
     """Increment `epoch`."""
     membership.put("epoch", encode(epoch(membership) + 1))
 

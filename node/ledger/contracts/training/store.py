@@ -157,7 +157,7 @@ def training_rounds(view: View, id_: Digest) -> Iterator[TrainingRound]:
         yield decode(TrainingRound, value)
 
 
-def figures_of(view: View, id_: Digest, number: int) -> RoundMetrics | None:
+def metrics_of(view: View, id_: Digest, number: int) -> RoundMetrics | None:
     """The metrics reported for a round's model; None if there are none."""
     return view.load(RoundMetrics, metrics_key(id_, number))
 

@@ -123,7 +123,7 @@ def test_what_a_deleted_database_left_does_not_get_into_an_imported_one(member: 
 
     backup.import_chain(other, member.genesis, member.export(), quiet)
 
-    assert backup.damage_of(other, member.genesis, quiet) is None
+    assert backup.find_damage(other, member.genesis, quiet) is None
 
 
 def test_a_pruned_chain_verifies_from_its_base_on_and_says_so(member: Member) -> None:
@@ -199,7 +199,7 @@ def test_pruning_keeps_what_was_asked_and_twice_changes_nothing(tmp_path: Path) 
     assert backup.prune_chain(member.folder, member.genesis, 4) == (1, 6)
     assert backup.prune_chain(member.folder, member.genesis, 4) == (6, 6)
     assert backup.prune_chain(member.folder, member.genesis, 100) == (6, 6)
-    assert backup.damage_of(member.folder, member.genesis, quiet) is None
+    assert backup.find_damage(member.folder, member.genesis, quiet) is None
 
 
 def test_pruning_gives_room_back_to_the_disk(tmp_path: Path) -> None:
@@ -210,7 +210,7 @@ def test_pruning_gives_room_back_to_the_disk(tmp_path: Path) -> None:
     backup.prune_chain(member.folder, member.genesis, 1)
 
     assert member.folder.ledger.stat().st_size < before
-    assert backup.damage_of(member.folder, member.genesis, quiet) is None
+    assert backup.find_damage(member.folder, member.genesis, quiet) is None
 
 
 def test_where_the_disk_has_no_room_to_get_some_back_it_is_said_that_the_chain_is_pruned(tmp_path: Path) -> None:
@@ -224,7 +224,7 @@ def test_where_the_disk_has_no_room_to_get_some_back_it_is_said_that_the_chain_i
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
 
     assert backup.prune_chain(member.folder, member.genesis, 5) == (5, 5)
-    assert backup.damage_of(member.folder, member.genesis, quiet) is None
+    assert backup.find_damage(member.folder, member.genesis, quiet) is None
 
 
 def test_who_is_behind_can_follow_though_all_have_pruned(tmp_path: Path) -> None:
@@ -262,7 +262,7 @@ def test_damage_of_a_pruned_chain_is_named_by_height(tmp_path: Path, change: str
     with sqlite3.connect(member.folder.ledger) as database:
         assert database.execute(change).rowcount > 0
     database.close()
-    damage = backup.damage_of(member.folder, member.genesis, quiet)
+    damage = backup.find_damage(member.folder, member.genesis, quiet)
     assert damage is not None
     assert damage.height == height, damage
 
@@ -429,7 +429,7 @@ def test_a_chain_that_another_cel_decided_is_not_taken_for_damaged(tmp_path: Pat
     words = r"contracts use CEL 0\.0\.9, and the installed .* may give different results"
 
     with pytest.raises(OtherCel, match=words):
-        backup.damage_of(member.folder, member.genesis, quiet)
+        backup.find_damage(member.folder, member.genesis, quiet)
     with pytest.raises(OtherCel, match=words):
         backup.verify_backup(file, member.genesis, quiet)
     with pytest.raises(OtherCel, match=words):
@@ -447,7 +447,7 @@ def test_damage_is_found_also_where_another_cel_decided(tmp_path: Path) -> None:
         database.execute("UPDATE blocks SET block = zeroblob(40) WHERE height = 7")
     database.close()
 
-    damage = backup.damage_of(member.folder, member.genesis, quiet)
+    damage = backup.find_damage(member.folder, member.genesis, quiet)
 
     assert damage is not None
     assert damage.height == 7
@@ -476,4 +476,4 @@ def test_a_backup_can_be_restored_after_the_members_adopted_another_cel(tmp_path
 
     assert backup.verify_backup(file, member.genesis, quiet) == imported
     assert (imported.height, imported.state_root) == (height, member.chain.certified[-1].block.header.state_root)
-    assert backup.damage_of(other, member.genesis, quiet) is None
+    assert backup.find_damage(other, member.genesis, quiet) is None

@@ -18,7 +18,7 @@ from node.app.admin.doctor.snapshot import (
     Snapshot,
 )
 from node.app.common.timestamps import DAY_MS
-from node.app.folder.lock import only_daemon
+from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, Settings, write_settings
 from node.base.types import OrgId
 from node.ledger.contracts.membership import Revoke, State, Suspend, card_of, certificates_of, fingerprint
@@ -410,7 +410,7 @@ async def test_an_address_that_is_none_is_a_finding(tmp_path, listen):
 async def test_who_waits_for_a_daemon_that_starts_is_not_told_to_start_it(tmp_path):
     (tmp_path / "node.toml").write_text('org = "ada"\nlisten = "127.0.0.1:1"\n')
 
-    with only_daemon(Folder(tmp_path)):
+    with exclusive_lock(Folder(tmp_path)):
         seen = await gather(tmp_path)
 
     (told,) = [found for found in examine(seen) if found.area == "daemon"]

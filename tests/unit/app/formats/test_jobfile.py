@@ -4,16 +4,16 @@ import json
 
 import pytest
 
-from node.app.formats.jobfile import DEADLINE_MS, JobFileError, shown_recipe, terms_from_file
+from node.app.formats.jobfile import DEADLINE_MS, JobFileError, recipe_for_display, terms_from_file
 
 
 def test_a_recipe_is_shown_as_it_is():
-    assert shown_recipe(b'{"label": "ill"}') == {"label": "ill"}
+    assert recipe_for_display(b'{"label": "ill"}') == {"label": "ill"}
 
 
 @pytest.mark.parametrize("recipe", [b"", b"\xff", b"{", b"[" * 30_000, b"9" * 5_000, b"[NaN]", b'"\\ud800"'])
 def test_a_recipe_that_is_no_json_hides_no_list(recipe):
-    assert json.dumps(shown_recipe(recipe)) == "null"
+    assert json.dumps(recipe_for_display(recipe)) == "null"
 
 
 def test_a_job_file_of_terabytes_is_refused_unread(tmp_path):

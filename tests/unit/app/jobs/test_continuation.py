@@ -8,8 +8,8 @@ import pytest
 from node.app.folder.settings import Folder
 from node.app.jobs.continuation import continued
 from node.learning.data.examples import read_rows
-from node.learning.data.features import to_train_on
-from node.learning.evaluation.baseline import train_alone, train_rounds
+from node.learning.data.features import training_data
+from node.learning.evaluation.baseline import train_baseline, train_rounds
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
@@ -55,7 +55,7 @@ def terms_after(model, model_round, data):
 def train_on(model, model_round, data, rounds):
     declared = parse_recipe(terms_after(model, model_round, data).recipe)
     plan, parameters = prepare_from(declared, None, model)
-    features, labels, _ = to_train_on(plan, read_rows(declared, data, labelled=True))
+    features, labels, _ = training_data(plan, read_rows(declared, data, labelled=True))
     *_, parameters = train_rounds(plan, parameters, features, labels, rounds)
     return write_model(write_preprocessing(plan), parameters)
 
@@ -66,20 +66,20 @@ def values(model):
 
 @pytest.mark.parametrize("model", [{"kind": "logistic"}, {"kind": "program", "source": RECORDING}])
 def test_a_job_continued_twice_gives_the_model_of_one_long_job(data, model):
-    first = train_alone(recipe(model), [data], 2)
+    first = train_baseline(recipe(model), [data], 2)
 
     third = train_on(train_on(first, 2, data, 3), 3, data, 1)
 
-    np.testing.assert_array_equal(values(third), values(train_alone(recipe(model), [data], 6)))
+    np.testing.assert_array_equal(values(third), values(train_baseline(recipe(model), [data], 6)))
 
 
 def test_a_program_is_told_the_continued_round_and_rate(data):
-    first = train_alone(recipe({"kind": "program", "source": RECORDING}), [data], 4)
+    first = train_baseline(recipe({"kind": "program", "source": RECORDING}), [data], 4)
 
     assert values(train_on(first, 4, data, 1))[1:].tolist() == pytest.approx([5, 0.025])
 
 
 def test_a_job_without_a_schedule_or_a_program_has_only_fields_that_earlier_releases_know(data):
-    first = train_alone(recipe({"kind": "logistic"}, decay=1), [data], 1)
+    first = train_baseline(recipe({"kind": "logistic"}, decay=1), [data], 1)
 
     assert json.loads(terms_after(first, 1, data).recipe)["start"].keys() == {"sha256", "values"}

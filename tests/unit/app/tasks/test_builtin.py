@@ -13,18 +13,18 @@ from hypothesis import strategies as st
 from node.app.tasks.builtin import (
     KINDS,
     UNAPPROVED_ON_DATA,
+    builtin_programs,
     check,
-    is_shipped,
+    is_builtin,
     predict,
     search,
-    shipped,
     statistics,
     validate,
 )
 from node.app.tasks.builtin.inputs import InputError
 from node.base.ports import LearnerError
 from node.base.work import WorkProgram
-from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.baseline import train_baseline
 from node.tables import file_source, open_rows, with_types
 
 HEART = Path(__file__).parents[4] / "node/local/scenarios/heart"
@@ -36,9 +36,9 @@ def config(*files, **settings):
 
 
 def test_each_kind_is_shipped_letter_by_letter():
-    assert set(shipped()) == set(KINDS)
-    assert is_shipped(shipped()["search"])
-    assert not is_shipped(WorkProgram("search", shipped()["search"].source + " "))
+    assert set(builtin_programs()) == set(KINDS)
+    assert is_builtin(builtin_programs()["search"])
+    assert not is_builtin(WorkProgram("search", builtin_programs()["search"].source + " "))
 
 
 def test_statistics_of_four_hospitals_come_close_to_those_of_all_rows():
@@ -109,7 +109,7 @@ def test_cross_validation_judges_each_row_once():
 def test_predictions_stand_beside_the_rows(tmp_path):
     recipe = json.dumps(json.loads((HEART / "job.json").read_text())["recipe"]).encode()
     model = tmp_path / "model.safetensors"
-    model.write_bytes(train_alone(recipe, HOSPITALS[:1], 1))
+    model.write_bytes(train_baseline(recipe, HOSPITALS[:1], 1))
 
     found = predict.run(None, None, config(model, HOSPITALS[1], out=str(tmp_path)))
 

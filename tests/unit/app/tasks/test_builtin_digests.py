@@ -7,7 +7,7 @@ import pytest
 
 from node.api import Member
 from node.app.folder.settings import Folder
-from node.app.tasks.builtin import TASK_PROGRAMS, is_shipped, program_to_run, shipped
+from node.app.tasks.builtin import TASK_PROGRAMS, builtin_programs, is_builtin, program_to_run
 from node.app.tasks.policy import program_rule
 from node.base.types import Digest, OrgId
 from node.base.work import WorkProgram
@@ -39,26 +39,26 @@ def test_every_training_example_is_in_the_catalog():
 
 @pytest.mark.parametrize("name", RELEASED_TASKS)
 def test_a_released_task_program_maps_to_the_current_one(name):
-    assert is_shipped(released_task(name))
-    assert program_to_run(released_task(name)) == shipped()[name]
+    assert is_builtin(released_task(name))
+    assert program_to_run(released_task(name)) == builtin_programs()[name]
 
 
 @pytest.mark.parametrize("name", RELEASED_TRAINING)
 def test_a_released_training_program_maps_to_the_current_one(name):
-    assert training.is_shipped(released_training(name))
-    assert training.source_to_run(released_training(name)) == training.shipped()[name]
+    assert training.is_builtin(released_training(name))
+    assert training.source_to_run(released_training(name)) == training.builtin_programs()[name]
 
 
 def test_neither_a_name_nor_a_similar_source_makes_a_program_built_in():
-    task = WorkProgram("statistics", shipped()["statistics"].source + "import os\n")
-    job = Program(kind="program", source=training.shipped()["perceptron"] + "import os\n")
+    task = WorkProgram("statistics", builtin_programs()["statistics"].source + "import os\n")
+    job = Program(kind="program", source=training.builtin_programs()["perceptron"] + "import os\n")
 
-    assert not is_shipped(task)
+    assert not is_builtin(task)
     assert program_to_run(task) is task
-    assert not training.is_shipped(job)
+    assert not training.is_builtin(job)
     assert training.source_to_run(job) == job.source
-    assert not is_shipped(WorkProgram("digits", training.shipped()["digits"]))
-    assert not training.is_shipped(Program(kind="program", source=shipped()["check"].source))
+    assert not is_builtin(WorkProgram("digits", training.builtin_programs()["digits"]))
+    assert not training.is_builtin(Program(kind="program", source=builtin_programs()["check"].source))
 
 
 @pytest.fixture

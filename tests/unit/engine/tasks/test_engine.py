@@ -17,7 +17,7 @@ from node.base.types import Digest, OrgId
 from node.base.work import ItemResult, Resources, WorkError
 from node.edge.compute.local import LocalEngine
 from node.edge.telemetry import SystemClock
-from node.engine.tasks import Inputs, Leaving, TaskDependencies, TaskEngine, TaskStore
+from node.engine.tasks import Inputs, ReleasePolicy, TaskDependencies, TaskEngine, TaskStore
 from node.engine.tasks.requests import TaskInput
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import Rejected
@@ -134,7 +134,7 @@ class TaskMembers:
         engine = self.engines[org] = TaskEngine(
             TaskDependencies(
                 *(OrgId(org), self.bench.state, self, member.fetcher, self._work[-1], self.folder / org, submit),
-                *(why_not, None, Leaving(1 << 20, False), log),
+                *(why_not, None, ReleasePolicy(1 << 20, False), log),
             )
         )
         member.serve(engine.served())

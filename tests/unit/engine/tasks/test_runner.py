@@ -11,7 +11,7 @@ from node.base.work import Resources
 from node.edge.compute.local import LocalEngine
 from node.engine.tasks.documents import Inputs
 from node.engine.tasks.inputs import InputStore
-from node.engine.tasks.runner import Leaving, Place, RangeRunner
+from node.engine.tasks.runner import Place, RangeRunner, ReleasePolicy
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, RangeId, Source, Task
@@ -40,7 +40,9 @@ class Hospital:
         self.task_store.keep_received(RANGE.task, task.terms.inputs.hex(), inputs.model_dump_json().encode())
         engine = LocalEngine(Resources(), needs_sandbox=lambda _program: False)
         store = InputStore(BOB, self.task_store, None, lambda _id: task)
-        runner = RangeRunner(BOB, engine, store, self.task_store, self, Leaving(bytes_max, False), self.log.append)
+        runner = RangeRunner(
+            BOB, engine, store, self.task_store, self, ReleasePolicy(bytes_max, False), self.log.append
+        )
         try:
             await runner.run(RANGE, 1, task, Place("own", pool), lambda _ms: None)
         finally:

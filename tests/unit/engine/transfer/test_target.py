@@ -20,7 +20,7 @@ from node.engine.exchange import CorruptSources, Fetcher
 from node.engine.exchange.requests import Ask, relay_info
 from node.engine.transfer.fetching import ask_digests
 from node.engine.transfer.requests import ChunksRequest, Fetching
-from node.engine.transfer.target import Goal
+from node.engine.transfer.target import DownloadTarget
 
 ADA, BOB, CID, DOT = (OrgId(name) for name in ("ada", "bob", "cid", "dot"))
 CHUNKS = [b"chunk %d" % index for index in range(RUN_CHUNKS_MAX + 1)]
@@ -36,7 +36,9 @@ def fetcher_of(transport: Any, blamed: Callable[[OrgId, str], None] = lambda org
     return Fetcher(ADA, cast(Transport, transport), SystemClock(), lambda: (KEY.private_bytes_raw(),), blamed)
 
 
-async def pull(goal: Goal, transport: Any, blamed: Callable[[OrgId, str], None] = lambda org, reason: None) -> None:
+async def pull(
+    goal: DownloadTarget, transport: Any, blamed: Callable[[OrgId, str], None] = lambda org, reason: None
+) -> None:
     await goal.look()
     await fetcher_of(transport, blamed).fetch(goal.search)
 
@@ -84,7 +86,7 @@ async def test_nothing_is_stored_after_a_transfer_has_ended(tmp_path):
         asyncio.get_running_loop().call_later(0.1, place.let.set)
 
     digests = [chunk_digest(chunk) for chunk in CHUNKS]
-    goal = Goal(Fetching(Digest(bytes(32))), digests, place, lambda: [BOB])
+    goal = DownloadTarget(Fetching(Digest(bytes(32))), digests, place, lambda: [BOB])
 
     with pytest.raises(CorruptSources, match="all sources sent corrupt data"):
         await pull(goal, LiesLater(place), blamed)
@@ -94,7 +96,7 @@ async def test_nothing_is_stored_after_a_transfer_has_ended(tmp_path):
 
 async def test_nothing_is_stored_after_a_transfer_that_was_cancelled_twice(tmp_path):
     place = SlowPlace(tmp_path / "chunks")
-    goal = Goal(Fetching(Digest(bytes(32))), [chunk_digest(CHUNKS[0])], place, lambda: [BOB])
+    goal = DownloadTarget(Fetching(Digest(bytes(32))), [chunk_digest(CHUNKS[0])], place, lambda: [BOB])
     pulling = asyncio.ensure_future(pull(goal, LiesLater(place)))
     await asyncio.to_thread(place.begun.wait, 10)
 
@@ -136,7 +138,9 @@ class BackLater:
 async def test_an_owner_that_comes_back_is_asked_though_the_other_source_broke_off_and_then_lied(tmp_path):
     transport = BackLater()
     place = ChunkPlace(str(tmp_path / "chunks"))
-    goal = Goal(Fetching(Digest(bytes(32))), [chunk_digest(chunk) for chunk in CHUNKS], place, lambda: [CID, BOB])
+    goal = DownloadTarget(
+        Fetching(Digest(bytes(32))), [chunk_digest(chunk) for chunk in CHUNKS], place, lambda: [CID, BOB]
+    )
     asyncio.get_running_loop().call_later(0.5, setattr, transport, "linked", frozenset({BOB, CID}))
 
     async with asyncio.timeout(10):

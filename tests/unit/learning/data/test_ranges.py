@@ -10,9 +10,9 @@ import pytest
 
 from node.base.ports import LearnerError
 from node.base.types import OrgId
-from node.learning.data.ranges import NOTES_MAX, outside_model, outside_recipe, unlike_others
+from node.learning.data.ranges import NOTES_MAX, distribution_warnings, outside_model, outside_recipe
 from node.learning.data.table import Rows, transformed
-from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.spec.preprocessing import Preprocessing, prepare
 from node.learning.spec.recipe import Recipe, canonical_json, parse_recipe
@@ -47,7 +47,7 @@ def model(declared: Recipe, mean: float, scale: float) -> Preprocessing:
 
 def told(declared: Recipe, **members: list[float]) -> list[str]:
     scaled = {org: rows(declared, values).numeric["income"].tolist() for org, values in members.items()}
-    return unlike_others(declared, {OrgId(org): write_blob({"income": own}, {}) for org, own in scaled.items()})
+    return distribution_warnings(declared, {OrgId(org): write_blob({"income": own}, {}) for org, own in scaled.items()})
 
 
 def write(path: Path, values: list[float]) -> Path:
@@ -170,7 +170,7 @@ def test_what_a_hostile_member_tells_neither_ends_the_job_nor_fills_the_screen()
     nonsense = {name: {"mean": 2e30, "spread": 1e-30} for name in names}
     blobs[D] = canonical_json({"version": 2, "numeric": nonsense, "categories": {}})
 
-    notes = unlike_others(parse_recipe(canonical_json(declared)), blobs)
+    notes = distribution_warnings(parse_recipe(canonical_json(declared)), blobs)
 
     assert len(notes) == NOTES_MAX + 1
     assert notes[-1] == "other columns that differ between members: 7"
@@ -194,7 +194,7 @@ def test_members_are_told_before_the_first_training_round(tmp_path: Path):
 def test_nothing_is_predicted_from_thousands_read_as_decimals_unless_the_column_is_accepted(tmp_path: Path):
     declared = json.dumps(recipe().model_dump()).encode()
     right, wrong = write(tmp_path / "right.csv", INCOMES), write(tmp_path / "wrong.csv", THOUSANDS)
-    file = train_alone(declared, [right], 1)
+    file = train_baseline(declared, [right], 1)
 
     with pytest.raises(LearnerError, match=r"^Column income: .* add --accept-range income$"):
         predict(file, wrong, accepted=["age"])

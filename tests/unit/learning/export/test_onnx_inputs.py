@@ -11,7 +11,7 @@ import pytest
 from onnxruntime.capi.onnxruntime_pybind11_state import InvalidArgument
 
 from node.base.ports import LearnerError
-from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.export.onnxfile import write_onnx
 
@@ -47,7 +47,7 @@ def model(tmp_path_factory):
         "training": {"epochs": 20, "batch_rows": None, "optimiser": "adam", "learning_rate": 0.1},
         "seed": 0,
     }
-    file = train_alone(json.dumps(recipe).encode(), [write(tmp_path_factory.mktemp("model"), rows)], 1)
+    file = train_baseline(json.dumps(recipe).encode(), [write(tmp_path_factory.mktemp("model"), rows)], 1)
     return file, onnxruntime.InferenceSession(write_onnx(file), providers=["CPUExecutionProvider"])
 
 

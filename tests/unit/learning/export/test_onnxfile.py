@@ -11,10 +11,10 @@ import pytest
 import node.local
 from node.api import Member
 from node.base.ports import LearnerError
-from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.export.onnxfile import write_onnx
-from node.learning.program.catalog import shipped
+from node.learning.program.catalog import builtin_programs
 from node.learning.program.loader import read_examples
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.local.plan import read_scenario
@@ -28,7 +28,7 @@ COLUMNS = [
 MODELS = [
     {"kind": "logistic"},
     {"kind": "mlp", "hidden": [8, 4]},
-    {"kind": "program", "source": shipped()["perceptron"]},
+    {"kind": "program", "source": builtin_programs()["perceptron"]},
 ]
 LABELS = {
     "truth": "ill",
@@ -73,7 +73,7 @@ def test_the_graph_answers_what_predict_does(tmp_path, model, label):
     path.write_text("\n".join([",".join(rows[0]), *(",".join(row.values()) for row in rows)]) + "\n")
     training = {"epochs": 2, "batch_rows": 16, "optimiser": "adam", "learning_rate": 0.01}
     recipe = {"label": LABELS[label], "columns": COLUMNS, "model": model, "training": training, "seed": 0}
-    file = train_alone(json.dumps(recipe).encode(), [path], 2)
+    file = train_baseline(json.dumps(recipe).encode(), [path], 2)
     expected = [list(answer.values()) if label == "classes" else [answer] for answer in predict(file, path)]
 
     session = onnxruntime.InferenceSession(write_onnx(file), providers=["CPUExecutionProvider"])
@@ -84,8 +84,14 @@ def test_the_graph_answers_what_predict_does(tmp_path, model, label):
 
 async def test_the_graph_of_a_program_that_reads_images_takes_them(tmp_path):
     data = Path(node.local.__file__).parent / "scenarios/digits/east.parquet"
-    recipe = json.dumps({**read_scenario("digits").recipe, "model": {"kind": "program", "source": shipped()["digits"]}})
-    file, model, out = train_alone(recipe.encode(), [data], 1), tmp_path / "model.safetensors", tmp_path / "model.onnx"
+    recipe = json.dumps(
+        {**read_scenario("digits").recipe, "model": {"kind": "program", "source": builtin_programs()["digits"]}}
+    )
+    file, model, out = (
+        train_baseline(recipe.encode(), [data], 1),
+        tmp_path / "model.safetensors",
+        tmp_path / "model.onnx",
+    )
     model.write_bytes(file)
     images, _ = read_examples(parse_recipe(recipe.encode()), data)
 

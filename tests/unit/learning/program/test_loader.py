@@ -10,9 +10,9 @@ from node.base.normalization import NormLayer
 from node.base.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.data.summary import summarize
-from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import judge
-from node.learning.program.catalog import shipped
+from node.learning.program.catalog import builtin_programs
 from node.learning.program.devices import SMALL_VALUES_MAX, select_device
 from node.learning.program.loader import ProgramError, build, load_tensors, shared_tensors
 from node.learning.spec.modelfile import open_model, open_start, start_of
@@ -20,7 +20,7 @@ from node.learning.spec.preprocessing import pooled_layers, read_preprocessing, 
 from node.learning.spec.recipe import FILES_VARIABLE, RECIPE_BYTES_MAX, THREADS_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import load
-from node.learning.training.start_model import first_parameters, prepare_from, with_start_file
+from node.learning.training.start_model import build_start_file, prepare_from, with_start_file
 
 ADAPTED = """
 from torch import nn
@@ -71,7 +71,7 @@ def recipe(source, **changes):
 
 
 def test_a_program_learns_what_no_linear_model_can(data):
-    model = train_alone(recipe(shipped()["perceptron"]), [data], 6)
+    model = train_baseline(recipe(builtin_programs()["perceptron"]), [data], 6)
 
     assert judge(model, [data]).auc > 0.95
 
@@ -113,7 +113,7 @@ def test_all_participants_begin_with_the_proposers_parameters(data):
 
 
 def test_a_file_of_first_parameters_that_lies_about_itself_is_refused():
-    file = first_parameters(parse_recipe(recipe(ADAPTED)))
+    file = build_start_file(parse_recipe(recipe(ADAPTED)))
     other = file.replace(b'"first.bias"', b'"zirst.bias"')
 
     with pytest.raises(LearnerError, match="sorted by name"):
@@ -121,7 +121,7 @@ def test_a_file_of_first_parameters_that_lies_about_itself_is_refused():
 
 
 def test_the_model_file_carries_the_program(data):
-    preparation, _ = open_model(train_alone(recipe(ADAPTED), [data], 1))
+    preparation, _ = open_model(train_baseline(recipe(ADAPTED), [data], 1))
 
     assert read_preprocessing(preparation).recipe.model.source == ADAPTED
 
@@ -146,7 +146,7 @@ def test_the_model_file_carries_the_program(data):
 )
 def test_the_author_hears_what_is_wrong(data, source, words):
     with pytest.raises(ProgramError, match=words):
-        train_alone(recipe(source), [data], 1)
+        train_baseline(recipe(source), [data], 1)
 
 
 def test_a_program_may_read_the_data_and_weigh_its_errors_itself(tmp_path):
@@ -172,7 +172,7 @@ def loss(model, batch):
     np.savez(path, images=images, places=places)
     label = {"kind": "categorical", "name": "place", "categories": ["left", "middle", "right"]}
 
-    found = judge(train_alone(recipe(source, columns=[], label=label), [path], 20), [path])
+    found = judge(train_baseline(recipe(source, columns=[], label=label), [path], 20), [path])
 
     assert found.accuracy == 1
 
@@ -187,19 +187,19 @@ def loss(model, batch):
 """
     )
 
-    assert judge(train_alone(recipe(source), [data], 2), [data]).auc is not None
+    assert judge(train_baseline(recipe(source), [data], 2), [data]).auc is not None
 
 
 def test_no_program_runs_in_a_process_that_was_not_made_for_one(data, monkeypatch):
     monkeypatch.delenv(FILES_VARIABLE)
 
     with pytest.raises(ProgramError, match="Programs are disabled in this process"):
-        train_alone(recipe(ADAPTED), [data], 1)
+        train_baseline(recipe(ADAPTED), [data], 1)
 
 
 def test_what_is_shipped_fits_into_a_recipe():
-    assert {"digits", "perceptron"} <= set(shipped())
-    for source in shipped().values():
+    assert {"digits", "perceptron"} <= set(builtin_programs())
+    for source in builtin_programs().values():
         assert len(recipe(source)) < RECIPE_BYTES_MAX
 
 
@@ -261,13 +261,13 @@ def predict(model, batch):
 
 
 def test_a_program_may_bring_its_own_loop_and_say_what_its_model_predicts(data):
-    assert judge(train_alone(recipe(OWN_LOOP), [data], 4), [data]).auc > 0.95
+    assert judge(train_baseline(recipe(OWN_LOOP), [data], 4), [data]).auc > 0.95
 
 
 def test_a_loop_that_does_nothing_leaves_the_model_as_it_was(data):
     idle = recipe(f"{ADAPTED}\ndef train(model, batches, config): pass")
 
-    assert train_alone(idle, [data], 1) == train_alone(idle, [data], 2)
+    assert train_baseline(idle, [data], 1) == train_baseline(idle, [data], 2)
 
 
 @pytest.mark.parametrize(
@@ -281,7 +281,7 @@ def test_a_loop_that_does_nothing_leaves_the_model_as_it_was(data):
 )
 def test_the_author_hears_what_is_wrong_with_an_own_loop_or_prediction(data, function, words):
     with pytest.raises(LearnerError, match=words):
-        judge(train_alone(recipe(f"{ADAPTED}\n{function}"), [data], 1), [data])
+        judge(train_baseline(recipe(f"{ADAPTED}\n{function}"), [data], 1), [data])
 
 
 def test_a_program_may_give_its_examples_as_a_dataset(tmp_path):
@@ -309,7 +309,7 @@ def load_data(path, config):
     path = tmp_path / "words.txt"
     path.write_text("cat dog rat hen ant fox " * 20)
 
-    assert judge(train_alone(recipe(source, columns=[]), [path], 5), [path]).accuracy == 1
+    assert judge(train_baseline(recipe(source, columns=[]), [path], 5), [path]).accuracy == 1
 
 
 @pytest.mark.parametrize(("last", "warns"), [(255, True), (254, False)])
@@ -330,7 +330,7 @@ def load_data(path, config):
 
 @pytest.mark.parametrize(("version", "layers"), [(1, ()), (2, (NormLayer(mean=29, variance=33, channels=4),))])
 def test_only_new_jobs_pool_their_batchnorm_statistics(data, version, layers):
-    plan = read_preprocessing(open_model(train_alone(recipe(ADAPTED), [data], 1))[0])
+    plan = read_preprocessing(open_model(train_baseline(recipe(ADAPTED), [data], 1))[0])
     declared = plan.recipe.model_copy(update={"start": plan.recipe.start.model_copy(update={"version": version})})
 
     preparation = write_preprocessing(plan.model_copy(update={"recipe": declared}))

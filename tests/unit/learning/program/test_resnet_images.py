@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from PIL import ExifTags, Image
 
-from node.learning.program.catalog import shipped
+from node.learning.program.catalog import builtin_programs
 from node.programs.source import run_source
 
 RAMP = np.tile(np.linspace(0, 1, 224), (224, 1))
@@ -21,7 +21,7 @@ def load(monkeypatch, tmp_path):
     # Only build_model needs transformers, which Lepton does not install.
     names = SimpleNamespace(ResNetConfig=None, ResNetForImageClassification=None)
     monkeypatch.setitem(sys.modules, "transformers", names)
-    load_data = run_source(shipped()["resnet"]).load_data
+    load_data = run_source(builtin_programs()["resnet"]).load_data
 
     def load(pixels, kind="PNG", config=(), **options):
         content = io.BytesIO()

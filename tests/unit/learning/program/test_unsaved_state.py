@@ -8,7 +8,7 @@ import torch
 
 from node.base.types import OrgId
 from node.learning.data.examples import read_rows
-from node.learning.data.features import statistics_of, to_train_on
+from node.learning.data.features import statistics_of, training_data
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import predict
@@ -173,7 +173,7 @@ def prepared(parts, data, **start_fields):
     declared = declared.model_copy(update={"start": declared.start.model_copy(update=start_fields)})
     rows = read_rows(declared, data, labelled=True)
     plan, parameters = prepare_from(declared, combine(declared, {OrgId("a"): statistics_of(declared, rows)}), start)
-    features, labels, _ = to_train_on(plan, rows)
+    features, labels, _ = training_data(plan, rows)
     return plan, parameters, features, labels
 
 

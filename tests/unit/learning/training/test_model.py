@@ -21,7 +21,7 @@ from node.base.types import OrgId
 from node.learning.data.batches import batches_of
 from node.learning.data.features import features_of, statistics_of
 from node.learning.data.table import read_rows, read_table
-from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict, score
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing, write_preprocessing
@@ -349,7 +349,7 @@ def test_a_model_of_the_wrong_length_is_not_written(data):
 
 
 def test_raw_rows_are_scored_in_order_from_csv_and_parquet_without_label(data, tmp_path):
-    file = train_alone(recipe(model=HIDDEN), [data], 5)
+    file = train_baseline(recipe(model=HIDDEN), [data], 5)
     raw = tmp_path / "raw.csv"
     raw.write_text("other,sex,age\nx,f,45\nx,m,20\nx,unheard,\nx,f,45\n")
     parquet = tmp_path / "raw.parquet"
@@ -392,7 +392,7 @@ def test_a_model_of_thousands_of_features_for_each_row_is_applied_in_pieces(tmp_
 def test_alone_trains_without_a_column_that_this_owner_lacks(data):
     data.write_text("age,sex,ill\n" + "".join(f",{'fm'[row % 2]},{row % 2}\n" for row in range(8)))
 
-    file = train_alone(recipe(training={"epochs": 50}), [data, data], 2)
+    file = train_baseline(recipe(training={"epochs": 50}), [data, data], 2)
 
     preparation, _ = open_model(file)
     assert read_preprocessing(preparation).numeric["age"].scale == NEUTRAL_SCALING[1]
@@ -405,6 +405,6 @@ def test_pooled_files_are_one_table(data, tmp_path):
     pyarrow.parquet.write_table(table.slice(0, 13), parts[0])
     pyarrow.parquet.write_table(table.slice(13), parts[1])
 
-    assert predict(train_alone(recipe(), parts, 2), data) == pytest.approx(
-        predict(train_alone(recipe(), [data], 2), data)
+    assert predict(train_baseline(recipe(), parts, 2), data) == pytest.approx(
+        predict(train_baseline(recipe(), [data], 2), data)
     )

@@ -13,7 +13,7 @@ from sklearn.preprocessing import StandardScaler
 from node.base.ports import LearnerError
 from node.learning.data.features import rows_to_train_on
 from node.learning.data.table import read_rows
-from node.learning.evaluation.baseline import train_alone
+from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.metrics import evaluate_classes, evaluate_numbers
 from node.learning.evaluation.predict import columns_of, judge, predict
 from node.learning.spec.recipe import parse_recipe
@@ -53,7 +53,7 @@ def test_classes_are_learnt_as_by_a_known_library(tmp_path):
     scaler = StandardScaler().fit(wines.data[~held])
     known = LogisticRegression().fit(scaler.transform(wines.data[~held]), wines.target[~held])
 
-    model = train_alone(recipe(WINES, names), [tmp_path / "train.csv"], 3)
+    model = train_baseline(recipe(WINES, names), [tmp_path / "train.csv"], 3)
 
     found = judge(model, [tmp_path / "held.csv"])
     assert found.accuracy is not None
@@ -76,7 +76,7 @@ def test_numbers_are_learnt_as_by_a_known_library(tmp_path):
     known = LinearRegression().fit(found.data[~held], found.target[~held])
     label = {"kind": "numeric", "name": "progression"}
 
-    model = train_alone(recipe(label, found.feature_names), [tmp_path / "train.csv"], 3)
+    model = train_baseline(recipe(label, found.feature_names), [tmp_path / "train.csv"], 3)
 
     figures = judge(model, [tmp_path / "held.csv"])
     assert figures.r_squared is not None
@@ -146,7 +146,7 @@ def test_a_row_counts_as_much_as_its_weight_says(tmp_path, how):
     declared = json.loads(recipe(kinds, ["x"], **({"class_weights": {"b": 4}} if how == "class_weights" else {})))
     weighted = {**declared, "weight": "sure"} if how == "weight" else declared
 
-    answers = predict(train_alone(json.dumps(weighted).encode(), [rows], 30), rows)
+    answers = predict(train_baseline(json.dumps(weighted).encode(), [rows], 30), rows)
 
     assert {round(answer["b"], 2) for answer in answers} == {0.8}
 
@@ -157,7 +157,7 @@ def test_weights_that_mean_nothing_are_refused(tmp_path):
     declared = {**json.loads(recipe("y", ["x"])), "weight": "sure"}
 
     with pytest.raises(LearnerError, match="Column sure, row 2: the sample weight must be greater than 0"):
-        train_alone(json.dumps(declared).encode(), [rows], 1)
+        train_baseline(json.dumps(declared).encode(), [rows], 1)
     with pytest.raises(LearnerError, match="sure cannot also be an input"):
         parse_recipe(json.dumps({**declared, "columns": [{"kind": "numeric", "name": "sure"}]}).encode())
     with pytest.raises(LearnerError, match="class_weights lists b, which is not a class"):
