@@ -62,7 +62,7 @@ class OperatorClient:
     async def job(self, job: bytes) -> Job:
         """The job with this id, including its recipe and metrics."""
         (details,) = await self.jobs(job)
-        # The daemon answers a query by id with the full document.
+        # For a query by id, the daemon returns the full document.
         return cast(Job, details)
 
     async def models(self, job: bytes) -> list[ModelVersion]:

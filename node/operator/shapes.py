@@ -236,7 +236,7 @@ class DataSet(TypedDict):
 
 
 class DataGrant(TypedDict):
-    """A granted request for a data set, or an authorization."""
+    """A granted request for a data set, or an authorization, which the owner gives without a request."""
 
     id: str
     data: str
@@ -249,7 +249,7 @@ class DataGrant(TypedDict):
     releases_rows: bool
     """Whether it allows fetching the data set and its key."""
     sealed_versions: list[int]
-    """The versions whose keys were released."""
+    """The versions whose keys were shared with the recipient."""
     fetches: int
 
 

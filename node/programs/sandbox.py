@@ -1,7 +1,7 @@
 """A bubblewrap sandbox for untrusted programs, with no access to the network, keys or other data.
 
 A sandboxed process sees only the system and Python libraries, Lepton's code, and the files that it is given. It can
-still encode its input in its responses; validating them does not detect that.
+still leak its input by encoding it in its responses, which validation cannot detect.
 """
 
 import os
@@ -60,8 +60,8 @@ def confine(
 
     Raises `SandboxError` if the sandbox is unavailable, and `OSError`.
     """
-    if (why := why_not()) is not None:
-        raise SandboxError(f"This member can run only built-in programs: {why}. To run others, {ADVICE}.")
+    if (reason := why_not()) is not None:
+        raise SandboxError(f"This member can run only built-in programs: {reason}. To run others, {ADVICE}.")
     sandboxed = SandboxCommand()
     options = [*_isolation_options(gpus), "--dir", DATA, "--dir", FILES]
     for name, path in files.items():
@@ -98,11 +98,11 @@ def uses_sandbox(*, unconfined: bool) -> bool:
 
 def describe_sandbox(*, unconfined: bool) -> str:
     """How another member's program would run on this machine, for the operator; blocking."""
-    if (why := why_not()) is None:
+    if (reason := why_not()) is None:
         return "no network, no keys, no other data"
     if uses_sandbox(unconfined=unconfined):
-        return f"unavailable, so the program will not run: {why}"
-    return f"none: {why}, and node.toml says `unconfined = true`"
+        return f"unavailable, so the program will not run: {reason}"
+    return f"none: {reason}, and node.toml says `unconfined = true`"
 
 
 def why_not() -> str | None:
@@ -130,7 +130,8 @@ def _try_bubblewrap(bwrap: str) -> None:
     result = subprocess.run(trial, capture_output=True, timeout=_TRIAL_S, check=False)
     if result.returncode != 0:
         lines = result.stderr.decode("utf-8", "replace").strip().splitlines()
-        raise SandboxError(f"bubblewrap does not work ({lines[-1][:200] if lines else result.returncode})")
+        cause = lines[-1][:200] if lines else f"exit code {result.returncode}"
+        raise SandboxError(f"the bubblewrap sandbox failed to start ({cause})")
 
 
 def _isolation_options(gpus: Sequence[Path] = ()) -> list[str]:

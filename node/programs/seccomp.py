@@ -73,8 +73,8 @@ def _filter(abi: _Abi, size_bytes: int) -> list[tuple[int, int, int, int]]:
     ]
     outcomes = {"allow": _ALLOW, "unsupported": _FAIL | errno.ENOSYS, "too large": _FAIL | errno.ENOMEM}
 
-    def skip(place: int, outcome: str) -> int:
-        return len(steps) - place - 1 + list(outcomes).index(outcome) if outcome else 0
+    def skip(index: int, outcome: str) -> int:
+        return len(steps) - index - 1 + list(outcomes).index(outcome) if outcome else 0
 
     jumps = [(code, skip(at, yes), skip(at, no), operand) for at, (code, yes, no, operand) in enumerate(steps)]
     return [*jumps, *((_RETURN, 0, 0, value) for value in outcomes.values())]

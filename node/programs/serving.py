@@ -25,12 +25,12 @@ def limit_memory(size_bytes: int) -> None:
 
 def connect(waiting_max: int) -> tuple[Iterator[Request], Answer]:
     """Return an endless iterator of requests and a function to respond. Reads at most `waiting_max` ahead."""
-    answer = take_stdout()
+    respond = take_stdout()
     requests: queue.Queue[Request] = queue.Queue(waiting_max)
     # Use a duplicate: a thread blocked on sys.stdin would abort the interpreter's shutdown after a crash.
     stream = os.fdopen(os.dup(0), "rb")
     threading.Thread(target=_listen, args=(stream, requests), daemon=True).start()
-    return iter(requests.get, None), answer
+    return iter(requests.get, None), respond
 
 
 def take_stdout() -> Answer:
@@ -39,13 +39,13 @@ def take_stdout() -> Answer:
     frames = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
 
-    def answer(header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
+    def respond(header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
         frames.write(frame_head(header, parts))
         for part in parts:
             frames.write(part)
         frames.flush()
 
-    return answer
+    return respond
 
 
 def _listen(stream: BinaryIO, requests: "queue.Queue[Request]") -> None:

@@ -20,5 +20,5 @@ def why_it_failed(function: str, error: BaseException) -> str:
     lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == NAME]
     if isinstance(error, SyntaxError) and error.filename == NAME:
         lines = [error.lineno]
-    place = f", line {lines[-1]}" if lines else ""
-    return f"The program failed in {function}{place}: {type(error).__name__}: {error}"
+    location = f", line {lines[-1]}" if lines else ""
+    return f"The program failed in {function}{location}: {type(error).__name__}: {error}"

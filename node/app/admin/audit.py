@@ -72,7 +72,7 @@ def _find_transactions(
     """
     concern = Concern(subject)
     positions: dict[Height, set[int]] = {}
-    for height in reader.heights_holding([encode(name) for name in AUDITED]):
+    for height in reader.heights_containing([encode(name) for name in AUDITED]):
         certified, receipts = _block(reader, height)
         for index, (transaction, receipt) in enumerate(zip(certified.block.transactions, receipts, strict=True)):
             if concern.takes(transaction, receipt):

@@ -60,8 +60,8 @@ def verify_backup(file: Path, genesis: Genesis, progress: Progress) -> Verified:
     first = next(frames, None)
     if first is not None and first[0] is FrameKind.HEAD:
         head = _verified_head(genesis, first[1])
-        for done, _ in enumerate(all_writes(head.parts, _chunks(file, frames)), start=1):
-            progress(done)
+        for message, _ in enumerate(all_writes(head.parts, _chunks(file, frames)), start=1):
+            progress(message)
         header = head.certified.block.header
         return Verified(head.height, header_digest(header), header.state_root, len(head.receipts), head.height)
     state = MemoryState()
@@ -121,8 +121,8 @@ def prune_chain(folder: Folder, genesis: Genesis, keep: int) -> tuple[Height, He
             shrink(folder.ledger)
         except StoreError as error:
             # Shrinking the file writes a new copy, for which a nearly full disk may lack space.
-            done = "the chain was pruned, but the file could not be compacted; new blocks will reuse its free space"
-            raise StoreError(f"{done}: {error}") from error
+            message = "the chain was pruned, but the file could not be compacted; new blocks will reuse its free space"
+            raise StoreError(f"{message}: {error}") from error
         return pruned
 
 

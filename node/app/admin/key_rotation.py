@@ -1,4 +1,4 @@
-"""Creates this organisation's next card, with new keys or new addresses.
+"""Creates this organisation's next card (its signed public keys and addresses), with new keys or addresses.
 
 A new key is written to disk, encrypted, before a card names it. An interrupted command can be repeated:
 it reuses the existing key and takes the sequence number from the card on the ledger.

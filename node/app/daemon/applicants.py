@@ -1,4 +1,4 @@
-"""Receives the cards of organisations that ask to join, and stores them for the operator to review."""
+"""Stores the cards (signed public keys and addresses) of organisations that ask to join, for the operator to review."""
 
 import hashlib
 import time
@@ -51,8 +51,8 @@ class Applicants:
         newest: dict[tuple[OrgId, PublicKey], Applicant] = {}
         for applicant in applicants:
             body = applicant.card.body
-            known = newest.get((body.org, body.organisation_key))
-            if known is None or known.card.body.sequence < body.sequence:
+            existing = newest.get((body.org, body.organisation_key))
+            if existing is None or existing.card.body.sequence < body.sequence:
                 newest[body.org, body.organisation_key] = applicant
         return [applicant for applicant in applicants if applicant in newest.values()]
 
@@ -81,7 +81,7 @@ def _network(path: Path) -> str:
     return network or name
 
 
-class Reception:
+class JoinRequestHandler:
     """Handles the cards that arrive on the join port."""
 
     def __init__(self, applicants: Applicants, state: StateReader, present: Callable[[Card], None]) -> None:
@@ -91,15 +91,15 @@ class Reception:
         self._present = present
 
     def receive(self, raw: bytes, network: str) -> str:
-        """Store or publish a card from this IP network; returns the answer. Raises `JoinRefused`, `OSError`."""
+        """Store or publish a card from this IP network; returns the reply. Raises `JoinRefused`, `OSError`."""
         card = _parse_card(raw)
-        known = membership.card_of(self._membership, card.body.org)
+        existing = membership.card_of(self._membership, card.body.org)
         connects = membership.may_connect(self._membership, card.body.org)
-        if known is None or not connects or known.body.organisation_key != card.body.organisation_key:
+        if existing is None or not connects or existing.body.organisation_key != card.body.organisation_key:
             self._applicants.keep(card, network)
             return "received: the member's operator will review it. Compare the organisation key, for example by phone"
-        if card.body.sequence <= known.body.sequence:
-            raise JoinRefused(f"the ledger has card {known.body.sequence} of {card.body.org}; this one is not newer")
+        if card.body.sequence <= existing.body.sequence:
+            raise JoinRefused(f"the ledger has card {existing.body.sequence} of {card.body.org}; this one is not newer")
         self._present(card)
         return "received: it is signed with the organisation key on the ledger, and will be published"
 

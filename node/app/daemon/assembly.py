@@ -14,7 +14,7 @@ from typing import Protocol
 import structlog
 
 from node.app.common.versions import installed_cel_version
-from node.app.daemon.applicants import Applicants, Reception
+from node.app.daemon.applicants import Applicants, JoinRequestHandler
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
 from node.app.daemon.job_approval import Approvals
@@ -23,7 +23,7 @@ from node.app.daemon.members import LedgerMembers
 from node.app.daemon.monitor import Monitor
 from node.app.daemon.status import Linked, StatusReader
 from node.app.folder.approved_data import ApprovedRows, split_key
-from node.app.folder.creation import kept_peers
+from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.vaults import vault_of, write_private
@@ -73,7 +73,7 @@ log = structlog.get_logger()
 SUBMIT_WAIT_S = 60.0
 """How long tasks wait for a transaction's block before checking the ledger again."""
 
-OnBroke = Callable[[OrgId, str], None]
+OnViolation = Callable[[OrgId, str], None]
 """Called with (peer, reason) when a peer's stream is closed for a protocol violation."""
 
 
@@ -101,7 +101,7 @@ class Wiring:
     on_message: OnMessage
     on_link: OnLink
     bulk_server: BulkServer
-    on_broke: OnBroke
+    on_violation: OnViolation
 
 
 MakeTransport = Callable[[Wiring], RunningTransport]
@@ -121,7 +121,7 @@ class MemberNode:
     submitter: Submitter
     duties: Duties
     renewal: Renewal
-    reception: Reception
+    reception: JoinRequestHandler
     sync: SnapshotSync
     transfers: TransferEngine
     tasks: TaskEngine
@@ -185,7 +185,7 @@ class MemberNode:
 
     def _assemble(self, vote_log: FileVoteLog) -> None:
         clock, entropy = self._clock, SystemEntropy()
-        members = LedgerMembers(self.store.state, kept_peers(self._folder.root))
+        members = LedgerMembers(self.store.state, read_peer_cards(self._folder.root))
         replica = Replica(
             org=self.org,
             genesis=self._genesis,
@@ -205,7 +205,7 @@ class MemberNode:
                 on_message=lambda peer, message: self.engine.peer_sent(peer, message),
                 on_link=self._link_changed,
                 bulk_server=lambda peer, request: self.exchange.serve(peer, request),
-                on_broke=lambda peer, reason: self.engine.peer_broke(peer, reason),
+                on_violation=lambda peer, reason: self.engine.peer_broke(peer, reason),
             )
         )
         self.exchange = Server(self.org, self.transport, members.data_key)
@@ -222,8 +222,8 @@ class MemberNode:
             vote_log,
             self.transport,
             clock,
-            on_commit=self._committed,
-            on_heard=self._heard,
+            on_commit=self._on_commit,
+            on_heard=self._on_progress,
             on_fault=FaultLog(self._log_fault, time.monotonic).note,
             on_cut=lambda cut: self._log.warning("peer banned", peer=cut.peer, seconds=cut.seconds, reason=cut.reason),
             on_evidence=self._report_equivocation,
@@ -333,7 +333,7 @@ class MemberNode:
             self.store.state,
             submit=lambda contract, method, payload, wait_s: self.backend.submit(contract, method, payload, wait_s),
         )
-        self.reception = Reception(Applicants(self._folder.applicants), self.store.state, self._publish_card)
+        self.reception = JoinRequestHandler(Applicants(self._folder.applicants), self.store.state, self._publish_card)
         self._assemble_tasks(clock, rows)
         self.capabilities = [
             self.renewal,
@@ -402,9 +402,9 @@ class MemberNode:
     def _link_changed(self, peer: OrgId, up: bool) -> None:
         self.engine.link_changed(peer, up)
 
-    def _heard(self, peer: OrgId, heard: TrainingProgress) -> None:
+    def _on_progress(self, peer: OrgId, progress: TrainingProgress) -> None:
         with self.supervisor.containing(self.training):
-            self.training.on_heard(peer, heard)
+            self.training.on_heard(peer, progress)
 
     def _log_fault(self, peer: OrgId, reason: str, left_out: int) -> None:
         self._log.warning("peer fault", peer=peer, reason=reason, left_out=left_out)
@@ -426,7 +426,7 @@ class MemberNode:
             emit("not voting", reason=unfit)
         self._unfit = unfit
 
-    def _committed(self, height: Height, writes: Writes | None) -> None:
+    def _on_commit(self, height: Height, writes: Writes | None) -> None:
         self._log.debug("block", height=height)
         self.backend.committed(height)
         if touches(writes, membership.NAME):

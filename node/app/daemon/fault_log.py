@@ -26,17 +26,17 @@ class FaultLog:
         self._write = write
         self._clock = clock
         self._limiters: dict[OrgId, RateLimiter] = {}
-        self._left_out: Counter[OrgId] = Counter()
+        self._suppressed: Counter[OrgId] = Counter()
 
     def note(self, peer: OrgId, reason: str) -> None:
         """Log the fault, or only count it if the peer is over its rate limit."""
         if peer not in self._limiters:
             while len(self._limiters) >= PEERS_MAX:
-                first = next(iter(self._limiters))
-                del self._limiters[first]
-                self._left_out.pop(first, None)
+                oldest = next(iter(self._limiters))
+                del self._limiters[oldest]
+                self._suppressed.pop(oldest, None)
             self._limiters[peer] = RateLimiter(LOGGED_PER_S, LOGGED_AT_ONCE, self._clock)
         if self._limiters[peer].allows():
-            self._write(peer, reason, self._left_out.pop(peer, 0))
+            self._write(peer, reason, self._suppressed.pop(peer, 0))
         else:
-            self._left_out[peer] += 1
+            self._suppressed[peer] += 1

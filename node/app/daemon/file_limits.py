@@ -10,7 +10,7 @@ DESCRIPTORS = 8_192
 """Enough for all connections that the daemon accepts, and several times the files that it needs."""
 
 
-def settle_descriptors() -> None:
+def raise_descriptor_limit() -> None:
     """Raise the limit as far as the system allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = DESCRIPTORS if hard == resource.RLIM_INFINITY else min(DESCRIPTORS, hard)

@@ -80,7 +80,7 @@ class Backend:
         return self._status.read()
 
     def jobs(self, job_id: bytes | None) -> list[shapes.JobSummary]:
-        """List recent jobs, or return one job as a full `Job` with its recipe, metrics and local data notes.
+        """List recent jobs, or return one job as a full `Job` with its training config, metrics and data notes.
 
         Raises `OperatorRefusal` for an unknown id.
         """

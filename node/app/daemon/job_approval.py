@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from node.app.daemon.transfers import bases_of
-from node.app.folder.approved_data import ApprovedRows, Chosen, chosen_for, put_by
+from node.app.daemon.transfers import grants_for_data
+from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import ProgramRefused, Programs
@@ -60,20 +60,20 @@ class Approvals:
 
     async def with_file(self, job: JobView, data: str, accept_range: Collection[str] = ()) -> PreparedApproval:
         """Prepare an approval that trains on a file in the member's folder."""
-        self._require_first(job)
+        self._require_not_approved(job)
         path = self._resolve_in_folder(data)
         statistics = await self._statistics(job, path, data, accept_range)
         try:
-            known = await asyncio.to_thread(chosen_for, self._folder.approvals, job.id)
+            previous = await asyncio.to_thread(read_selection, self._folder.approvals, job.id)
         except LearnerError as error:
             raise OperatorRefusal(str(error)) from error
         # Reuse the salt, so that repeating a pending approval gives the same commitment and either can be accepted.
-        if isinstance(known, FileCommitment) and known.path == data:
-            salt = known.salt
+        if isinstance(previous, FileCommitment) and previous.path == data:
+            salt = previous.salt
         else:
             salt = self._entropy.bytes(SALT_BYTES)
         committed = replace(await asyncio.to_thread(commit_file, path, data, salt), notes=statistics.notes)
-        await asyncio.to_thread(put_by, self._folder.approvals, job.id)
+        await asyncio.to_thread(archive_selection, self._folder.approvals, job.id)
         await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
         return PreparedApproval(
             Approve(job.id, committed.commitment, statistics.rows), (*statistics.reading, *statistics.notes)
@@ -87,24 +87,24 @@ class Approvals:
         If `basis` is empty, any grant that permits training is used. For an unregistered data set of this member, only
         the fingerprint goes on the ledger.
         """
-        self._require_first(job)
+        self._require_not_approved(job)
         registered = {
             entry.commitment: entry.number for entry in sharing.versions(view(self._state, sharing.NAME), data)
         }
         own = data_owner(data) == self._org
         if not registered and not own:
             raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
-        version = await asyncio.to_thread(self._newest_here, data, registered)
+        version = await asyncio.to_thread(self._latest_local_version, data, registered)
         requested = Digest(basis) if basis else None
         used: tuple[Used, ...] = ()
         if registered:
-            grant = None if own else self._basis(data, version, requested, job.terms.purpose)
+            grant = None if own else self._find_grant(data, version, requested, job.terms.purpose)
             used = (Used(data, registered[version.root], grant),)
-        chosen = Chosen(data, version.number, version.root)
+        selection = SelectedDataSet(data, version.number, version.root)
         try:
-            path = await self._rows.choose(job.id, chosen)
+            path = await self._rows.choose(job.id, selection)
             statistics = await self._statistics(job, path, data, accept_range)
-            await self._rows.keep(job.id, replace(chosen, notes=statistics.notes))
+            await self._rows.keep(job.id, replace(selection, notes=statistics.notes))
         except LearnerError as error:
             raise OperatorRefusal(str(error)) from error
         finally:
@@ -120,15 +120,15 @@ class Approvals:
         if approved is None:
             return ()
         try:
-            chosen = chosen_for(self._folder.approvals, job.id, approved)
+            selection = read_selection(self._folder.approvals, job.id, approved)
         except LearnerError as error:
             return (str(error),)
-        return () if chosen is None else chosen.notes
+        return () if selection is None else selection.notes
 
-    def _require_first(self, job: JobView) -> None:
+    def _require_not_approved(self, job: JobView) -> None:
         """Reject a second approval. The ledger would too, but only after we had overwritten the first one's record."""
         if any(approval.org == self._org for approval in job.approvals):
-            raise OperatorRefusal("you have approved this job already; it starts when all participants have")
+            raise OperatorRefusal("you have approved this job already; it starts when all participants approve it")
 
     async def _statistics(self, job: JobView, path: Path, name: str, accept_range: Collection[str]) -> Statistics:
         try:
@@ -141,7 +141,7 @@ class Approvals:
             raise OperatorRefusal(f"{name} does not fit the job: {error}") from error
         return statistics
 
-    def _newest_here(self, data: str, registered: Mapping[Digest, int]) -> Version:
+    def _latest_local_version(self, data: str, registered: Mapping[Digest, int]) -> Version:
         """Return the latest registered version in the vault, or the latest if none is registered. Blocking."""
         try:
             records, name = self._vault().records_of(data)
@@ -153,21 +153,21 @@ class Approvals:
             raise OperatorRefusal(f"this member's vault has no registered version of {data}; run: {command}")
         return max(stored, key=lambda version: registered.get(version.root, version.number))
 
-    def _basis(self, data: str, version: Version, requested: Digest | None, purpose: str) -> Digest:
+    def _find_grant(self, data: str, version: Version, requested: Digest | None, purpose: str) -> Digest:
         """Find the grant that lets this member train on another member's data set for this purpose."""
         received = () if version.received is None else (version.received.basis,)
-        granted = (basis.id for basis in bases_of(self._state, self._org, data) if basis.operation in _TRAINS)
+        granted = (basis.id for basis in grants_for_data(self._state, self._org, data) if basis.operation in _TRAINS)
         candidates: list[Digest] = [requested] if requested is not None else [*received, *granted]
-        reasons = [self._why_not(Used(data, 1, basis), purpose) for basis in candidates]
-        for basis, why in zip(candidates, reasons, strict=True):
-            if why is None:
+        reasons = [self._denial_reason(Used(data, 1, basis), purpose) for basis in candidates]
+        for basis, reason in zip(candidates, reasons, strict=True):
+            if reason is None:
                 return basis
-        why = reasons[0] if reasons else "This member has no grant for it."
+        reason = reasons[0] if reasons else "This member has no grant for it."
         raise OperatorRefusal(
-            f"{why} Ask its owner: lepton data request {data} --operation train --purpose {shlex.quote(purpose)}"
+            f"{reason} Ask its owner: lepton data request {data} --operation train --purpose {shlex.quote(purpose)}"
         )
 
-    def _why_not(self, used: Used, purpose: str) -> str | None:
+    def _denial_reason(self, used: Used, purpose: str) -> str | None:
         refusal = why_not_used(self._state, (used,), self._org, purpose, time_ms=head(self._state).time_ms)
         return None if refusal is None else refusal_message("training", *refusal)
 

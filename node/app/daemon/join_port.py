@@ -83,7 +83,7 @@ async def _announce(
     entries = view(node.store.state, membership.NAME)
     card = read_card(folder.card).body
 
-    async def show(announcer: Announcer) -> Never:
+    async def publish_forever(announcer: Announcer) -> Never:
         while True:
             announcement = {"org": node.org, "key": card.organisation_key.hex(), "network": _truncate(genesis.name)}
             if membership.may_connect(entries, node.org) and server.bound_port:
@@ -97,7 +97,7 @@ async def _announce(
         try:
             announcer = Announcer(f"{node.org}-{card.organisation_key.hex()[:8]}", _interfaces(settings.listen))
             try:
-                await show(announcer)
+                await publish_forever(announcer)
             finally:
                 await announcer.close()
         except OSError as error:

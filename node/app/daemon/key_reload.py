@@ -1,6 +1,6 @@
-"""Loads new keys into the running member and publishes new cards, without a restart.
+"""Loads new keys into the running member and publishes new cards (signed public keys), without a restart.
 
-The daemon opens the new key files with the passphrase that the operator sends over the member's socket, and does not
+The daemon decrypts the new key files with the passphrase that the operator sends over the member's socket, and does not
 store the passphrase. It loads a key before the card with that key is published, because the key may be needed in the
 same block in which it comes into force.
 """
@@ -37,7 +37,7 @@ from node.ledger.signers import key_in_force
 from node.ledger.system import head
 from node.operator import OperatorRefusal, Outcome
 
-TERM_WARNING_MS = 30 * DAY_MS
+EXPIRY_WARNING_MS = 30 * DAY_MS
 """How long before the TLS certificate expires, according to its card, to start warning."""
 WARNING_INTERVAL_S = 24 * 3_600.0
 IN_FORCE_WAIT_S = 60.0
@@ -128,7 +128,7 @@ class Renewal(Capability):
                 "the TLS certificate has expired, so only membership transactions are accepted: "
                 "run lepton keys rotate tls"
             )
-        elif left_ms < TERM_WARNING_MS:
+        elif left_ms < EXPIRY_WARNING_MS:
             warnings.append(
                 f"the TLS certificate expires in {counted(left_ms // DAY_MS, 'day')}: run lepton keys rotate tls"
             )
@@ -162,14 +162,15 @@ class Renewal(Capability):
         own = card.body.org == self._org
         if own and (lacking := self._holders.keys.lacking(card.body)):
             raise OperatorRefusal(
-                f"the daemon has not loaded the card's {' and '.join(lacking)} key: run lepton keys take first"
+                f"the daemon has not loaded the new {' and '.join(lacking)} key in this member card; "
+                "to load it, run: lepton keys take"
             )
         call = encode(Present(card, endorsement))
         outcome = await self._submit(membership.NAME, "present", call, SUBMIT_WAIT_S)
         if own and outcome.final and outcome.accepted:
             try:
                 async with asyncio.timeout(IN_FORCE_WAIT_S):
-                    await self._in_force(card)
+                    await self._wait_until_active(card)
             except TimeoutError as error:
                 raise OperatorRefusal(
                     "the card is on the ledger, but its node key is not in force yet: check with lepton keys show"
@@ -182,9 +183,9 @@ class Renewal(Capability):
         """Write the ledger's newest card to `card.json`. Raises `OSError`."""
         card = self.card()
         if card is not None:
-            await asyncio.to_thread(self._keep, card)
+            await asyncio.to_thread(self._write_card_file, card)
 
-    def _keep(self, card: Card) -> None:
+    def _write_card_file(self, card: Card) -> None:
         stored = None
         try:
             stored = read_card(self._card_file)
@@ -194,7 +195,7 @@ class Renewal(Capability):
         if stored is None or stored.body.sequence < card.body.sequence:
             write_card(self._card_file, card)
 
-    async def _in_force(self, card: Card) -> None:
+    async def _wait_until_active(self, card: Card) -> None:
         while key_in_force(self._state, self._org) not in (card.body.node_key, None):
             self._block.clear()
             await self._block.wait()

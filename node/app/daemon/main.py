@@ -12,12 +12,12 @@ from pathlib import Path
 import structlog
 import uvloop
 
-from node.app.daemon.allocator import settle_allocator
+from node.app.daemon.allocator import tune_allocator
 from node.app.daemon.assembly import MemberNode, Wiring
-from node.app.daemon.file_limits import settle_descriptors
+from node.app.daemon.file_limits import raise_descriptor_limit
 from node.app.daemon.join_port import join_port
 from node.app.daemon.metrics import Metrics
-from node.app.daemon.transaction_log import Journal, overhearing
+from node.app.daemon.transaction_log import Journal, with_transaction_logging
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, Settings, SettingsError
 from node.base.types import Genesis, OrgId, chain_id
@@ -49,8 +49,8 @@ def run_daemon(
     The passphrase is never assigned to a variable, so that it does not stay in memory: it also opens the organisation
     key, which the daemon must not have.
     """
-    settle_allocator()
-    settle_descriptors()
+    tune_allocator()
+    raise_descriptor_limit()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     configure_logs(json=log_json, level=settings.log_level)
     folder = Folder(root)
@@ -71,7 +71,7 @@ def grpc_transport(org: OrgId, genesis: Genesis, keys: MemberKeys, listen: str, 
 
     def refused(refusal: Refusal) -> None:
         if refusal.kind is RefusalKind.BROKE_PROTOCOL and refusal.holder is not None:
-            wiring.on_broke(refusal.holder, refusal.reason)
+            wiring.on_violation(refusal.holder, refusal.reason)
 
     return GrpcTransport(
         org=org,
@@ -93,7 +93,7 @@ async def _run(
 
     def transport(wiring: Wiring) -> GrpcTransport:
         if settings.log_level == "debug":
-            wiring = replace(wiring, on_message=overhearing(org, wiring.on_message))
+            wiring = replace(wiring, on_message=with_transaction_logging(org, wiring.on_message))
         return grpc_transport(org, genesis, keys, settings.listen, wiring)
 
     node = MemberNode(

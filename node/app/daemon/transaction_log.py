@@ -30,16 +30,16 @@ class Journal(Capability):
             self._log.debug("transaction in a block", **outcome, **_log_fields(transaction))
 
 
-def overhearing(org: OrgId, on_message: OnMessage) -> OnMessage:
+def with_transaction_logging(org: OrgId, on_message: OnMessage) -> OnMessage:
     """Wrap `on_message` to log the transactions in each message."""
     log = structlog.get_logger().bind(org=org)
 
-    def overhear(peer: OrgId, message: bytes) -> None:
+    def log_and_forward(peer: OrgId, message: bytes) -> None:
         for transaction in _transactions(message):
             log.debug("transaction from a peer", peer=peer, **_log_fields(transaction))
         on_message(peer, message)
 
-    return overhear
+    return log_and_forward
 
 
 def subject(contract: str, method: str, payload: bytes) -> dict[str, str]:

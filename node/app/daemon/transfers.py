@@ -41,7 +41,7 @@ class Transfers:
     async def fetch(self, data: str, basis: bytes, version: int) -> shapes.Arrival:
         """Start fetching a data set, or return the state of an existing fetch. Raises `OperatorRefusal`.
 
-        A completed fetch is repeated if `basis` names a different grant, which may permit more. No chunk is downloaded
+        A completed fetch is repeated if `basis` is another grant's id, which may permit more. No chunk is downloaded
         twice.
         """
         if data_owner(data) in (None, self._org):
@@ -50,22 +50,22 @@ class Transfers:
         if newest is None:
             raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
         number = version or newest.number
-        for known in await self.arrivals():
-            has_new_basis = known["state"] == "here" and basis.hex() not in ("", known["basis"])
+        for download in await self.arrivals():
+            has_new_basis = download["state"] == "here" and basis.hex() not in ("", download["basis"])
             if (
-                (known["data"], known["version"]) == (data, number)
-                and known["state"] != "stopped"
+                (download["data"], download["version"]) == (data, number)
+                and download["state"] != "stopped"
                 and not has_new_basis
             ):
-                return known
-        grant = self._basis(data, Digest(basis) if basis else None)
-        arrival = await self._announce(grant, number)
+                return download
+        grant = self._find_grant(data, Digest(basis) if basis else None)
+        new_download = await self._record_fetch(grant, number)
         try:
-            await self._engine.begin(arrival)
+            await self._engine.begin(new_download)
         except VaultError as error:
             raise OperatorRefusal(str(error)) from error
-        fetch = arrival.fetch.hex()
-        return next(known for known in await self.arrivals() if known["fetch"] == fetch)
+        fetch = new_download.fetch.hex()
+        return next(download for download in await self.arrivals() if download["fetch"] == fetch)
 
     async def restore(self, name: str, version: int) -> AsyncGenerator[dict[str, Any], None]:
         """Restore a version of one of this member's data sets, yielding progress. Raises `OperatorRefusal`."""
@@ -73,33 +73,35 @@ class Transfers:
         newest = sharing.data_set(view(self._state, sharing.NAME), data)
         if newest is None:
             raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
-        number, goals = version or newest.number, list[DownloadTarget]()
-        work = asyncio.ensure_future(self._engine.restore(name, number, goals.append))
+        number, targets = version or newest.number, list[DownloadTarget]()
+        task = asyncio.ensure_future(self._engine.restore(name, number, targets.append))
         try:
-            while not work.done():
-                await asyncio.wait((work,), timeout=REPORT_EVERY_S)
-                yield {"data": data, "version": number, **describe_target(goals[-1] if goals else None)}
-            restored = await work
+            while not task.done():
+                await asyncio.wait((task,), timeout=REPORT_EVERY_S)
+                yield {"data": data, "version": number, **describe_target(targets[-1] if targets else None)}
+            restored = await task
         except (NoCopy, VaultError) as error:
             raise OperatorRefusal(str(error)) from error
         except OSError as error:
-            raise OperatorRefusal(f"the disk failed: {error}") from error
+            raise OperatorRefusal(f"cannot restore {data} because of a storage error: {error}") from error
         finally:
-            work.cancel()
-            await asyncio.gather(work, return_exceptions=True)
-        yield {"data": data, "version": number, **describe_target(goals[-1]), "place": restored.place}
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+        yield {"data": data, "version": number, **describe_target(targets[-1]), "place": restored.place}
 
-    async def _announce(self, grant: Basis, number: int) -> Download:
+    async def _record_fetch(self, grant: Basis, number: int) -> Download:
         outcome = await self._submit(access.NAME, "fetch", encode(Fetch(grant.id, number)), FETCH_WAIT_S)
         if not outcome.final:
-            raise OperatorRefusal("the fetch is not in a block yet: run the command again when new blocks are made")
+            raise OperatorRefusal("the download is not on the ledger yet: check lepton status, then try again")
         if not outcome.accepted:
-            raise OperatorRefusal(f"refused at height {outcome.height}: {outcome.reason} ({outcome.code})")
+            raise OperatorRefusal(
+                f"the ledger rejected the download in block {outcome.height}: {outcome.reason} ({outcome.code})"
+            )
         operation = "" if grant.operation is None else grant.operation.name.lower()
         return Download(Digest(outcome.transaction), grant.id, grant.data, number, operation)
 
-    def _basis(self, data: str, id_: Digest | None) -> Basis:
-        """The permission with this id, or the best valid one. Raises `OperatorRefusal`."""
+    def _find_grant(self, data: str, id_: Digest | None) -> Basis:
+        """The grant with this id, or the best valid one. Raises `OperatorRefusal`."""
         if id_ is not None:
             grant = access.basis(self._state, id_)
             if grant is None or grant.data != data:
@@ -107,24 +109,24 @@ class Transfers:
             if not access.releases_rows(grant):
                 raise _not_fetchable(grant)
             return grant
-        valid = [basis for basis in bases_of(self._state, self._org, data) if self._is_valid(basis)]
+        valid = [basis for basis in grants_for_data(self._state, self._org, data) if self._is_valid(basis)]
         fetchable = [basis for basis in valid if access.releases_rows(basis)]
         if not fetchable:
-            waiting = self._waiting(data)
-            if valid and waiting is None:
+            pending_id = self._pending_request(data)
+            if valid and pending_id is None:
                 raise _not_fetchable(valid[0])
             raise OperatorRefusal(
                 f"{self._org} has no valid permission to fetch {data}; "
                 + (
                     f"ask its owner: lepton data request {data} --operation download --purpose ..."
-                    if waiting is None
-                    else f"its owner has not decided request {waiting.hex()[:8]} yet: lepton data requests"
+                    if pending_id is None
+                    else f"its owner has not decided request {pending_id.hex()[:8]} yet: lepton data requests"
                 )
             )
-        # Prefer a permission that also allows extracting the data.
+        # Prefer a grant that also allows extracting the data.
         return min(fetchable, key=lambda basis: basis.operation not in (Operation.DOWNLOAD, None))
 
-    def _waiting(self, data: str) -> Digest | None:
+    def _pending_request(self, data: str) -> Digest | None:
         """A request by this member that the owner has not decided yet."""
         return next(_open_requests(self._state, self._org, data, State.WAITING), None)
 
@@ -140,8 +142,8 @@ def _not_fetchable(grant: Basis) -> OperatorRefusal:
     )
 
 
-def bases_of(state: StateReader, org: OrgId, data: str) -> list[Basis]:
-    """Grants and authorisations of the organisation for a data set, whether or not they are still valid."""
+def grants_for_data(state: StateReader, org: OrgId, data: str) -> list[Basis]:
+    """The organisation's grants for a data set, valid or not: granted requests and the owner's authorization."""
     ids = _open_requests(state, org, data, State.GRANTED)
     authorization = sharing.authorized_by(view(state, sharing.NAME), data, org)
     bases = (access.basis(state, id_) for id_ in (*ids, *(() if authorization is None else (authorization,))))

@@ -1,7 +1,7 @@
 """Gives the training process the rows that the operator approved for a job: a plain file, or a data set in the vault.
 
 A data set in the vault is decrypted to an in-memory file, never to disk. The training process reads it through a
-symbolic link, which is deleted when the job ends or the right to train on the data does.
+symbolic link, which is deleted when the job ends or the grant to train on the data is no longer valid.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.app.folder.commitments import FileCommitment, commit_file, committed_in, notes_in
+from node.app.folder.commitments import FileCommitment, commit_file, parse_commitment, parse_notes
 from node.app.folder.settings import Folder
 from node.base.documents import read_object
 from node.base.machine import memory_file, seal_memory_file
@@ -34,7 +34,7 @@ SPLIT_KEY_BYTES = 32
 
 
 @dataclass(frozen=True, slots=True)
-class Chosen:
+class SelectedDataSet:
     """A data set in the vault that the operator chose for a job."""
 
     data: str
@@ -54,7 +54,7 @@ class _DecryptedFile:
 
 
 class ApprovedRows:
-    """Implements the training engine's `Rows` port."""
+    """Implements the training engine's `Rows` interface."""
 
     def __init__(
         self, org: OrgId, folder: Folder, state: StateReader, clock: Clock, vault: Callable[[], Vault]
@@ -93,31 +93,31 @@ class ApprovedRows:
         for job in tuple(self._open):
             await self.release(job)
 
-    async def choose(self, job: Digest, chosen: Chosen) -> Path:
+    async def choose(self, job: Digest, chosen: SelectedDataSet) -> Path:
         """Use this data set for the job. Returns the path for the learner. Raises `LearnerError`, `OSError`."""
         await self.release(job)
         return await asyncio.to_thread(self._decrypted_path, job, chosen)
 
-    async def keep(self, job: Digest, chosen: Chosen) -> None:
-        """Persist the choice across daemon restarts. Raises `OSError`."""
+    async def keep(self, job: Digest, chosen: SelectedDataSet) -> None:
+        """Persist the selection across daemon restarts. Raises `OSError`."""
         root = None if chosen.root is None else chosen.root.hex()
         content = json.dumps(
             {"data": chosen.data, "number": chosen.number, "root": root, "notes": chosen.notes}
         ).encode()
         directory = self._folder.approvals
         await asyncio.to_thread(make_private_folder, directory)
-        await asyncio.to_thread(put_by, directory, job)
+        await asyncio.to_thread(archive_selection, directory, job)
         await asyncio.to_thread(write_atomically, directory / f"{job.hex()}.json", content, mode=PRIVATE_MODE)
 
     def _path(self, job: Digest, approved: Digest | None) -> Path:
-        choice = chosen_for(self._folder.approvals, job, approved)
-        match choice:
+        selection = read_selection(self._folder.approvals, job, approved)
+        match selection:
             case None:
                 raise LearnerError("no data is selected for this job: approve the job with a data file or data set")
             case FileCommitment():
-                return self._verified_path(job, choice)
-            case Chosen():
-                return self._decrypted_path(job, choice)
+                return self._verified_path(job, selection)
+            case SelectedDataSet():
+                return self._decrypted_path(job, selection)
 
     def _verified_path(self, job: Digest, committed: FileCommitment) -> Path:
         """The path of a plain file. Raises `LearnerError` if it has changed since the job was approved."""
@@ -133,14 +133,14 @@ class ApprovedRows:
             raise LearnerError(f"cannot read {path}: {error.strerror}") from error
         return path
 
-    def _decrypted_path(self, job: Digest, chosen: Chosen) -> Path:
+    def _decrypted_path(self, job: Digest, chosen: SelectedDataSet) -> Path:
         with self._lock:
             opened = self._open.get(job)
             if opened is None:
                 opened = self._open[job] = self._decrypt(chosen)
             return opened.link
 
-    def _decrypt(self, chosen: Chosen) -> _DecryptedFile:
+    def _decrypt(self, chosen: SelectedDataSet) -> _DecryptedFile:
         """Decrypt the data set to a file in memory. Raises `LearnerError`, `OSError`."""
         try:
             vault = self._vault()
@@ -189,42 +189,46 @@ def split_key(path: Path, entropy: Entropy) -> bytes:
         return key
 
 
-def chosen_for(approvals: Path, job: Digest, approved: Digest | None = None) -> FileCommitment | Chosen | None:
+def read_selection(
+    approvals: Path, job: Digest, approved: Digest | None = None
+) -> FileCommitment | SelectedDataSet | None:
     """The data chosen for the job. If there were several approvals, `approved` identifies the one on the ledger.
 
-    Raises `LearnerError` if the file with the choice is damaged.
+    Raises `LearnerError` if the selection file is damaged.
     """
-    earlier = None if approved is None else _read_choice(approvals, _choice_name(job, approved))
-    return earlier or _read_choice(approvals, job.hex())
+    earlier = None if approved is None else _read_selection(approvals, _selection_name(job, approved))
+    return earlier or _read_selection(approvals, job.hex())
 
 
-def put_by(approvals: Path, job: Digest) -> None:
-    """Archive the job's previous choice before a new one is written.
+def archive_selection(approvals: Path, job: Digest) -> None:
+    """Archive the job's previous data selection before a new one is written.
 
-    It is still needed if the previous approval is the one that gets committed.
+    The old selection is still needed if the previous approval is the one that gets committed.
 
     Raises `OSError`, `LearnerError`.
     """
-    choice = _read_choice(approvals, job.hex())
-    data = choice.commitment if isinstance(choice, FileCommitment) else None if choice is None else choice.root
+    selection = _read_selection(approvals, job.hex())
+    data = (
+        selection.commitment if isinstance(selection, FileCommitment) else None if selection is None else selection.root
+    )
     if data is not None:
-        (approvals / f"{job.hex()}.json").replace(approvals / f"{_choice_name(job, data)}.json")
+        (approvals / f"{job.hex()}.json").replace(approvals / f"{_selection_name(job, data)}.json")
 
 
-def _choice_name(job: Digest, data: Digest) -> str:
+def _selection_name(job: Digest, data: Digest) -> str:
     return f"{job.hex()}-{data.hex()}"
 
 
-def _read_choice(approvals: Path, name: str) -> FileCommitment | Chosen | None:
-    """Read a choice; None if there is no such file. Raises `LearnerError` if it is damaged."""
+def _read_selection(approvals: Path, name: str) -> FileCommitment | SelectedDataSet | None:
+    """Read a selection file; None if there is no such file. Raises `LearnerError` if it is damaged."""
     path = approvals / f"{name}.json"
     try:
         content = read_object(path.read_bytes())
         if "number" not in content:
-            return committed_in(content)
+            return parse_commitment(content)
         root = content.get("root")
         chosen = None if root is None else Digest(bytes.fromhex(root))
-        return Chosen(str(content["data"]), int(content["number"]), chosen, notes_in(content))
+        return SelectedDataSet(str(content["data"]), int(content["number"]), chosen, parse_notes(content))
     except FileNotFoundError:
         return None
     except (KeyError, TypeError, ValueError) as error:

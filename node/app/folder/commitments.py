@@ -51,12 +51,12 @@ def keep(folder: Path, name: str, committed: FileCommitment) -> None:
     write_atomically(folder / f"{name}.json", json.dumps(content).encode(), mode=PRIVATE_MODE)
 
 
-def committed_in(content: Mapping[str, Any]) -> FileCommitment:
+def parse_commitment(content: Mapping[str, Any]) -> FileCommitment:
     """Read what `keep` wrote. Raises `KeyError`, `TypeError`, `ValueError`."""
     salt, commitment = (bytes.fromhex(content[field]) for field in ("salt", "commitment"))
-    return FileCommitment(str(content["path"]), salt, Digest(commitment), notes_in(content))
+    return FileCommitment(str(content["path"]), salt, Digest(commitment), parse_notes(content))
 
 
-def notes_in(content: Mapping[str, Any]) -> tuple[str, ...]:
+def parse_notes(content: Mapping[str, Any]) -> tuple[str, ...]:
     """The notes in a commitment file; files from older versions have none. Raises `TypeError`."""
     return tuple(str(note) for note in content.get("notes", ()))

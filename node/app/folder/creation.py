@@ -207,7 +207,7 @@ def keep_cards(root: Path, cards: Sequence[Card]) -> None:
             write_card(path, card)
 
 
-def kept_peers(root: Path) -> dict[OrgId, Card]:
+def read_peer_cards(root: Path) -> dict[OrgId, Card]:
     """The peers' cards that the operator has stored. Raises `FileError`."""
     directory = Folder(root).peers
     paths = sorted(directory.glob("*.json"))[:PEERS_MAX] if directory.exists() else []

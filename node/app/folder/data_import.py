@@ -22,7 +22,7 @@ from node.edge.vault import AlreadyKept, Vault, open_source
 from node.edge.vault.sources import KINDS
 from node.operator import DaemonRefused
 
-PLACE = "data"
+IMPORT_FOLDER = "data"
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,7 @@ def _add_to_vault(
 
 @contextmanager
 def _copy_to_folder(local: Path, fingerprint: str, say: Callable[[str], None], root: Path) -> Iterator[Readable]:
-    name = f"{PLACE}/{local.stem}-{fingerprint}{local.suffix}"
+    name = f"{IMPORT_FOLDER}/{local.stem}-{fingerprint}{local.suffix}"
     copy = root / name
     if copy.exists():
         yield Readable(name)

@@ -20,7 +20,7 @@ LINK_S = 600
 VISIT_S = 12 * 3_600
 """The lifetime of a browser session."""
 
-MARK_DIGITS = 32
+MAC_DIGITS = 32
 """The MAC is truncated to 128 bits, so that a link fits on a line."""
 
 Use = Literal["link", "visit"]
@@ -50,7 +50,7 @@ class Login:
         return is_authentic and int(until) > time.time()
 
     def _mac(self, use: Use, until: str) -> str:
-        return hmac.new(self.secret.encode(), f"{use}.{until}".encode(), hashlib.sha256).hexdigest()[:MARK_DIGITS]
+        return hmac.new(self.secret.encode(), f"{use}.{until}".encode(), hashlib.sha256).hexdigest()[:MAC_DIGITS]
 
 
 def publish(folder: Folder, login: Login) -> None:

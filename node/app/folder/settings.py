@@ -94,7 +94,7 @@ class VaultLimits(_Strict):
     """`[vault]`: what this member stores for others."""
 
     replica_bytes: Annotated[int, Field(ge=0)] = 10 << 30
-    """The space for encrypted copies of others' data sets, by default 10 GiB. Copies beyond that are declined.
+    """The space for encrypted replicas of others' data sets, by default 10 GiB. Further replicas are declined.
 
     Half of it is reserved for the other members in equal shares; the rest is first come, first served."""
 

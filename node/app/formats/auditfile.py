@@ -27,20 +27,20 @@ def audit_text(audit: Audit) -> str:
     return text
 
 
-def audit_in(path: Path, shown: dict[str, Any]) -> Audit:
+def audit_in(path: Path, document: dict[str, Any]) -> Audit:
     """The audit in the file's JSON, not verified yet. Raises `ProofFileError`."""
-    if shown.get("format") != FORMAT or not isinstance(shown.get("proof"), str):
+    if document.get("format") != FORMAT or not isinstance(document.get("proof"), str):
         raise ProofFileError(f"{path} is not an exported audit (its format is not {FORMAT!r})")
     try:
-        return decode(Audit, base64.b64decode(shown["proof"], validate=True))
+        return decode(Audit, base64.b64decode(document["proof"], validate=True))
     except ValueError as error:
         # Raised also for text that is not base64.
         raise ProofFileError(f"the proof in {path} is damaged: {error}") from error
 
 
-def check_readable(path: Path, shown: dict[str, Any], audit: Audit) -> None:
+def check_readable(path: Path, document: dict[str, Any], audit: Audit) -> None:
     """Compare the readable part of the file with its verified audit. Raises `ProofFileError` if they differ."""
-    claimed = {name: value for name, value in shown.items() if name != "proof"}
+    claimed = {name: value for name, value in document.items() if name != "proof"}
     if json.dumps(claimed, sort_keys=True) != json.dumps(readable_audit(audit), sort_keys=True):
         raise ProofFileError(f"the readable part of {path} differs from the audit in it: do not trust this file")
 

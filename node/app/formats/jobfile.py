@@ -1,6 +1,7 @@
-"""Parses a job file into the terms that are proposed on the ledger.
+"""Parses a job file into `JobTerms`, the job specification that is proposed on the ledger.
 
-The file is TOML or JSON. `name`, `purpose`, `rounds` and `recipe` are required; `FIELDS` lists all fields.
+The file is TOML or JSON. `name`, `purpose`, `rounds` and `recipe` (the model and training configuration) are required.
+`FIELDS` lists all fields.
 """
 
 import hashlib

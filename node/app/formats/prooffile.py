@@ -1,6 +1,6 @@
 """Reads and writes proof files: readable JSON that also contains the proof's exact bytes.
 
-`node.ledger.inclusion` verifies the bytes. The readable part is compared with them, so its form must not change: files
+`node.ledger.inclusion` verifies the bytes. The readable part is compared with them, so its format is fixed: files
 that were written earlier would no longer verify.
 """
 
@@ -46,16 +46,16 @@ def read_proof_json(path: Path) -> dict[str, Any]:
         ) from error
 
 
-def proof_in(path: Path, shown: dict[str, Any]) -> Proof:
+def proof_in(path: Path, document: dict[str, Any]) -> Proof:
     """The proof in the file's JSON, not verified yet. Raises `ProofFileError`."""
-    if shown.get("format") != FORMAT or not isinstance(shown.get("proof"), str):
+    if document.get("format") != FORMAT or not isinstance(document.get("proof"), str):
         raise ProofFileError(f"{path} is not a proof (its format is not {FORMAT!r})")
     try:
-        proof = decode(_PROOF, base64.b64decode(shown.pop("proof"), validate=True))
+        proof = decode(_PROOF, base64.b64decode(document.pop("proof"), validate=True))
     except ValueError as error:
         # Raised also for text that is not base64.
         raise ProofFileError(f"the proof in {path} is damaged: {error}") from error
-    if json.dumps(shown, sort_keys=True) != json.dumps(readable(proof), sort_keys=True):
+    if json.dumps(document, sort_keys=True) != json.dumps(readable(proof), sort_keys=True):
         raise ProofFileError(f"the readable part of {path} differs from the proof in it: do not trust this file")
     return proof
 
@@ -69,7 +69,7 @@ def readable(proof: Proof) -> dict[str, Any]:
     """What the proof claims, as a JSON object."""
     certified = proof.path.target
     header = certified.header
-    shown = {
+    document = {
         "format": FORMAT,
         "kind": "state" if isinstance(proof, StateKeyProof) else "transaction",
         "chain": header.chain.hex(),
@@ -81,11 +81,11 @@ def readable(proof: Proof) -> dict[str, Any]:
     }
     if isinstance(proof, StateKeyProof):
         value = proof.value
-        return {**shown, "key": shown_bytes(proof.key), "value": None if value is None else value.hex()}
+        return {**document, "key": shown_bytes(proof.key), "value": None if value is None else value.hex()}
     entry = proof.entry
     body, receipt = entry.transaction.body, entry.receipt
     return {
-        **shown,
+        **document,
         "transaction": entry.transaction.id.hex(),
         "org": body.org,
         "contract": body.contract,

@@ -37,7 +37,7 @@ TEXTS_MAX: Final = 256
 """A text column with more distinct values is not categorical."""
 TEXT_CHARACTERS_MAX: Final = 128
 """A column with longer values is free text."""
-ROWS_OF_EACH: Final = 10
+ROWS_PER_CATEGORY_MIN: Final = 10
 """The fewest rows per category, on average; below it, the column is free text."""
 IDENTIFIER_ROWS_MIN: Final = 20
 """Below this many rows, an integer column may have all-distinct values without being an identifier."""
@@ -207,9 +207,9 @@ def _label(column: DraftColumn, cells: Any) -> Input:
         # Treat yes/no as classes: only 0/1 makes clear which class is the positive one.
         entry = _categorical(column, dict(sorted((column.counts or {}).items())))
     if not entry.is_taken or pc.count_distinct(cells).as_py() == 1:
-        why = entry.why_not or "all rows have the same value"
+        reason = entry.why_not or "all rows have the same value"
         raise JobDraftError(
-            f"cannot use {column.name} as the label: {why}. Choose a 0/1, categorical or numeric column"
+            f"cannot use {column.name} as the label: {reason}. Choose a 0/1, categorical or numeric column"
         )
     if entry.kind == "boolean":
         ones = pc.sum(typed("integer", cells)[0]).as_py()
@@ -220,8 +220,8 @@ def _label(column: DraftColumn, cells: Any) -> Input:
 def _label_of_schema(column: SchemaColumn) -> Input:
     entry = _from_schema(column)
     if not entry.is_taken:
-        why = f"its type in the schema is {column.type}, without categories"
-        raise JobDraftError(f"cannot use {column.name} as the label: {why}. Choose another column")
+        reason = f"its type in the schema is {column.type}, without categories"
+        raise JobDraftError(f"cannot use {column.name} as the label: {reason}. Choose another column")
     is_binary = set(column.categories) == {"0", "1"} or entry.range == ("0", "1")
     return Input(column.name, "boolean") if is_binary else entry
 
@@ -276,7 +276,7 @@ def _text(column: DraftColumn, cells: Any) -> Input:
         )
     counts = {entry["values"]: entry["counts"] for entry in pc.value_counts(as_text(cells)).to_pylist()}
     counts.pop(None, None)
-    if len(counts) > min(TEXTS_MAX, column.values / ROWS_OF_EACH):
+    if len(counts) > min(TEXTS_MAX, column.values / ROWS_PER_CATEGORY_MIN):
         return Input(column.name, why_not=f"probably free text (distinct values: {len(counts):,})")
     return _categorical(column, dict(sorted(counts.items())))
 
@@ -365,10 +365,10 @@ def _from_schema(column: SchemaColumn) -> Input:
     if column.type == "boolean":
         return Input(column.name, "boolean")
     if column.type not in ("integer", "number"):
-        why = (
+        reason = (
             "free text (no categories in the schema)" if column.type == "text" else "dates and times are not supported"
         )
-        return Input(column.name, why_not=why)
+        return Input(column.name, why_not=reason)
     ends = None if column.least is None or column.most is None else (column.least, column.most)
     return Input(column.name, "numeric", unit=column.unit, range=ends)
 

@@ -1,4 +1,4 @@
-"""The allowlist of programs that this member runs, and the learners that enforce it."""
+"""The allowlist of programs that this member runs, and the training processes (learners) that enforce it."""
 
 import hashlib
 import os
@@ -54,7 +54,7 @@ class Programs:
         return is_stored or bool(self._with_other_line_endings(digest))
 
     def require_allowed(self, recipe: bytes, job: str) -> None:
-        """Raises `ProgramRefused` for a recipe with a program that its operator has not allowed."""
+        """Raises `ProgramRefused` for a recipe with a program that the operator has not allowed."""
         program = program_in(recipe)
         if program is None or self.is_allowed(program):
             return

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from node.app.folder.approved_data import ApprovedRows, Chosen
+from node.app.folder.approved_data import ApprovedRows, SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import TASK_PROGRAMS, UNAPPROVED_ON_DATA
@@ -29,7 +29,7 @@ class OwnDataSets:
         if dataset is None:
             raise LearnerError(f"{data} is not on the ledger")
         try:
-            yield await self._rows.choose(key, Chosen(data, dataset.number, dataset.commitment))
+            yield await self._rows.choose(key, SelectedDataSet(data, dataset.number, dataset.commitment))
         finally:
             await self._rows.release(key)
 
@@ -45,14 +45,14 @@ def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task],
         if builtin != "statistics" and any(
             basis is not None and basis.operation is Operation.STATISTICS for basis in bases
         ):
-            return "The data may be used for statistics alone: run the program statistics, or request compute."
+            return "The grant allows only statistics: use the `statistics` program, or request a `compute` grant."
         is_exempt = builtin in UNAPPROVED_ON_DATA if task.terms.sources else builtin is not None
         if is_exempt or programs.is_digest_allowed(digest):
             return None
         short = id_.hex()[:12]
         return (
-            f"The program is not allowed here yet: the operator reads it with lepton program show {short}, and allows "
-            f"it with lepton program allow {short}."
+            f"The program is not allowed here yet: the operator can review it with lepton program show {short} "
+            f"and allow it with lepton program allow {short}."
         )
 
     return why_not

@@ -87,29 +87,29 @@ def read_task_file(path: Path) -> TaskFile:
         raise TaskFileError(f"{path} is not a valid task file: {describe_errors(error)}") from error
 
 
-def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest | None]) -> Propose:
+def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest | None]) -> Propose:
     """Store the task's inputs in the member's folder, and return its proposal. `bases` has each dataset's grant.
 
     Raises `TaskFileError`, `AmountError`, `OSError`.
     """
-    task_store, program = TaskStore(Folder(root).tasks), _program(root, path, described.program)
-    files = [path.parent / name for name in described.files]
+    task_store, program = TaskStore(Folder(root).tasks), _program(root, path, task_file.program)
+    files = [path.parent / name for name in task_file.files]
     if len({file.name for file in files}) < len(files):
         raise TaskFileError(f"{path}: two of the `files` have the same name")
     with tempfile.TemporaryDirectory(prefix="lepton-task-") as folder:
-        parts = list(islice(_parts(path, described, Path(folder)), INPUT_FILES_MAX + 1))
-        files = [file for file in files if not parts or file.name not in _files_to_split(described)] + parts
+        parts = list(islice(_parts(path, task_file, Path(folder)), INPUT_FILES_MAX + 1))
+        files = [file for file in files if not parts or file.name not in _files_to_split(task_file)] + parts
         if len(files) > INPUT_FILES_MAX:
             raise TaskFileError(
                 f"{path}: more than {INPUT_FILES_MAX} files and pieces: use fewer files or larger pieces"
             )
         digests = {file.name: task_store.keep_input(_content(file)) for file in files}
-    needs = Amount(described.needs.cpu, size_mb(described.needs.memory), described.needs.gpu)
-    splits_files = isinstance(described.split, str) and (described.split == "files" or described.split.startswith(ROWS))
-    if splits_files and not described.files and not described.data:
+    needs = Amount(task_file.needs.cpu, size_mb(task_file.needs.memory), task_file.needs.gpu)
+    splits_files = isinstance(task_file.split, str) and (task_file.split == "files" or task_file.split.startswith(ROWS))
+    if splits_files and not task_file.files and not task_file.data:
         raise TaskFileError(f"{path}: this `split` divides the task's `files`, but none are listed")
     items = (
-        [part.name for part in parts] if splits_files and not described.data else _items(root, path, described, program)
+        [part.name for part in parts] if splits_files and not task_file.data else _items(root, path, task_file, program)
     )
     count = items if isinstance(items, int) else len(items)
     if not 0 <= count <= ITEMS_MAX:
@@ -118,28 +118,28 @@ def prepare(root: Path, path: Path, described: TaskFile, bases: dict[str, Digest
         name=program.name,
         source=program.source,
         items=None if isinstance(items, int) else items,
-        config=described.config,
+        config=task_file.config,
         files=digests,
         parts=[part.name for part in parts],
-        tolerance=described.tolerance,
+        tolerance=task_file.tolerance,
     )
     return Propose(
-        described.name or program.name,
+        task_file.name or program.name,
         Digest(bytes.fromhex(program.digest)),
         Digest(bytes.fromhex(task_store.keep_input(_document(path, inputs)))),
         count,
-        tuple(Source(data, bases[data]) for data in described.data),
-        described.purpose,
+        tuple(Source(data, bases[data]) for data in task_file.data),
+        task_file.purpose,
         needs,
-        duration_ms(described.start_within),
-        duration_ms(described.run_at_most),
+        duration_ms(task_file.start_within),
+        duration_ms(task_file.run_at_most),
     )
 
 
-def shared_files(path: Path, described: TaskFile) -> dict[Path, int]:
+def shared_files(path: Path, task_file: TaskFile) -> dict[Path, int]:
     """The files that the task sends to other members, with their sizes in bytes. Raises `TaskFileError`."""
     try:
-        return {file: file.stat().st_size for file in (path.parent / name for name in described.files)}
+        return {file: file.stat().st_size for file in (path.parent / name for name in task_file.files)}
     except OSError as error:
         raise TaskFileError(f"cannot read {error.filename}: {error.strerror}") from error
 
@@ -172,26 +172,26 @@ def _program(root: Path, path: Path, named: str) -> WorkProgram:
     )
 
 
-def _items(root: Path, path: Path, described: TaskFile, program: WorkProgram) -> int | list[Any]:
+def _items(root: Path, path: Path, task_file: TaskFile, program: WorkProgram) -> int | list[Any]:
     """The items, or their number. Raises `TaskFileError`."""
-    split = described.split
-    if described.data:
+    split = task_file.split
+    if task_file.data:
         if split not in (None, "members"):
             raise TaskFileError(
                 f'{path}: a task with `data` has one item per dataset: omit `split`, or set it to "members"'
             )
-        if invalid := [data for data in described.data if data_owner(data) is None]:
+        if invalid := [data for data in task_file.data if data_owner(data) is None]:
             raise TaskFileError(
                 f"{path}: {invalid[0]!r} is not a dataset name: write owner/name, and list local files in `files`"
             )
-        return list(described.data)
+        return list(task_file.data)
     if isinstance(split, int | list) and not isinstance(split, bool):
         return split
     if split is not None:
         raise TaskFileError(
             f'{path}: `split` must be a number, a list, "files", "rows:N" or (with `data`) "members", not {split!r}'
         )
-    result = asyncio.run(_split(root, path, described, program))
+    result = asyncio.run(_split(root, path, task_file, program))
     if result.failure is not None:
         raise TaskFileError(
             f"{path}: set `split`, because the program's split function is missing or failed: {result.failure}"
@@ -201,13 +201,13 @@ def _items(root: Path, path: Path, described: TaskFile, program: WorkProgram) ->
     return result.value
 
 
-async def _split(root: Path, path: Path, described: TaskFile, program: WorkProgram) -> ItemResult:
+async def _split(root: Path, path: Path, task_file: TaskFile, program: WorkProgram) -> ItemResult:
     """Run the program's `split` function."""
     results: list[ItemResult] = []
     engine = engine_of(read_settings(root))
-    files = {Path(name).name: path.parent / name for name in described.files}
-    needs = Resources(1, size_mb(described.needs.memory) << 20)
-    work = WorkRange(program, [None], described.config, "split", files=files, needs=needs)
+    files = {Path(name).name: path.parent / name for name in task_file.files}
+    needs = Resources(1, size_mb(task_file.needs.memory) << 20)
+    work = WorkRange(program, [None], task_file.config, "split", files=files, needs=needs)
     try:
         await engine.run(work, results.append)
     except WorkError as error:
@@ -217,22 +217,22 @@ async def _split(root: Path, path: Path, described: TaskFile, program: WorkProgr
     return results[0]
 
 
-def _files_to_split(described: TaskFile) -> list[str]:
+def _files_to_split(task_file: TaskFile) -> list[str]:
     """The names of the files to divide among the items: the tables, or all files if there are none."""
-    names = [Path(name).name for name in described.files]
+    names = [Path(name).name for name in task_file.files]
     return [name for name in names if Path(name).suffix.lower() in TABLE_KINDS] or names
 
 
-def _parts(path: Path, described: TaskFile, folder: Path) -> Iterator[Path]:
+def _parts(path: Path, task_file: TaskFile, folder: Path) -> Iterator[Path]:
     """The per-item files: the task's own files, or pieces of its table. Raises `TaskFileError`."""
-    if described.split == "files":
-        yield from (path.parent / name for name in described.files if Path(name).name in _files_to_split(described))
-    if not isinstance(described.split, str) or not described.split.startswith(ROWS):
+    if task_file.split == "files":
+        yield from (path.parent / name for name in task_file.files if Path(name).name in _files_to_split(task_file))
+    if not isinstance(task_file.split, str) or not task_file.split.startswith(ROWS):
         return
-    digits, tables = described.split.removeprefix(ROWS), _files_to_split(described)
+    digits, tables = task_file.split.removeprefix(ROWS), _files_to_split(task_file)
     if not digits.isdecimal() or int(digits) < 1 or len(tables) != 1:
         raise TaskFileError(f'{path}: "{ROWS}N" needs a positive integer N and exactly one table in `files`')
-    (table,) = (path.parent / name for name in described.files if Path(name).name == tables[0])
+    (table,) = (path.parent / name for name in task_file.files if Path(name).name == tables[0])
     rows = open_rows(file_source(table))
     batches = [batch.cells for batch in rows.batches]
     whole = pa.Table.from_batches(batches) if batches else pa.table({})

@@ -109,7 +109,7 @@ class Child:
 
 def main() -> None:
     """Serve until stdin closes."""
-    requests, answer = connect(REQUESTS_WAITING_MAX)
+    requests, respond = connect(REQUESTS_WAITING_MAX)
     os.chdir(tempfile.gettempdir())
     child: Child | None = None
     for header, parts in requests:
@@ -120,6 +120,6 @@ def main() -> None:
             else:
                 value, files = child.run(header["function"], json.loads(parts[0]), header["seed"])
         except ProgramFailure as error:
-            answer({"failure": str(error)[:FAILURE_CHARACTERS_MAX], "files": []}, [])
+            respond({"failure": str(error)[:FAILURE_CHARACTERS_MAX], "files": []}, [])
         else:
-            answer({"failure": None, "files": list(files)}, [value, *files.values()])
+            respond({"failure": None, "files": list(files)}, [value, *files.values()])

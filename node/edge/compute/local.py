@@ -47,7 +47,7 @@ class LocalEngine:
         `needs_sandbox` selects the programs to sandbox. `unconfined` lets them run where no sandbox is available.
         """
         self._unconfined = unconfined
-        self._room = Room(total or whole_machine())
+        self._slots = Room(total or whole_machine())
         self._needs_sandbox = needs_sandbox
         self._warm: list[_WarmProcess] = []
         self._starting: list[Resources] = []
@@ -55,7 +55,7 @@ class LocalEngine:
         self._watching: asyncio.Task[None] | None = None
 
     async def capacity(self) -> Resources:
-        return self._room.total
+        return self._slots.total
 
     async def run(self, work: WorkRange, on_result: Callable[[ItemResult], None]) -> None:
         await self.run_as(work, on_result, needs_sandbox=self._needs_sandbox(work.program), unconfined=self._unconfined)
@@ -65,8 +65,8 @@ class LocalEngine:
     ) -> None:
         """Like `run`, with the caller's sandbox policy: several members may share a Dask worker."""
         is_sandboxed = needs_sandbox and (not unconfined or await asyncio.to_thread(uses_sandbox, unconfined=True))
-        await self._room.fill(
-            work, lambda pending, gpus: self._run_in_turn(work, pending, gpus, is_sandboxed, on_result)
+        await self._slots.fill(
+            work, lambda pending, gpus: self._run_sequentially(work, pending, gpus, is_sandboxed, on_result)
         )
 
     def processes(self) -> list[tuple[str, int]]:
@@ -82,7 +82,7 @@ class LocalEngine:
         while self._warm:
             await self._warm.pop().worker.close()
 
-    async def _run_in_turn(
+    async def _run_sequentially(
         self,
         work: WorkRange,
         pending: PendingItems,
@@ -126,7 +126,7 @@ class LocalEngine:
         return [warm for warm in self._warm if warm.idle_since is not None]
 
     def _all_fit(self) -> bool:
-        return fits([*self._starting, *(warm.needs for warm in self._warm)], self._room.total)
+        return fits([*self._starting, *(warm.needs for warm in self._warm)], self._slots.total)
 
     async def _end(self, warm: _WarmProcess) -> None:
         if warm in self._warm:

@@ -49,18 +49,18 @@ class Meter:
     def measure(self, processes: Iterable[tuple[str, int]]) -> Measurement:
         """Take a measurement, which blocks for a few milliseconds. `processes` are (pool, pid) pairs."""
         now_s, counters = time.monotonic(), _counters()
-        passed_s = max(now_s - self._time_s, 1e-3)
+        elapsed_s = max(now_s - self._time_s, 1e-3)
         cpu, disk, network = (
-            max(0.0, now - before) / passed_s for now, before in zip(counters, self._machine, strict=True)
+            max(0.0, now - before) / elapsed_s for now, before in zip(counters, self._machine, strict=True)
         )
         usage = {pid: (pool, process_usage(pid)) for pool, pid in processes}
         pools: dict[str, Load] = {}
         for pid, (pool, now) in usage.items():
             before, total = self._usage.get(pid, now), pools.get(pool, Load(0.0, 0, 0.0))
             pools[pool] = Load(
-                total.cores + max(0.0, now.cpu_s - before.cpu_s) / passed_s,
+                total.cores + max(0.0, now.cpu_s - before.cpu_s) / elapsed_s,
                 total.memory_bytes + now.memory_bytes,
-                total.disk_bytes_s + max(0, now.disk_bytes - before.disk_bytes) / passed_s,
+                total.disk_bytes_s + max(0, now.disk_bytes - before.disk_bytes) / elapsed_s,
             )
         self._time_s, self._machine, self._usage = now_s, counters, {pid: now for pid, (_, now) in usage.items()}
         whole = whole_machine()

@@ -1,4 +1,4 @@
-"""Allocates this machine's cores, memory and GPUs to items: urgent ranges first, then in FIFO order."""
+"""Allocates this machine's cores, memory and GPUs to task items: urgent batches (ranges) first, then FIFO."""
 
 import asyncio
 from collections import deque

@@ -100,7 +100,7 @@ class Worker:
         worker = cls(process, work, scratch)
         header = {"function": work.function, "memory_bytes": work.needs.memory_bytes, "data": data, "files": files}
         config = json.dumps(dict(work.config)).encode()
-        loaded = await worker._ask(header, [work.program.source.encode(), config], START_S)
+        loaded = await worker._request(header, [work.program.source.encode(), config], START_S)
         if loaded.failure is not None:
             await worker.close()
             raise WorkError(loaded.failure)
@@ -118,7 +118,7 @@ class Worker:
     async def run(self, index: int, item: Any, work: WorkRange) -> ItemResult:
         """Run an item. Any failure other than an error in the program also ends the process."""
         header = {"function": work.function, "seed": work.seed_of(index)}
-        return await self._ask(header, [json.dumps(item).encode()], work.item_timeout_s, index, work.out)
+        return await self._request(header, [json.dumps(item).encode()], work.item_timeout_s, index, work.out)
 
     def stop(self, why: str) -> None:
         """Kill the process. The running item fails with this reason."""
@@ -133,7 +133,7 @@ class Worker:
             if self._scratch is not None:
                 await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
 
-    async def _ask(
+    async def _request(
         self,
         header: Mapping[str, Any],
         parts: Sequence[bytes],
@@ -142,7 +142,7 @@ class Worker:
         out: Path | None = None,
     ) -> ItemResult:
         """Send a request and return its result. Kills the process unless it responds correctly and in time."""
-        began = time.monotonic()
+        started_s = time.monotonic()
         has_responded, value, files, failure = False, b"", dict[str, bytes](), None
         try:
             async with asyncio.timeout(timeout_s):
@@ -162,7 +162,7 @@ class Worker:
             # Also on cancellation: a late response would be mistaken for that of the next request.
             if not has_responded:
                 await self.close()
-        return await _result(index, time.monotonic() - began, failure, value, files, out)
+        return await _result(index, time.monotonic() - started_s, failure, value, files, out)
 
     async def _read(self) -> tuple[_Response, list[bytes]]:
         """Read and validate a response. Raises `FrameError` or one of `GONE`."""

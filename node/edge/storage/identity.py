@@ -1,7 +1,7 @@
 """Creates an organisation's four keys, TLS certificate and signed card, and reads and writes card files.
 
-A card file is JSON with a human-readable part and the exact signed bytes. Reading checks that the two match, so that
-what an operator approves is what takes effect.
+A card lists an organisation's public keys and addresses. Its file is JSON with a human-readable part and the exact
+signed bytes. Reading checks that the two match, so that what an operator approves is what takes effect.
 """
 
 import base64

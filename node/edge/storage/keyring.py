@@ -2,7 +2,7 @@
 
 The ledger determines which public key is valid at each height, and this module returns the matching private key. Keys
 can therefore be rotated while the daemon runs: it loads the new key before the ledger activates it, and keeps old ones
-for decryption. Implements the `Keyring` port.
+for decryption. Implements the `Keyring` interface.
 """
 
 from collections.abc import Iterable
@@ -105,13 +105,13 @@ class MemberKeys:
 
 def load_member_keys(directory: Path, passphrase: str, known: Iterable[HeldKey] = ()) -> list[HeldKey]:
     """Open the keys that the daemon needs, except those in `known`. Raises the same errors as `read_key`."""
-    have = {(key.name, key.generation) for key in known}
+    loaded = {(key.name, key.generation) for key in known}
     wanted: list[tuple[KeyName, int]] = []
     for name, count in _LOADED.items():
         numbers = generations(directory, name)
         if not numbers:
             raise FileMissing(f"{key_path(directory, name)} is missing: restore the folder {KEYS_FOLDER} from a backup")
-        wanted.extend((name, number) for number in numbers[-count:] if (name, number) not in have)
+        wanted.extend((name, number) for number in numbers[-count:] if (name, number) not in loaded)
     return [open_key(directory, name, passphrase, number) for name, number in wanted]
 
 

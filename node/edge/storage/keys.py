@@ -89,7 +89,7 @@ def write_key(directory: Path, name: KeyName, secret: bytes, passphrase: str, ge
     Raises `FileExistsError` if this generation has a file, `OSError`, `NoPassphrase`.
     """
     make_private_folder(directory / KEYS_FOLDER)
-    write_once(key_path(directory, name, generation), _sealed(name, secret, passphrase), mode=PRIVATE_MODE)
+    write_once(key_path(directory, name, generation), _encrypt_key(name, secret, passphrase), mode=PRIVATE_MODE)
 
 
 def change_passphrase(directory: Path, old: str, new: str) -> int:
@@ -107,17 +107,17 @@ def change_passphrase(directory: Path, old: str, new: str) -> int:
             try:
                 opened.append((name, generation, read_key(directory, name, old, generation)))
             except WrongPassphrase as error:
-                if not _opens(directory, name, new, generation):
+                if not _can_decrypt(directory, name, new, generation):
                     raise WrongPassphrase(
                         f"{key_path(directory, name, generation)} cannot be decrypted with either passphrase, "
                         "so nothing was changed: check the old one; to resume an interrupted change, reuse the new one"
                     ) from error
     for name, generation, secret in opened:
-        write_atomically(key_path(directory, name, generation), _sealed(name, secret, new), mode=PRIVATE_MODE)
+        write_atomically(key_path(directory, name, generation), _encrypt_key(name, secret, new), mode=PRIVATE_MODE)
     return len(opened)
 
 
-def _opens(directory: Path, name: KeyName, passphrase: str, generation: int) -> bool:
+def _can_decrypt(directory: Path, name: KeyName, passphrase: str, generation: int) -> bool:
     try:
         read_key(directory, name, passphrase, generation)
     except WrongPassphrase:
@@ -125,7 +125,7 @@ def _opens(directory: Path, name: KeyName, passphrase: str, generation: int) -> 
     return True
 
 
-def _sealed(name: KeyName, secret: bytes, passphrase: str) -> bytes:
+def _encrypt_key(name: KeyName, secret: bytes, passphrase: str) -> bytes:
     """The contents of a key file. Raises `NoPassphrase`."""
     header = _HEADER.pack(
         _MAGIC,
@@ -138,8 +138,8 @@ def _sealed(name: KeyName, secret: bytes, passphrase: str) -> bytes:
         secrets.token_bytes(12),
     )
     key, nonce = _derive(header, passphrase)
-    sealed = header + AESGCM(key).encrypt(nonce, secret, header)
-    return sealed + hashlib.sha256(sealed).digest()
+    ciphertext = header + AESGCM(key).encrypt(nonce, secret, header)
+    return ciphertext + hashlib.sha256(ciphertext).digest()
 
 
 def read_key(directory: Path, name: KeyName, passphrase: str, generation: int = 1) -> bytes:
@@ -150,14 +150,14 @@ def read_key(directory: Path, name: KeyName, passphrase: str, generation: int = 
         raise FileExposed(
             f"other users can access {path}: run chmod 600 on it, and renew the key if it may have leaked"
         )
-    sealed, checksum = content[:-_CHECKSUM_BYTES], content[-_CHECKSUM_BYTES:]
-    if len(sealed) < _HEADER.size or hashlib.sha256(sealed).digest() != checksum:
+    ciphertext, checksum = content[:-_CHECKSUM_BYTES], content[-_CHECKSUM_BYTES:]
+    if len(ciphertext) < _HEADER.size or hashlib.sha256(ciphertext).digest() != checksum:
         raise FileDamaged(f"{path} is damaged: restore it from a backup")
-    header = sealed[: _HEADER.size]
+    header = ciphertext[: _HEADER.size]
     _check_header(path, header, name)
     key, nonce = _derive(header, passphrase)
     try:
-        return AESGCM(key).decrypt(nonce, sealed[_HEADER.size :], header)
+        return AESGCM(key).decrypt(nonce, ciphertext[_HEADER.size :], header)
     except InvalidTag as error:
         raise WrongPassphrase(
             f"wrong passphrase for {path}: use the one that it was created with "
@@ -180,10 +180,10 @@ def read_passphrase(file: Path | None, prompt: Callable[[], str] | None) -> str:
                 f"other users of this machine can read the passphrase in {source}: run chmod {mode} {source}, and "
                 "if it may have leaked, change it with: lepton keys passphrase"
             )
-        return _checked(_decoded(read_bounded(source, _PASSPHRASE_BYTES_MAX), source), str(source))
+        return _require_nonempty(_decoded(read_bounded(source, _PASSPHRASE_BYTES_MAX), source), str(source))
     if prompt is None:
         raise NoPassphrase("no passphrase: specify a passphrase file, or provide the systemd credential " + CREDENTIAL)
-    return _checked(prompt(), "the prompt")
+    return _require_nonempty(prompt(), "the prompt")
 
 
 def is_exposed(file: Path) -> bool:
@@ -219,7 +219,7 @@ def _decoded(content: bytes, source: Path) -> str:
         raise NoPassphrase(f"{source} is not UTF-8 text: write the passphrase into it as one line") from error
 
 
-def _checked(passphrase: str, source: str) -> str:
+def _require_nonempty(passphrase: str, source: str) -> str:
     if not passphrase:
         raise NoPassphrase(f"the passphrase from {source} is empty: choose one of at least one character")
     return passphrase

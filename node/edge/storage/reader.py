@@ -173,7 +173,7 @@ class SqliteReader:
         rows = self._rows("SELECT receipt FROM receipts WHERE height = ? ORDER BY idx", (height,))
         return tuple(self._decoded(Receipt, receipt, height) for (receipt,) in rows)
 
-    def heights_holding(self, needles: Sequence[bytes]) -> Iterator[Height]:
+    def heights_containing(self, needles: Sequence[bytes]) -> Iterator[Height]:
         """The heights of complete blocks whose encoding contains one of the needles, ascending."""
         condition = " OR ".join("instr(block, ?)" for _ in needles)
         try:

@@ -1,6 +1,6 @@
-"""Encrypts private working files, such as training updates, so that only the member's data key opens them.
+"""Encrypts private working files, such as training updates, so that only the member's data key decrypts them.
 
-Data sets are encrypted by `node.edge.vault` instead. Implements the port `Sealer`.
+Data sets are encrypted by `node.edge.vault` instead. Implements the `Sealer` interface.
 """
 
 import secrets

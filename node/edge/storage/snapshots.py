@@ -41,7 +41,7 @@ from node.ledger.snapshot import (
 )
 from node.ledger.tree import hashed, key_hash, key_range, subtree
 
-KEPT = 2
+SNAPSHOTS_MAX = 2
 """How many snapshots are kept; older ones are deleted."""
 ROWS_AT_ONCE = 1_000
 _FRAME = struct.Struct(">III")
@@ -172,7 +172,7 @@ class SnapshotFiles:
         self._delete(height)
         self._files.rename(folder, self._root / str(height))
         self._files.sync_folder(self._root)
-        for old in self.heights()[:-KEPT]:
+        for old in self.heights()[:-SNAPSHOTS_MAX]:
             self._delete(old)
 
     def _delete(self, height: Height) -> None:

@@ -57,7 +57,7 @@ _REPLACED = ("blocks", "headers", "receipts", "transactions", "state", "pages")
 
 
 class SqliteStore:
-    """Implements the port `Store`. Create it with `open`, only once at a time for each database."""
+    """Implements the `Store` interface. Create it with `open`, only once at a time for each database."""
 
     def __init__(self, path: Path, writer: Writer, reader: SqliteReader) -> None:
         self._path = path
@@ -226,10 +226,10 @@ def shrink(path: Path) -> None:
     SQLite copies the database twice for this, so the disk needs free space for two copies of what is left.
     """
     database = sqlite3.connect(path, isolation_level=None)
-    beside = str(path.absolute().parent).replace("'", "''")
+    temp_folder = str(path.absolute().parent).replace("'", "''")
     try:
         # By default SQLite uses /var/tmp, whose disk may be too small for the ledger.
-        database.execute(f"PRAGMA temp_store_directory = '{beside}'")
+        database.execute(f"PRAGMA temp_store_directory = '{temp_folder}'")
         database.execute("VACUUM")
         database.execute("PRAGMA temp_store_directory = ''")
     except sqlite3.Error as error:

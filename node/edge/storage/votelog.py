@@ -1,9 +1,11 @@
 """The vote log: a write-ahead log of what this member signs at heights that are not yet final.
 
-The file holds a header (a tag and the chain id), a frame with the member's `Silence`, and one frame per `append`. A
-frame is a marker, the length and CRC-32 of its content, and the content. Each frame is synced before `append` returns,
-so only the last frame can be torn by a crash. Its votes were never sent, so it is dropped. Any other damage is an
-error, because votes that were sent would be missing.
+The file holds a header (a tag and the chain id), a frame with the member's `Silence` (the height below which it must
+not sign), and one frame per `append`.
+
+A frame is a marker, the length and CRC-32 of its content, and the content. Each frame is synced before `append`
+returns, so only the last frame can be torn by a crash. Its votes were never sent, so it is dropped. Any other damage is
+an error, because votes that were sent would be missing.
 
 Frames of final heights stay until the file is large enough to compact. This saves syncs, and the log always shows the
 highest height signed, even if the ledger is lost.
@@ -35,7 +37,7 @@ _MARK = b"\xf5vl\n"
 _FRAME = struct.Struct(">4sII")
 COMPACT_BYTES = 4 << 20
 """The log is compacted if it exceeds this size when a height becomes final."""
-ROOM_BYTES = 256 << 10
+PREALLOCATE_BYTES = 256 << 10
 """The file is preallocated with zeros in steps of this size. A sync is faster if the length is unchanged, because no
 file system metadata needs updating.
 """
@@ -73,14 +75,14 @@ class _Content:
 
 
 class FileVoteLog:
-    """Implements the port `VoteLog`. Create it with `open`."""
+    """Implements the `VoteLog` interface. Create it with `open`."""
 
     def __init__(self, path: Path, chain: Digest, descriptor: int, content: _Content, files: Files) -> None:
         self._path = path
         self._chain = chain
         self._descriptor = descriptor
         self._content = content
-        self._room = content.size
+        self._allocated = content.size
         """The length of the file, including zeros at its end."""
         self._files = files
         self._entries = content.entries
@@ -162,9 +164,11 @@ class FileVoteLog:
             raise StoreError(f"an earlier write to {self._path} failed: fix the disk, then restart the member")
         frame, size = _frame(encode(batch)), self._content.size
         end = size + len(frame)
-        room = self._room if end <= self._room else end + ROOM_BYTES
+        allocated = self._allocated if end <= self._allocated else end + PREALLOCATE_BYTES
         try:
-            self._files.write(self._descriptor, frame if room == self._room else frame.ljust(room - size, b"\0"), size)
+            self._files.write(
+                self._descriptor, frame if allocated == self._allocated else frame.ljust(allocated - size, b"\0"), size
+            )
             self._files.sync(self._descriptor)
         except OSError as error:
             # After a failed sync it is unknown what is on the disk, until the file is read again.
@@ -172,7 +176,7 @@ class FileVoteLog:
             raise cannot_write(self._path, error) from error
         # Entries of this run are never read again, so do not keep them.
         self._content.take(batch.height, (), end)
-        self._room = room
+        self._allocated = allocated
 
     def _replace(self, silence: Silence) -> None:
         old, head = self._content, _head(self._chain, silence)
@@ -192,7 +196,7 @@ class FileVoteLog:
         self._descriptor = descriptor
         height = old.height if kept else Height(0)
         self._content = _Content(silence, height, len(head), len(head) + len(kept))
-        self._room = self._content.size
+        self._allocated = self._content.size
 
     def _put_aside(self) -> None:
         try:

@@ -1,8 +1,7 @@
 """The ledger database's write connection.
 
 While a member catches up, blocks need not be individually durable, and most change the same database pages. They are
-therefore batched into one open transaction (called a row here). Until the batch ends, only this connection can read
-them.
+therefore batched into one open transaction. Until the batch ends, only this connection can read them.
 """
 
 import sqlite3
@@ -27,7 +26,7 @@ LOG_BYTES_KEPT = 4 << 20
 """The WAL is truncated to this size after a checkpoint. Otherwise it would keep its peak size, which after a snapshot
 is that of the whole state.
 """
-ROW_MAX = 256
+BATCH_BLOCKS_MAX = 256
 """The maximum number of blocks in one transaction. If the member is killed, it must fetch them again."""
 
 Statement = tuple[str, Sequence[tuple[Any, ...]] | None]
@@ -94,9 +93,9 @@ class Writer(aiosqlite.Connection):
 
     def add_to_batch(self, statements: Iterable[Statement]) -> None:
         """Run the statements in the open batch, on the caller's thread. Raises `StoreError`."""
-        self._run(statements, False, ROW_MAX)
+        self._run(statements, False, BATCH_BLOCKS_MAX)
 
-    def _run(self, statements: Iterable[Statement], durable: bool, row_max: int) -> None:
+    def _run(self, statements: Iterable[Statement], durable: bool, batch_max: int) -> None:
         if self._is_lost:
             raise StoreError(f"{self._path} lost recent blocks in a failed write: restart the member")
         connection = self.here
@@ -110,7 +109,7 @@ class Writer(aiosqlite.Connection):
                     connection.execute(sql)
                 elif rows:
                     connection.executemany(sql, rows)
-            if self._batch_blocks + 1 < row_max:
+            if self._batch_blocks + 1 < batch_max:
                 self._batch_blocks += 1
             else:
                 self._end()

@@ -7,7 +7,7 @@ from node.base.types import Instant
 
 
 class SystemClock:
-    """Implements the port `Clock`."""
+    """Implements the `Clock` interface."""
 
     def now(self) -> Instant:
         """The current time on the monotonic clock and the wall clock."""
@@ -15,7 +15,7 @@ class SystemClock:
 
 
 class SystemEntropy:
-    """Implements the port `Entropy`."""
+    """Implements the `Entropy` interface."""
 
     def bytes(self, count: int) -> bytes:
         """`count` random bytes from the operating system."""

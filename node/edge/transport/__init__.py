@@ -1,4 +1,4 @@
-"""Implements the `Transport` port over gRPC with mutual TLS. The entry point is `transport.GrpcTransport`.
+"""Implements the `Transport` interface over gRPC with mutual TLS. The entry point is `transport.GrpcTransport`.
 
 Each pair of members has a control connection for messages and a bulk connection for large responses. Payloads are
 opaque to this package. The limits on peers and unauthenticated clients are in `limits`.

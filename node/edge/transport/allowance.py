@@ -18,7 +18,7 @@ class Rate:
     every_s: float
 
 
-class Allowance:
+class NetworkRateLimiter:
     """Rate-limits requests per source network and overall."""
 
     def __init__(self, each: Rate, all_: Rate, clock: Callable[[], float], *, networks_max: int) -> None:

@@ -1,4 +1,4 @@
-"""The bulk stream: numbered requests in both directions, with chunked responses.
+"""The bulk stream, for large transfers: numbered requests in both directions, with chunked responses.
 
 Each response has credit-based flow control. The receiver grants credit for what it has consumed, so at most
 `WINDOW_BYTES` are buffered per request and a slow response does not block others. On a slow link a chunk is sent in
@@ -16,7 +16,6 @@ from node._proto.link_pb2 import Refusal as RefusalFrame
 from node.base.ports import BulkRefused, BulkServer, LinkError, PeerRefused
 from node.edge.transport.errors import PeerTooSlow, ProtocolViolation
 from node.edge.transport.limits import (
-    ANSWER_IDLE_S,
     CHEAP_FRAMES_AT_ONCE,
     CHEAP_FRAMES_PER_S,
     CHUNK_BYTES_MAX,
@@ -33,6 +32,7 @@ from node.edge.transport.limits import (
     REQUESTS_AHEAD_MAX,
     REQUESTS_AT_ONCE,
     REQUESTS_PER_S,
+    RESPONSE_IDLE_S,
     URGENT_QUEUED_MAX,
     WINDOW_BYTES,
 )
@@ -65,7 +65,7 @@ class _Fetch:
 
 
 @dataclass(slots=True)
-class _Answer:
+class _Response:
     """The flow-control state of a response that we are sending."""
 
     window: int = WINDOW_BYTES
@@ -74,7 +74,7 @@ class _Answer:
 
 
 class BulkSession(Session):
-    """Sends and answers requests on one stream."""
+    """Sends and serves requests on one stream."""
 
     def __init__(self, link: Link, stream: FrameStream, serve: BulkServer, report: RefusalReport) -> None:
         super().__init__(link, stream)
@@ -82,14 +82,14 @@ class BulkSession(Session):
         self._report = report
         self._slots = asyncio.Semaphore(FETCHES_PER_PEER_MAX)
         self._fetches: dict[int, _Fetch] = {}
-        self._last_asked = 0
-        self._answers: dict[int, _Answer] = {}
-        self._answer_tasks: dict[int, asyncio.Task[None]] = {}
-        self._last_answered = 0
+        self._last_sent_request = 0
+        self._responses: dict[int, _Response] = {}
+        self._response_tasks: dict[int, asyncio.Task[None]] = {}
+        self._last_received_request = 0
         self._work = asyncio.Event()
         self._urgent: deque[Frame] = deque()
         self._chunks: deque[bytes] = deque()
-        self._room = asyncio.Semaphore(CHUNKS_QUEUED_MAX)
+        self._queue_slots = asyncio.Semaphore(CHUNKS_QUEUED_MAX)
         self._s_per_byte = 10 * QUICK_S_PER_BYTE
         """Moving average of the time to send one byte. A new link is assumed slow until measured."""
         self._ended: LinkError | None = None
@@ -105,8 +105,8 @@ class BulkSession(Session):
         async with self._slots:
             if self._ended is not None:
                 raise LinkError(f"{self.link.peer} disconnected: {self._ended}")
-            self._last_asked += 1
-            number = self._last_asked
+            self._last_sent_request += 1
+            number = self._last_sent_request
             fetch = self._fetches[number] = _Fetch()
             self._post(Frame(request=Request(number=number, body=body)))
             try:
@@ -153,7 +153,7 @@ class BulkSession(Session):
 
     def _known_fetch(self, number: int) -> _Fetch | None:
         """Look up a request; None if we cancelled it, since frames may still be in flight."""
-        if not 0 < number <= self._last_asked:
+        if not 0 < number <= self._last_sent_request:
             raise ProtocolViolation(f"response to request {number}, which was never made")
         fetch = self._fetches.get(number)
         if fetch is None and not self._cheap_frames.allows():
@@ -199,47 +199,47 @@ class BulkSession(Session):
 
     def _receive_request(self, request: Request) -> None:
         number = request.number
-        if number <= self._last_answered:
-            raise ProtocolViolation(f"request {number} after request {self._last_answered}")
+        if number <= self._last_received_request:
+            raise ProtocolViolation(f"request {number} after request {self._last_received_request}")
         # Protobuf copies the bytes at each access, so access the field once.
         body = request.body
         if len(body) > REQUEST_BYTES_MAX:
             raise ProtocolViolation(f"request of {len(body)} bytes exceeds the limit of {REQUEST_BYTES_MAX}")
-        if len(self._answers) >= FETCHES_PER_PEER_MAX:
+        if len(self._responses) >= FETCHES_PER_PEER_MAX:
             raise ProtocolViolation(f"more than {FETCHES_PER_PEER_MAX} requests at once")
         wait_s = self._request_rate.next_s()
         if wait_s > REQUESTS_AHEAD_MAX / REQUESTS_PER_S:
             # Cancelled requests free their slots at once, so `FETCHES_PER_PEER_MAX` alone does not stop a flood.
             raise ProtocolViolation("too many requests cancelled before their response")
-        self._last_answered = number
-        answer = self._answers[number] = _Answer()
-        task = asyncio.get_running_loop().create_task(self._answer(number, answer, body, wait_s))
-        self._answer_tasks[number] = task
-        task.add_done_callback(lambda done: self._answer_done(number, done))
+        self._last_received_request = number
+        response = self._responses[number] = _Response()
+        task = asyncio.get_running_loop().create_task(self._respond(number, response, body, wait_s))
+        self._response_tasks[number] = task
+        task.add_done_callback(lambda done: self._response_done(number, done))
 
     def _receive_credit(self, credit: Credit) -> None:
-        answer = self._answers.get(credit.number)
-        if answer is None:
+        response = self._responses.get(credit.number)
+        if response is None:
             self._receive_idle()
             return
         if not self._cheap_frames.allows():
             raise ProtocolViolation("too many credit frames")
-        answer.window += credit.bytes
-        if answer.window > WINDOW_BYTES:
+        response.window += credit.bytes
+        if response.window > WINDOW_BYTES:
             raise ProtocolViolation("credit exceeds the bytes sent")
-        answer.granted.set()
+        response.granted.set()
 
     def _receive_cancel(self, cancel: Cancel) -> None:
-        if self._answers.pop(cancel.number, None) is None:
+        if self._responses.pop(cancel.number, None) is None:
             self._receive_idle()
         else:
-            self._answer_tasks[cancel.number].cancel()
+            self._response_tasks[cancel.number].cancel()
 
     def _receive_idle(self) -> None:
         if not self._idle_frames.allows():
             raise ProtocolViolation("too many credits and cancellations for finished responses")
 
-    async def _answer(self, number: int, answer: _Answer, body: bytes, wait_s: float) -> None:
+    async def _respond(self, number: int, response: _Response, body: bytes, wait_s: float) -> None:
         await asyncio.sleep(wait_s)
         chunks = self._serve(self.link.peer, body)
         queued = b""
@@ -249,7 +249,7 @@ class BulkSession(Session):
                 if len(chunk) > CHUNK_BYTES_MAX:
                     raise ValueError(f"chunk of {len(chunk)} bytes exceeds the limit of {CHUNK_BYTES_MAX}")
                 if chunk:
-                    await self._spend(answer, chunk_cost(chunk))
+                    await self._spend_credit(response, chunk_cost(chunk))
                     # Encode it now, because its memory may be reused for the next chunk.
                     for piece in self._split(number, chunk):
                         queued = encode_frame(piece)
@@ -258,7 +258,7 @@ class BulkSession(Session):
         except BulkRefused as refusal:
             last = _refusal(number, str(refusal))
         except TimeoutError:
-            last = _refusal(number, f"the receiver granted no credit for {ANSWER_IDLE_S:g} s")
+            last = _refusal(number, f"the receiver granted no credit for {RESPONSE_IDLE_S:g} s")
         except OSError as error:
             self._report.failed("a request could not be answered", error)
             last = _refusal(number, "disk or network error on the serving member")
@@ -270,14 +270,14 @@ class BulkSession(Session):
         else:
             await self._queue(encode_frame(last))
         # Free the slot before the last frame is sent, because the peer may then send its next request at once.
-        self._answers.pop(number, None)
+        self._responses.pop(number, None)
 
-    def _answer_done(self, number: int, task: asyncio.Task[None]) -> None:
-        del self._answer_tasks[number]
+    def _response_done(self, number: int, task: asyncio.Task[None]) -> None:
+        del self._response_tasks[number]
         error = None if task.cancelled() else task.exception()
         if error is not None:
             self._report.failed("the request handler failed", error)
-            if self._answers.pop(number, None) is not None:
+            if self._responses.pop(number, None) is not None:
                 self._post(_refusal(number, "internal error on the serving member; see its log"))
 
     def _split(self, number: int, chunk: bytes | memoryview) -> Iterator[Piece]:
@@ -290,14 +290,14 @@ class BulkSession(Session):
                 start += PART_BYTES
         yield Piece(number, chunk[start:] if start else chunk)
 
-    async def _spend(self, answer: _Answer, cost: int) -> None:
+    async def _spend_credit(self, response: _Response, cost: int) -> None:
         """Wait until the peer has granted enough credit for the chunk. Raises `TimeoutError`."""
-        if answer.window < cost:
-            async with asyncio.timeout(ANSWER_IDLE_S):
-                while answer.window < cost:
-                    answer.granted.clear()
-                    await answer.granted.wait()
-        answer.window -= cost
+        if response.window < cost:
+            async with asyncio.timeout(RESPONSE_IDLE_S):
+                while response.window < cost:
+                    response.granted.clear()
+                    await response.granted.wait()
+        response.window -= cost
 
     # Writing to the stream
 
@@ -311,7 +311,7 @@ class BulkSession(Session):
 
     async def _queue(self, frame: bytes) -> None:
         """Queue an encoded response frame, waiting while the queue is full."""
-        await self._room.acquire()
+        await self._queue_slots.acquire()
         self._chunks.append(frame)
         self._work.set()
 
@@ -324,22 +324,22 @@ class BulkSession(Session):
                     await self._stream.write(encode_frame(self._urgent.popleft()))
                 else:
                     frame = self._chunks.popleft()
-                    self._room.release()
+                    self._queue_slots.release()
                     began_s = self._now_s()
                     await self._stream.write(frame)
                     if len(frame) >= PART_BYTES:
                         self._s_per_byte += ((self._now_s() - began_s) / len(frame) - self._s_per_byte) / 4
 
     def _busy(self) -> bool:
-        return bool(self._fetches or self._answers)
+        return bool(self._fetches or self._responses)
 
     def _release(self, reason: LinkError) -> list[asyncio.Task[None]]:
         self._ended = reason
         for fetch in self._fetches.values():
             fetch.arrived.put_nowait(LinkError(f"{self.link.peer} disconnected: {reason}"))
         self._fetches.clear()
-        self._answers.clear()
-        return list(self._answer_tasks.values())
+        self._responses.clear()
+        return list(self._response_tasks.values())
 
 
 def _refusal(number: int, reason: str) -> Frame:

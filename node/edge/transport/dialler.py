@@ -23,9 +23,9 @@ from node.edge.transport.limits import (
     RENEWALS_COUNTED_MAX,
     RENEWING_MAX,
 )
-from node.edge.transport.probe import knock
+from node.edge.transport.probe import probe_tcp
 from node.edge.transport.report import RefusalReport
-from node.edge.transport.session import Link, Session, error_of, settle, without_trace
+from node.edge.transport.session import Link, Session, error_of, settle, strip_traceback
 from node.edge.transport.stream import SERVICE, FrameStream, check_hello, hello_frame
 
 S = TypeVar("S", bound=Session)
@@ -60,7 +60,7 @@ class Dialler(Generic[S]):
 
     async def run(self) -> None:
         """Run until cancelled."""
-        tasks = [asyncio.create_task(self._keep_up()), asyncio.create_task(self._renew())]
+        tasks = [asyncio.create_task(self._keep_connected()), asyncio.create_task(self._renew())]
         try:
             # A task only ends because of a bug.
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -68,7 +68,7 @@ class Dialler(Generic[S]):
         finally:
             await settle(tasks)
 
-    async def _keep_up(self) -> None:
+    async def _keep_connected(self) -> None:
         """Connect whenever there is no link."""
         head_start = 0.0 if self._identity.org < self._lane.peer else DIAL_HIGHER_WAIT_S
         backoff, failed = 0.0, 0
@@ -101,14 +101,14 @@ class Dialler(Generic[S]):
         tried = 0
         try:
             while True:
-                if self._newer() is None or len(dials) >= RENEWING_MAX:
+                if self._newer_credentials() is None or len(dials) >= RENEWING_MAX:
                     tried = 0
                     await self._wait_for_change()
                     continue
                 # Jitter, so that the members don't all reconnect at once when one renews its key.
                 wait_s = min(RENEW_FIRST_S * 2**tried, RENEW_MAX_S)
                 await asyncio.sleep(wait_s * random.uniform(0.5, 1.0))
-                newer, addresses = self._newer(), self._members.addresses(self._lane.peer)
+                newer, addresses = self._newer_credentials(), self._members.addresses(self._lane.peer)
                 if newer is not None and addresses:
                     dial = asyncio.create_task(self._dial(addresses[tried % len(addresses)], *newer, renews=True))
                     dials.add(dial)
@@ -123,18 +123,18 @@ class Dialler(Generic[S]):
         self._checked.clear()
         await self._checked.wait()
 
-    def _newer(self) -> tuple[TlsKey, bytes] | None:
+    def _newer_credentials(self) -> tuple[TlsKey, bytes] | None:
         """Our newest key and the peer's newest certificate, if the link uses older ones; else None.
 
         Also None if the peer opened the link: then it will replace it, because it knows both certificates.
         """
-        session, theirs = self._lane.current, self._members.certificates(self._lane.peer)
-        if session is None or not session.link.dialled or not theirs:
+        session, peer_certificates = self._lane.current, self._members.certificates(self._lane.peer)
+        if session is None or not session.link.dialled or not peer_certificates:
             return None
         own = self._identity.keys.for_dialling(self._members.certificates(self._identity.org))[0]
-        if (own.certificate, theirs[0]) == (session.link.own_certificate, session.link.certificate):
+        if (own.certificate, peer_certificates[0]) == (session.link.own_certificate, session.link.certificate):
             return None
-        return own, theirs[0]
+        return own, peer_certificates[0]
 
     async def _is_reachable(self, address: str) -> bool:
         """Whether the address accepts TCP connections.
@@ -142,7 +142,7 @@ class Dialler(Generic[S]):
         Each failed gRPC channel leaks about 0.3 kB in gRPC, and this probe leaks nothing. The peer sees it as a failed
         handshake, so it is only used after several failures.
         """
-        reason = await knock(address, HELLO_TIMEOUT_S)
+        reason = await probe_tcp(address, HELLO_TIMEOUT_S)
         if reason is not None:
             failure = LinkError(f"cannot connect to {address}: {reason}")
             self._report.ended(self._lane.peer, self._lane.purpose, failure)
@@ -164,7 +164,7 @@ class Dialler(Generic[S]):
             try:
                 ended = await self._use(call, own, certificate, renews=renews)
             except LinkError as error:
-                ended = without_trace(error)
+                ended = strip_traceback(error)
             finally:
                 # grpc.aio leaks calls that the garbage collector ends (grpc#43462).
                 call.cancel()

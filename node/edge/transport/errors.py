@@ -1,10 +1,10 @@
 """Errors of links.
 
 LinkError (node.base.ports)
-├── NoCommonVersion the two sides support no common version of the protocol
-├── PeerBroke       the peer violated the protocol
-├── PeerCut         the peer is disconnected for a while, because it misbehaved
-└── PeerTooSlow     the peer receives too slowly
+├── NoCommonVersion    the two sides support no common version of the protocol
+├── ProtocolViolation  the peer violated the protocol
+├── PeerCut            the peer is disconnected for a while, because it misbehaved
+└── PeerTooSlow        the peer receives too slowly
 """
 
 from node.base.ports import LinkError

@@ -44,6 +44,6 @@ class TransportHealth:
     calls: int
     """The number of open calls in both directions: two for each connected peer."""
     refused: Mapping[str, int]
-    """The number of refusals and disconnections since the start, by `RefusalKind`, including strangers."""
+    """The number of refusals and disconnections since the start, by `RefusalKind`, including non-members."""
     links: tuple[LinkHealth, ...]
     """All peers that may connect, sorted by name."""

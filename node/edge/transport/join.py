@@ -1,4 +1,4 @@
-"""The join port, where non-members fetch the network's genesis file and submit their cards.
+"""The join port, where non-members fetch the network's genesis file and submit their cards (public keys).
 
 The server requires no client certificate. The caller pins the certificate from the member's card or an invite.
 """
@@ -14,11 +14,11 @@ import grpc
 
 from node._proto import join_pb2, join_pb2_grpc
 from node.base.ports import LinkError
-from node.edge.transport.allowance import Allowance, Rate
+from node.edge.transport.allowance import NetworkRateLimiter, Rate
 from node.edge.transport.credentials import TlsKey, channel_options, to_pem
 from node.edge.transport.limits import CONNECTION_IDLE_MS, CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_MS
 from node.edge.transport.sanitize import legible
-from node.edge.transport.strangers import StrangerLimit, parse_address
+from node.edge.transport.strangers import UnauthenticatedLimit, parse_address
 
 CARD_BYTES_MAX = 20 << 10
 INTRODUCTION_BYTES_MAX = 16 << 20
@@ -73,9 +73,9 @@ class JoinServer(join_pb2_grpc.JoinServicer):
         self._introduce = introduce
         self._tls = tuple(tls)
         self._fresh: Any = None
-        self._asked = Allowance(EACH, ALL, clock, networks_max=NETWORKS_MAX)
-        self._allowance = Allowance(EACH, ALL, clock, networks_max=NETWORKS_MAX)
-        self._strangers = StrangerLimit()
+        self._query_limiter = NetworkRateLimiter(EACH, ALL, clock, networks_max=NETWORKS_MAX)
+        self._card_limiter = NetworkRateLimiter(EACH, ALL, clock, networks_max=NETWORKS_MAX)
+        self._strangers = UnauthenticatedLimit()
         self._server: Any = None
         self.bound_port = 0
 
@@ -101,12 +101,12 @@ class JoinServer(join_pb2_grpc.JoinServicer):
         self._strangers.close()
 
     async def Introduce(self, request: join_pb2.NetworkAsked, context: Any) -> join_pb2.Introduction:
-        async with _answering(context, self._asked):
+        async with _handle_call(context, self._query_limiter):
             genesis, cards = self._introduce(request.chain)
             return join_pb2.Introduction(genesis=genesis, cards=cards)
 
     async def Show(self, request: join_pb2.CardShown, context: Any) -> join_pb2.Received:
-        async with _answering(context, self._allowance) as network:
+        async with _handle_call(context, self._card_limiter) as network:
             return join_pb2.Received(answer=self._receive(request.card, network))
 
     def renew(self, tls: Sequence[TlsKey]) -> None:
@@ -125,10 +125,10 @@ class JoinServer(join_pb2_grpc.JoinServicer):
 
 
 @asynccontextmanager
-async def _answering(context: Any, allowance: Allowance) -> AsyncIterator[str]:
+async def _handle_call(context: Any, limiter: NetworkRateLimiter) -> AsyncIterator[str]:
     """Apply the rate limit, yield the caller's source network, and convert errors to gRPC statuses."""
     network = parse_address(context.peer()).network
-    if not allowance.take(network):
+    if not limiter.take(network):
         await context.abort(
             grpc.StatusCode.RESOURCE_EXHAUSTED,
             "too many join requests, from your address or overall: try again in a minute, then in two "
@@ -169,7 +169,7 @@ async def introduction(address: str, certificate: bytes, chain: bytes) -> tuple[
 
 
 async def show_card(address: str, certificate: bytes, card: bytes) -> str:
-    """Send a card to the member with this address and certificate (DER). Returns its answer. Raises `LinkError`."""
+    """Send a card to the member with this address and certificate (DER). Returns its reply. Raises `LinkError`."""
     credentials = grpc.ssl_channel_credentials(root_certificates=to_pem(certificate))
     async with grpc.aio.secure_channel(
         f"dns:///{address}", credentials, options=channel_options(certificate)

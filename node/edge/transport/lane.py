@@ -75,9 +75,9 @@ class Lane(Generic[S]):
     async def use(self, link: Link, stream: FrameStream) -> LinkError:
         """Run a session on the stream until it ends. Returns why it ended, or why it was not used."""
         if link.certificate not in self._members.certificates(self.peer):
-            return LinkError("its certificate changed while connecting")
+            return LinkError(f"the TLS certificate of {self.peer} changed while connecting; will retry")
         if self.cut_for_s > 0:
-            return PeerCut(f"cut off for {self.cut_for_s:.0f} s more")
+            return PeerCut(f"{self.peer} is cut off for {self.cut_for_s:.0f} s more")
         session = self._make(link, stream)
         if not self._attach(session):
             return LinkError("a link to this peer already exists")

@@ -65,11 +65,11 @@ CONNECTIONS_MAX = 1_024
 """Connections per port, above which gRPC closes new ones at once. Enough for all members, plus unauthenticated clients
 until the next count.
 """
-STRANGERS_MAX = 256
+UNAUTHENTICATED_MAX = 256
 """Unauthenticated connections per port."""
-STRANGERS_PER_NETWORK_MAX = 64
+UNAUTHENTICATED_PER_NETWORK_MAX = 64
 """Unauthenticated connections per source network. Many members may start at once behind one NAT address."""
-COUNT_STRANGERS_EVERY_S = 0.05
+CONNECTION_COUNT_DELAY_S = 0.05
 """Delay between a new connection and the count. Counting many connections takes a few milliseconds."""
 HANDSHAKE_TIMEOUT_MS = 5_000
 """A connection that has not finished its TLS handshake by then is closed."""
@@ -82,7 +82,7 @@ REFUSALS_LOGGED_AT_ONCE = 20
 HELLO_TIMEOUT_S = 5.0
 BULK_WAIT_S = 5.0
 """How long a fetch waits for the bulk connection of a peer whose control link is up."""
-ANSWER_IDLE_S = 600.0
+RESPONSE_IDLE_S = 600.0
 """A response is aborted if the receiver grants no credit for this long. Credit is granted every 2 MiB."""
 HANDSHAKE_GRACE_S = 10.0
 """If a connection makes no call for this time, its handshake is counted as failed."""
@@ -103,8 +103,8 @@ is behind. Old certificates stay valid for another hour."""
 RENEWALS_COUNTED_MAX = 16
 RENEWING_MAX = 4
 """How many links with newer certificates may be open to one peer: one in use, and others that are ending."""
-RETIRED_LOOK_S = 2.0
-RETIRED_LOOKS_MAX = 30
+DRAIN_CHECK_S = 2.0
+DRAIN_CHECKS_MAX = 30
 """Interval and maximum number of checks on a replaced link. It closes at the first check, from the second on, that
 finds no data in flight.
 """

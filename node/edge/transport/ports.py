@@ -14,7 +14,7 @@ _OUTGOING = 32_768
 _PORTS_MIN = 1_000
 """With fewer candidates than this, let the OS choose, since two members would soon collide."""
 _TRIES = 100
-_given: deque[int] = deque(maxlen=_PORTS_MIN // 2)
+_recent_ports: deque[int] = deque(maxlen=_PORTS_MIN // 2)
 """Recently returned ports. A local network allocates all its ports before binding any."""
 
 
@@ -23,20 +23,20 @@ def free_port() -> int:
 
     Avoids the ephemeral range if possible, where an outgoing connection could take a daemon's port during a restart.
     """
-    ports = _first_outgoing() - _LOW
+    ports = _first_ephemeral_port() - _LOW
     for _ in range(_TRIES if ports >= _PORTS_MIN else 0):
-        if (port := _LOW + secrets.randbelow(ports)) in _given:
+        if (port := _LOW + secrets.randbelow(ports)) in _recent_ports:
             continue
         with socket.socket() as probe, suppress(OSError):
             probe.bind(("127.0.0.1", port))
-            _given.append(port)
+            _recent_ports.append(port)
             return port
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])
 
 
-def _first_outgoing() -> int:
+def _first_ephemeral_port() -> int:
     try:
         return int(_RANGE.read_text().split()[0])
     except (OSError, ValueError, IndexError):

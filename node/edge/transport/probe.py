@@ -8,7 +8,7 @@ import threading
 from collections.abc import Collection
 
 
-async def knock(address: str, timeout_s: float) -> str | None:
+async def probe_tcp(address: str, timeout_s: float) -> str | None:
     """Connect to `host:port`. Returns None if that succeeds, else the reason for the failure."""
     connection = await _connect(address, timeout_s)
     if isinstance(connection, str):
@@ -60,11 +60,11 @@ async def _connect(address: str, timeout_s: float) -> socket.socket | str:
             result = socket.create_connection((host.strip("[]"), int(port)), timeout_s)
         except (OSError, ValueError) as error:
             # Python raises `ValueError` if a part of the host name is empty or too long.
-            known = error.strerror if isinstance(error, OSError) else None
-            result = known or str(error)
+            strerror = error.strerror if isinstance(error, OSError) else None
+            result = strerror or str(error)
         # The event loop may be closed by now.
         with contextlib.suppress(RuntimeError):
             loop.call_soon_threadsafe(deliver, result)
 
-    threading.Thread(target=connect, name="knock", daemon=True).start()
+    threading.Thread(target=connect, name="probe_tcp", daemon=True).start()
     return await answer

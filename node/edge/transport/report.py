@@ -33,7 +33,7 @@ class RefusalKind(enum.Enum):
     itself, and only reports to us that a handshake began.
     """
     NO_CLAIM = "no-claim"
-    """The caller does not say who it is."""
+    """The call does not identify its organisation."""
     NOT_A_MEMBER = "not-a-member"
     WRONG_CERTIFICATE = "wrong-certificate"
     """The certificate is not that of the organisation that the caller claims to be."""
@@ -83,7 +83,7 @@ class RefusalReport:
         self._logged = {
             kind: RateLimiter(REFUSALS_LOGGED_PER_S, REFUSALS_LOGGED_AT_ONCE, time.monotonic) for kind in RefusalKind
         }
-        self._left_out: Counter[RefusalKind] = Counter()
+        self._suppressed: Counter[RefusalKind] = Counter()
         self._peers: dict[OrgId, PeerStats] = {}
 
     def refuse(self, refusal: Refusal) -> None:
@@ -98,7 +98,7 @@ class RefusalReport:
 
     def _log_refusal(self, refusal: Refusal) -> None:
         if not self._logged[refusal.kind].allows():
-            self._left_out[refusal.kind] += 1
+            self._suppressed[refusal.kind] += 1
             return
         self._log.warning(
             "refused",
@@ -106,15 +106,15 @@ class RefusalReport:
             claimed=refusal.claimed,
             holder=refusal.holder,
             reason=refusal.reason,
-            left_out=self._left_out.pop(refusal.kind, 0),
+            left_out=self._suppressed.pop(refusal.kind, 0),
         )
 
     def link(self, peer: OrgId, purpose: Purpose, up: bool) -> None:
         """Log that a link came up or went down."""
         if purpose is Purpose.CONTROL:
-            readings = self.of(peer)
-            readings.changed_s = time.monotonic()
-            readings.failure = None if up else readings.failure
+            peer_stats = self.of(peer)
+            peer_stats.changed_s = time.monotonic()
+            peer_stats.failure = None if up else peer_stats.failure
         self._log.info("link up" if up else "link down", peer=peer, purpose=purpose.value.lower())
 
     def ended(self, peer: OrgId, purpose: Purpose, reason: LinkError) -> None:
@@ -136,24 +136,24 @@ class RefusalReport:
 
     def flow(self, peer: OrgId, purpose: Purpose) -> Flow:
         """The counter for the traffic of a peer's links for one purpose."""
-        readings = self.of(peer)
-        return readings.control if purpose is Purpose.CONTROL else readings.bulk
+        peer_stats = self.of(peer)
+        return peer_stats.control if purpose is Purpose.CONTROL else peer_stats.bulk
 
     def of(self, peer: OrgId) -> PeerStats:
         """The measurements for a peer."""
-        readings = self._peers.get(peer)
-        if readings is None:
-            readings = self._peers[peer] = PeerStats()
-        return readings
+        peer_stats = self._peers.get(peer)
+        if peer_stats is None:
+            peer_stats = self._peers[peer] = PeerStats()
+        return peer_stats
 
     def traffic(self, peer: OrgId) -> Traffic:
         """The bytes exchanged with the peer."""
-        readings = self.of(peer)
+        peer_stats = self.of(peer)
         return Traffic(
-            control_sent=readings.control.sent,
-            control_received=readings.control.received,
-            bulk_sent=readings.bulk.sent,
-            bulk_received=readings.bulk.received,
+            control_sent=peer_stats.control.sent,
+            control_received=peer_stats.control.received,
+            bulk_sent=peer_stats.bulk.sent,
+            bulk_received=peer_stats.bulk.received,
         )
 
 

@@ -21,7 +21,7 @@ from node.edge.transport.credentials import SERVER_OPTIONS, Identity, ServerTrus
 from node.edge.transport.lane import Lane
 from node.edge.transport.report import Purpose, Refusal, RefusalKind, RefusalReport
 from node.edge.transport.session import Link
-from node.edge.transport.strangers import StrangerLimit, session_on
+from node.edge.transport.strangers import UnauthenticatedLimit, session_on
 from node.edge.transport.stream import (
     NO_COMMON_VERSION,
     SERVICE,
@@ -71,7 +71,7 @@ class LinkServer:
         self._find_lane = find_lane
         self._report = report
         self._handshakes = HandshakeWatch(report, handshake_grace_s)
-        self._strangers = StrangerLimit()
+        self._strangers = UnauthenticatedLimit()
         self._trust = ServerTrust(identity, self._connected)
         self._server: Any = None
         self.bound_port = 0
@@ -127,7 +127,7 @@ class LinkServer:
         self.calls += 1
         self._idle.clear()
         try:
-            self._handshakes.call_came()
+            self._handshakes.record_call()
             caller = self._authenticate(context, purpose)
             if isinstance(caller, Refusal):
                 self._report.refuse(caller)
@@ -229,7 +229,7 @@ class HandshakeWatch:
         if loop is not None and not loop.is_closed():
             loop.call_soon_threadsafe(self._began)
 
-    def call_came(self) -> None:
+    def record_call(self) -> None:
         """Note that a connection has made a call, so its handshake succeeded."""
         if self._waiting:
             self._waiting.popleft().cancel()

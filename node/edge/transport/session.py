@@ -9,7 +9,7 @@ from typing import Any, Never
 from node._proto.link_pb2 import Frame
 from node.base.ports import LinkError
 from node.base.types import OrgId
-from node.edge.transport.limits import RETIRED_LOOK_S, RETIRED_LOOKS_MAX
+from node.edge.transport.limits import DRAIN_CHECK_S, DRAIN_CHECKS_MAX
 from node.edge.transport.report import Purpose
 from node.edge.transport.stream import FrameStream
 from node.edge.transport.wire import Piece
@@ -51,12 +51,12 @@ class Session(ABC):
         if not self._closing.done():
             self._closing.set_result(reason)
 
-    def retire(self, looks: int = RETIRED_LOOKS_MAX) -> None:
+    def retire(self, checks_left: int = DRAIN_CHECKS_MAX) -> None:
         """Close the session once it has drained, because a newer one has taken over."""
-        if looks == 0 or (self._retiring is not None and not self._busy()):
+        if checks_left == 0 or (self._retiring is not None and not self._busy()):
             self.close(LinkError("replaced by a link with a newer certificate"))
             return
-        self._retiring = asyncio.get_running_loop().call_later(RETIRED_LOOK_S, self.retire, looks - 1)
+        self._retiring = asyncio.get_running_loop().call_later(DRAIN_CHECK_S, self.retire, checks_left - 1)
 
     async def run(self) -> LinkError:
         """Read and write until the session ends. Returns why it ended."""
@@ -82,7 +82,7 @@ class Session(ABC):
         # Both tasks report a broken stream, but only one reports a violation of the protocol. Prefer that.
         errors.sort(key=lambda error: type(error) is LinkError)
         if isinstance(errors[0], LinkError):
-            return without_trace(errors[0])
+            return strip_traceback(errors[0])
         raise errors[0]
 
     async def _read(self) -> Never:
@@ -122,7 +122,7 @@ async def settle(tasks: Sequence[asyncio.Task[Any]]) -> None:
         raise asyncio.CancelledError
 
 
-def without_trace(error: LinkError) -> LinkError:
+def strip_traceback(error: LinkError) -> LinkError:
     """Strip an error's traceback and causes, so that it can be stored.
 
     A traceback references the call, so gRPC would keep the closed channel redialling until garbage collection.

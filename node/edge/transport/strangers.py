@@ -18,7 +18,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from node.edge.transport.allowance import select_evictions
-from node.edge.transport.limits import COUNT_STRANGERS_EVERY_S, STRANGERS_MAX, STRANGERS_PER_NETWORK_MAX
+from node.edge.transport.limits import CONNECTION_COUNT_DELAY_S, UNAUTHENTICATED_MAX, UNAUTHENTICATED_PER_NETWORK_MAX
 
 _DESCRIPTORS = "/dev/fd"
 """Lists the open files of this process, on Linux and macOS."""
@@ -71,7 +71,7 @@ def session_on(peer: str) -> Iterator[None]:
             del _sessions[address]
 
 
-class StrangerLimit:
+class UnauthenticatedLimit:
     """Limits the connections to one listening port that have no member's session."""
 
     def __init__(self) -> None:
@@ -98,17 +98,20 @@ class StrangerLimit:
     def _connected(self) -> None:
         if self._loop is not None and not self._count_due:
             self._count_due = True
-            self._loop.call_later(COUNT_STRANGERS_EVERY_S, self._count)
+            self._loop.call_later(CONNECTION_COUNT_DELAY_S, self._count)
 
     def _count(self) -> None:
         self._count_due = False
         if self._loop is None:
             return
         open_now = dict.fromkeys(address for _, address in _connections(self._port) if address not in _sessions)
-        known = [address for address in self._strangers if address in open_now]
-        self._strangers = tuple(dict.fromkeys([*known, *open_now]))
+        still_open = [address for address in self._strangers if address in open_now]
+        self._strangers = tuple(dict.fromkeys([*still_open, *open_now]))
         surplus = select_evictions(
-            self._strangers, lambda address: address.network, each_max=STRANGERS_PER_NETWORK_MAX, all_max=STRANGERS_MAX
+            self._strangers,
+            lambda address: address.network,
+            each_max=UNAUTHENTICATED_PER_NETWORK_MAX,
+            all_max=UNAUTHENTICATED_MAX,
         )
         if surplus:
             for connection, address in _connections(self._port):

@@ -100,14 +100,14 @@ class Greeting:
 def check_hello(identity: Identity, peer: OrgId, frame: Frame | Piece) -> Greeting:
     """Check the peer's first frame. Raises `ProtocolViolation`, `NoCommonVersion`."""
     if isinstance(frame, Piece) or frame.WhichOneof("kind") != "hello" or frame.ByteSize() > HELLO_BYTES_MAX:
-        raise ProtocolViolation("its first frame is not a hello")
+        raise ProtocolViolation("the peer's first frame is not a hello")
     hello = frame.hello
     if hello.chain != identity.chain:
-        raise ProtocolViolation("its hello names another chain")
+        raise ProtocolViolation("the peer's hello names another chain")
     if hello.org != peer:
-        raise ProtocolViolation("its hello and its call name different organisations")
+        raise ProtocolViolation("the peer's hello and call metadata name different organisations")
     if len(hello.instance) != INSTANCE_BYTES:
-        raise ProtocolViolation(f"its hello names an instance of {len(hello.instance)} bytes, not {INSTANCE_BYTES}")
+        raise ProtocolViolation(f"the peer's instance id has {len(hello.instance)} bytes, not {INSTANCE_BYTES}")
     versions = Versions(hello.version_lowest, hello.version_highest)
     version = identity.versions.common(versions)
     if version is None:
@@ -117,8 +117,8 @@ def check_hello(identity: Identity, peer: OrgId, frame: Frame | Piece) -> Greeti
 
 def no_common_version(own: Versions, peers: Versions | None) -> str:
     """The text of a refusal, with both ranges of versions."""
-    theirs = "an unreadable range" if peers is None else str(peers)
-    return f"no common protocol version: this member supports {own}, the other {theirs}; upgrade the older one"
+    peer_range = "an unreadable range" if peers is None else str(peers)
+    return f"no common protocol version: this member supports {own}, the other {peer_range}; upgrade the older one"
 
 
 def _link_error(error: Exception) -> LinkError:

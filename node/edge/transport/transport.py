@@ -43,7 +43,7 @@ class _Peer:
 
 
 class GrpcTransport:
-    """Implements the port `Transport` over gRPC with mutual TLS.
+    """Implements the `Transport` interface over gRPC with mutual TLS.
 
     Create and use it on one event loop. Call `recheck` whenever members, their certificates or addresses change.
     """
@@ -115,7 +115,7 @@ class GrpcTransport:
         )
 
     def _link_health(self, org: OrgId) -> LinkHealth:
-        peer, readings, now_s = self._peers[org], self._report.of(org), time.monotonic()
+        peer, peer_stats, now_s = self._peers[org], self._report.of(org), time.monotonic()
         session = peer.control.current
         return LinkHealth(
             peer=org,
@@ -124,11 +124,11 @@ class GrpcTransport:
             dialled=None if session is None else session.link.dialled,
             version=None if session is None else session.link.version,
             software=None if session is None else session.link.software,
-            since_s=None if readings.changed_s is None else round(now_s - readings.changed_s, 1),
-            heard_s=None if readings.heard_s is None else round(now_s - readings.heard_s, 1),
-            clock_ahead_ms=readings.clock.ahead_ms,
-            failure=None if session is not None else readings.failure,
-            refused=dict(readings.refused),
+            since_s=None if peer_stats.changed_s is None else round(now_s - peer_stats.changed_s, 1),
+            heard_s=None if peer_stats.heard_s is None else round(now_s - peer_stats.heard_s, 1),
+            clock_ahead_ms=peer_stats.clock.ahead_ms,
+            failure=None if session is not None else peer_stats.failure,
+            refused=dict(peer_stats.refused),
             traffic=self._report.traffic(org),
         )
 
@@ -145,15 +145,15 @@ class GrpcTransport:
         """Queue a control message. Drops it if there is no link. Raises `ValueError` if it is too long."""
         if len(message) > CONTROL_MESSAGE_BYTES_MAX:
             raise ValueError(f"message of {len(message)} bytes exceeds the limit of {CONTROL_MESSAGE_BYTES_MAX}")
-        known = self._peers.get(peer)
-        if known is not None and known.control.current is not None:
-            known.control.current.send(message)
+        peer_state = self._peers.get(peer)
+        if peer_state is not None and peer_state.control.current is not None:
+            peer_state.control.current.send(message)
 
     def cut(self, peer: OrgId, seconds: float, reason: str) -> None:
         """End the links to the peer, and allow no new ones for this time."""
-        known = self._peers.get(peer)
-        if known is not None:
-            for lane in (known.control, known.bulk):
+        peer_state = self._peers.get(peer)
+        if peer_state is not None:
+            for lane in (peer_state.control, peer_state.bulk):
                 lane.cut(seconds, PeerCut(f"cut off for {seconds:g} s: {reason}"))
 
     async def fetch(self, peer: OrgId, request: bytes) -> AsyncIterator[bytes | memoryview]:

@@ -117,7 +117,7 @@ class ChunkPlace:
             for draft in path.parent.glob(f"{path.name}.*"):
                 draft.unlink(missing_ok=True)
 
-    def keep_only(self, wanted: Container[Digest]) -> None:
+    def delete_all_except(self, wanted: Container[Digest]) -> None:
         """Delete all other chunks, temporary files of interrupted writes, and stray files."""
         for path in self._fs.find(self._root):
             name = str(path).rsplit("/", 1)[-1]

@@ -17,9 +17,9 @@ from node.edge.vault.errors import VaultError, VersionDamaged
 from node.edge.vault.records import CHUNKS_MAX, RECORD_BYTES_MAX, WriteFile
 from node.edge.vault.vault import CHUNKS, RECEIVED
 
-ARRIVALS_MAX = 256
+DOWNLOADS_MAX = 256
 """Maximum number of downloads, including stopped ones."""
-ARRIVAL_BYTES_MAX = 1 << 20
+DOWNLOAD_RECORD_BYTES_MAX = 1 << 20
 ENVELOPES_MAX = 1_024
 """Without a limit, a member could fill the disk by repeatedly making and cancelling auto-granted requests."""
 
@@ -51,24 +51,24 @@ class Downloads:
         self._folder = vault / RECEIVED / "under-way"
         self._write = write
         paths = sorted(self._folder.glob("*.arrival"), key=lambda path: path.stat().st_mtime_ns)
-        self._known = {path.stem: download for path in paths if (download := _arrival(path)) is not None}
+        self._by_fetch = {path.stem: download for path in paths if (download := _read_download(path)) is not None}
 
     def all(self) -> list[Download]:
         """All fetches, sorted by id."""
-        return [download for _, download in sorted(self._known.items())]
+        return [download for _, download in sorted(self._by_fetch.items())]
 
     def keep(self, arrival: Download) -> None:
         """Write or replace a fetch. Raises `OSError`, and `VaultError` if there are too many."""
         path = self._path(arrival.fetch)
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        if path.stem not in self._known and len(self._known) >= ARRIVALS_MAX:
+        if path.stem not in self._by_fetch and len(self._by_fetch) >= DOWNLOADS_MAX:
             # Evict a stopped download that has no chunks. Its record only holds the reason it stopped.
-            evictable = (known for known in self._known.values() if known.stopped and not self.digests(known.fetch))
+            evictable = (other for other in self._by_fetch.values() if other.stopped and not self.digests(other.fetch))
             if (oldest := next(evictable, None)) is None:
-                raise VaultError(f"{ARRIVALS_MAX} downloads are already in progress: wait for one to finish")
+                raise VaultError(f"{DOWNLOADS_MAX} downloads are already in progress: wait for one to finish")
             self.forget(oldest.fetch)
         self._write(path, encode(arrival))
-        self._known[path.stem] = arrival
+        self._by_fetch[path.stem] = arrival
 
     def keep_digests(self, fetch: Digest, digests: Sequence[Digest]) -> None:
         """Store the digests of the chunks, which the caller has checked against the ledger. Raises `OSError`."""
@@ -88,16 +88,16 @@ class Downloads:
         """Delete a fetch that is complete or no longer needed. Raises `OSError`."""
         for suffix in (".chunks", ".arrival"):
             self._path(fetch).with_suffix(suffix).unlink(missing_ok=True)
-        self._known.pop(fetch.hex(), None)
+        self._by_fetch.pop(fetch.hex(), None)
 
     def _path(self, fetch: Digest) -> Path:
         return self._folder / f"{fetch.hex()}.arrival"
 
 
-def _arrival(path: Path) -> Download | None:
+def _read_download(path: Path) -> Download | None:
     try:
         raw = path.read_bytes()
-        return decode(Download, raw) if len(raw) <= ARRIVAL_BYTES_MAX else None
+        return decode(Download, raw) if len(raw) <= DOWNLOAD_RECORD_BYTES_MAX else None
     except DecodeError:
         # Ignore a damaged file. The operator can fetch the data set again.
         return None
@@ -125,37 +125,37 @@ class Copies:
         """Raises `OSError`."""
         self._folder = vault / "replicas"
         self._write = write
-        self._known = {_copy_at(path): self._files_bytes(path) for path in self._folder.glob("sets/*/*/*.chunks")}
-        self._in_part = {_copy_at(path) for path in self._folder.glob("sets/*/*/*.part")}
-        self._lists = Lock()
+        self._by_fetch = {_replica_at(path): self._files_bytes(path) for path in self._folder.glob("sets/*/*/*.chunks")}
+        self._incomplete = {_replica_at(path) for path in self._folder.glob("sets/*/*/*.part")}
+        self._chunk_lists_lock = Lock()
         """Guards the chunk lists, because deleting one replica reads the lists of all the others."""
 
     @property
     def place(self) -> str:
-        """The folder with the chunks of all copies."""
+        """The folder with the chunks of all replicas."""
         return str((self._folder / CHUNKS).absolute())
 
     def begin(self, data: str, version: int, digests: Sequence[Digest]) -> None:
         """Write the list of chunks before any is stored, so that all can be deleted later. Raises `OSError`."""
         base = self._base(data, version)
         base.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with self._lists:
+        with self._chunk_lists_lock:
             self._write(base.with_suffix(".part"), b"".join(digests))
-        self._in_part.add((data, version))
+        self._incomplete.add((data, version))
 
     def keep(self, copy: Copy) -> None:
-        """Record a complete copy, after all chunks were stored. Raises `OSError`."""
+        """Record a complete replica, after all chunks were stored. Raises `OSError`."""
         base = self._base(copy.data, copy.version)
         base.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._write(base.with_suffix(".record"), copy.record)
-        with self._lists:
+        with self._chunk_lists_lock:
             self._write(base.with_suffix(".chunks"), b"".join(copy.digests))
-            self._known[copy.data, copy.version] = self._files_bytes(base.with_suffix(".chunks"))
+            self._by_fetch[copy.data, copy.version] = self._files_bytes(base.with_suffix(".chunks"))
             base.with_suffix(".part").unlink(missing_ok=True)
-        self._in_part.discard((copy.data, copy.version))
+        self._incomplete.discard((copy.data, copy.version))
 
     def get(self, data: str, version: int) -> Copy | None:
-        """The copy; None if there is none. Raises `OSError`, `VersionDamaged`."""
+        """The replica; None if there is none. Raises `OSError`, `VersionDamaged`."""
         base = self._base(data, version)
         try:
             digests = base.with_suffix(".chunks").read_bytes()
@@ -167,40 +167,40 @@ class Copies:
         return Copy(data, version, split_digests(digests), record)
 
     def all(self) -> list[tuple[str, int]]:
-        """All complete copies as (data set, version), sorted."""
-        return sorted(self._known)
+        """All complete replicas as (data set, version), sorted."""
+        return sorted(self._by_fetch)
 
     def files_bytes(self, data: str, version: int) -> int:
         """The size of the manifest chunk, which the data set's description on the ledger does not include."""
-        return self._known[data, version]
+        return self._by_fetch[data, version]
 
     def all_incomplete(self) -> list[tuple[str, int]]:
-        """All incomplete copies as (data set, version), sorted."""
-        return sorted(self._in_part)
+        """All incomplete replicas as (data set, version), sorted."""
+        return sorted(self._incomplete)
 
     def let_go(self, data: str, version: int, sweep: Callable[[Digest], None]) -> None:
-        """Delete a copy. Calls `sweep` to delete each chunk that no other copy contains. Raises `OSError`."""
+        """Delete a replica. Calls `sweep` to delete each chunk that no other replica contains. Raises `OSError`."""
         base = self._base(data, version)
-        with self._lists:
-            if (data, version) in self._known:
-                # From now on this is an incomplete copy, until all its chunks are deleted.
+        with self._chunk_lists_lock:
+            if (data, version) in self._by_fetch:
+                # From now on this is an incomplete replica, until all its chunks are deleted.
                 base.with_suffix(".chunks").replace(base.with_suffix(".part"))
-                del self._known[data, version]
-                self._in_part.add((data, version))
+                del self._by_fetch[data, version]
+                self._incomplete.add((data, version))
             # Two data sets can have the same chunks, because a member can register data that it received as its own.
             paths = [path for path in self._folder.glob("sets/*/*/*") if path.suffix in (".chunks", ".part")]
-            others = (path for path in paths if _copy_at(path) != (data, version))
+            others = (path for path in paths if _replica_at(path) != (data, version))
             for digest in _read_chunk_list(base.with_suffix(".part")).difference(*map(_read_chunk_list, others)):
                 sweep(digest)
         self.forget(data, version)
 
     def forget(self, data: str, version: int) -> None:
-        """Delete the files that describe a copy, after its chunks were deleted. Raises `OSError`."""
+        """Delete the files that describe a replica, after its chunks were deleted. Raises `OSError`."""
         base = self._base(data, version)
         for suffix in (".chunks", ".record", ".part"):
             base.with_suffix(suffix).unlink(missing_ok=True)
-        self._known.pop((data, version), None)
-        self._in_part.discard((data, version))
+        self._by_fetch.pop((data, version), None)
+        self._incomplete.discard((data, version))
 
     def _files_bytes(self, chunks: Path) -> int:
         """The size of the first chunk in the list; 0 if it is missing."""
@@ -217,7 +217,7 @@ class Copies:
         return self._folder / "sets" / owner / data.partition("/")[2] / f"{version:08}"
 
 
-def _copy_at(path: Path) -> tuple[str, int]:
+def _replica_at(path: Path) -> tuple[str, int]:
     return f"{path.parent.parent.name}/{path.parent.name}", int(path.stem)
 
 
@@ -228,7 +228,7 @@ def _read_chunk_list(path: Path) -> set[Digest]:
 
 
 class Envelopes:
-    """Envelopes by basis and version: those made by this member, or those `received` from others.
+    """Envelopes by grant id (`basis`) and version: those made by this member, or those `received` from others.
 
     Keeps the newest `ENVELOPES_MAX`. A missing one can be made again, or requested again.
     """

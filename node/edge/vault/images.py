@@ -31,9 +31,9 @@ def find_images(folder: Path) -> list[tuple[str, int]]:
     return sorted(images)
 
 
-def require_whole(folder: Path, names: Sequence[str]) -> None:
+def require_readable_images(folder: Path, names: Sequence[str]) -> None:
     """Raise `SourceRefused` if images are damaged. Raises `OSError`."""
-    damaged = [f"{name} ({fault})" for name in names if (fault := _fault(folder / name))]
+    damaged = [f"{name} ({fault})" for name in names if (fault := _image_error(folder / name))]
     if damaged:
         shown = ", ".join(damaged[:SHOWN_MAX])
         more = f" and {len(damaged) - SHOWN_MAX} more" if len(damaged) > SHOWN_MAX else ""
@@ -43,19 +43,19 @@ def require_whole(folder: Path, names: Sequence[str]) -> None:
 
 
 def _files(folder: Path) -> Iterator[Path]:
-    for place, folders, names in os.walk(folder, onerror=_refuse):
+    for parent, folders, names in os.walk(folder, onerror=_raise_walk_error):
         folders.sort()
-        if linked := [name for name in folders if (Path(place) / name).is_symlink()]:
-            raise SourceRefused(f"{Path(place) / linked[0]} is a symlink to a folder: replace it with a copy")
-        yield from (Path(place) / name for name in sorted(names))
+        if linked := [name for name in folders if (Path(parent) / name).is_symlink()]:
+            raise SourceRefused(f"{Path(parent) / linked[0]} is a symlink to a folder: replace it with a copy")
+        yield from (Path(parent) / name for name in sorted(names))
 
 
-def _refuse(error: OSError) -> None:
+def _raise_walk_error(error: OSError) -> None:
     """Raise errors for folders that cannot be read. By default `os.walk` skips them silently."""
     raise error
 
 
-def _fault(path: Path) -> str | None:
+def _image_error(path: Path) -> str | None:
     """What is wrong with an image file; None if nothing is."""
     # Imported here, because the daemon does not need this library.
     from PIL import Image, UnidentifiedImageError

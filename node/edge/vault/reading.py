@@ -5,7 +5,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any
 
-KEPT_CHUNKS = 8
+CACHED_CHUNKS = 8
 """Size of the LRU cache of decrypted chunks."""
 
 
@@ -49,7 +49,7 @@ class ChunkReader(io.RawIOBase):
     def _cached_chunk(self, index: int) -> bytes:
         if index not in self._cache:
             self._cache[index] = self._chunk(index)
-            while len(self._cache) > KEPT_CHUNKS:
+            while len(self._cache) > CACHED_CHUNKS:
                 self._cache.popitem(last=False)
         self._cache.move_to_end(index)
         return self._cache[index]

@@ -91,7 +91,7 @@ class Records:
     """The versions of all data sets of one owner."""
 
     def __init__(self, folder: Path, owner: OrgId, write: WriteFile, home: str) -> None:
-        """`home` is the vault's folder for the chunks of these versions, unless another place was chosen."""
+        """`home` is the vault's folder for the chunks of these versions, unless another location was chosen."""
         self._folder = folder
         self._owner = owner
         self._write = write

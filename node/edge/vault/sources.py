@@ -10,7 +10,7 @@ from tokenize import TokenError
 
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault.errors import SourceRefused
-from node.edge.vault.images import find_images, require_whole
+from node.edge.vault.images import find_images, require_readable_images
 
 WORKBOOK = "xlsx"
 KINDS = {extension: kind for extension, kind in TABLE_KINDS.items() if kind != WORKBOOK} | {".npz": "npz"}
@@ -106,7 +106,7 @@ def open_source(path: Path) -> Source:
 def _images(folder: Path) -> Source:
     """All images in the folder. If they are in subfolders, the subfolders' names are their labels."""
     files = tuple(_source_file(name, size) for name, size in find_images(folder))
-    require_whole(folder, [file.path for file in files])
+    require_readable_images(folder, [file.path for file in files])
     columns = [Column("image", "image")]
     if any("/" in file.path for file in files):
         columns.append(Column("label", "string"))

@@ -70,7 +70,7 @@ class Vault:
 
     @property
     def default_place(self) -> str:
-        """The folder for the chunks of this member's data sets, unless another place is chosen."""
+        """The folder for the chunks of this member's data sets, unless another location is chosen."""
         return str((self._folder / CHUNKS).absolute())
 
     @property
@@ -172,9 +172,9 @@ class Vault:
         writer = VersionWriter(AESGCM(key), self._secret(), f"{self._org}/{name}", id_, chunks, journal)
         try:
             fingerprint = writer.write(source, progress)
-            for known in self.records.look(name)[0]:
-                if known.fingerprint == fingerprint:
-                    raise AlreadyKept(name, known.number)
+            for existing in self.records.look(name)[0]:
+                if existing.fingerprint == fingerprint:
+                    raise AlreadyKept(name, existing.number)
             writer.finish(source.files)
             version = Version(
                 owner=self._org,
@@ -225,9 +225,9 @@ class Vault:
 
     def published(self, version: Version, transaction: bytes) -> Version:
         """Record the transaction that put the version on the ledger. Raises `OSError`."""
-        noted = replace(version, transaction=transaction)
-        self.records.keep(noted)
-        return noted
+        journaled = replace(version, transaction=transaction)
+        self.records.keep(journaled)
+        return journaled
 
     def verify(self, version: Version, progress: Progress = lambda count: None) -> list[Problem]:
         """Read and decrypt every chunk. Returns all problems. Raises `VersionDamaged` if the key is damaged."""
@@ -310,7 +310,7 @@ class Vault:
         self._sweep_listed()
         if chunks.url != self.default_place or not Path(chunks.url).exists():
             return
-        chunks.keep_only(self._referenced())
+        chunks.delete_all_except(self._referenced())
 
     def _journals(self) -> list[Path]:
         folder = self._folder / JOURNALS

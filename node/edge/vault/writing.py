@@ -103,7 +103,7 @@ class VersionWriter:
     def _submit(self, pool: ThreadPoolExecutor, index: int, last: bool, count: int) -> None:
         """Encrypt and store, on a thread, the `count` bytes that were read into the last `_next_buffer`."""
         buffer = self._free.pop()
-        self._in_flight.append((buffer, pool.submit(self._keep, buffer, index, last, count)))
+        self._in_flight.append((buffer, pool.submit(self._encrypt_and_store, buffer, index, last, count)))
 
     def _wait(self) -> None:
         """Wait until all chunks are stored."""
@@ -114,7 +114,7 @@ class VersionWriter:
         """The keyed hash over the keyed hashes of all chunks."""
         return hmac.new(self._secret, kind.encode() + b"\x00" + self._pieces.digest(), "sha256").digest()
 
-    def _keep(self, buffer: ChunkBuffer, index: int, last: bool, count: int) -> _Stored:
+    def _encrypt_and_store(self, buffer: ChunkBuffer, index: int, last: bool, count: int) -> _Stored:
         # Hash here, not in the thread that reads the files, because it takes as long as all the rest.
         keyed = hmac.digest(self._secret, buffer.room[:count], _sha256)
         sealed = buffer.seal(self._key, self._position(index, last), count)

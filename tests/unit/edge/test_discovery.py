@@ -40,7 +40,7 @@ async def test_a_malformed_name_is_skipped(labels, monkeypatch):
     zeroconf = AsyncZeroconf()
     packet = struct.pack(">6H", 0, 0x8400, 0, len(records), 0, 0) + b"".join(records)
     zeroconf.zeroconf.record_manager.async_updates_from_response(DNSIncoming(packet))
-    monkeypatch.setattr(discovery, "_opened", lambda _interfaces: zeroconf)
-    monkeypatch.setattr(discovery, "ANSWER_MS", 1)
+    monkeypatch.setattr(discovery, "_open_zeroconf", lambda _interfaces: zeroconf)
+    monkeypatch.setattr(discovery, "RESPONSE_TIMEOUT_MS", 1)
 
     assert await discovery.look_around(0.05, ()) == [{"org": "north"}]

@@ -1,4 +1,4 @@
-"""Findings about data sets that earlier releases released under a grant that does not allow it."""
+"""Findings about data sets that older Lepton versions shared under a grant that does not allow it."""
 
 from collections.abc import Iterator
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from node.app.admin.doctor.data import released_data
 from node.app.admin.doctor.finding import Finding, Severity
-from node.app.admin.doctor.network import clocks, links, ports, renewal_of
+from node.app.admin.doctor.network import clocks, links, ports, rotation_advice
 from node.app.admin.doctor.quorum import OUTSIDE, quorum
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.common.timestamps import DAY_MS
@@ -113,7 +113,7 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
             "keys",
             Severity.PROBLEM,
             f"the members have revoked {_REVOCATION_EFFECTS[name]}",
-            renewal_of(snapshot, ledger.revoked),
+            rotation_advice(snapshot, ledger.revoked),
         )
     if ledger.contradiction is not None and snapshot.now_ms - ledger.contradiction[1] < DAY_MS:
         message = (

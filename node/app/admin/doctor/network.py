@@ -15,7 +15,7 @@ CERTIFICATE_UNKNOWN = "CERTIFICATE_VERIFY_FAILED"
 """gRPC's error when the client does not accept the server's certificate."""
 
 
-def renewal_of(snapshot: Snapshot, revoked: Sequence[str]) -> str:
+def rotation_advice(snapshot: Snapshot, revoked: Sequence[str]) -> str:
     """Advice for replacing revoked keys, which must all be rotated in a single card."""
     if tuple(revoked) == ("data",):
         return f"rotate it: {snapshot.lepton} keys rotate data"
@@ -86,17 +86,17 @@ def clocks(snapshot: Snapshot) -> Iterator[Finding]:
     all_ms = (0, *ahead.values())
     middle_ms = min(median_low(all_ms), median_high(all_ms), key=abs)
     if abs(middle_ms) > CLOCK_MS_OFF:
-        off = f"{abs(middle_ms):,.0f} ms {'behind' if middle_ms > 0 else 'ahead of'}"
+        offset = f"{abs(middle_ms):,.0f} ms {'behind' if middle_ms > 0 else 'ahead of'}"
         severity = Severity.PROBLEM if abs(middle_ms) > tolerance_ms / 2 else Severity.WARNING
-        message = f"this machine's clock is {off} most peers'; beyond {tolerance_ms:,} ms its blocks are rejected"
+        message = f"this machine's clock is {offset} most peers'; beyond {tolerance_ms:,} ms its blocks are rejected"
         yield Finding("clocks", severity, message, "synchronize the clock with NTP")
         return
-    off_by = {org: ms for org, ms in ahead.items() if abs(ms) > CLOCK_MS_OFF}
-    for org, ms in sorted(off_by.items()):
+    offsets_ms = {org: ms for org, ms in ahead.items() if abs(ms) > CLOCK_MS_OFF}
+    for org, ms in sorted(offsets_ms.items()):
         message = f"the clock of {org} is {abs(ms):,} ms {'ahead' if ms > 0 else 'behind'}"
         severity = Severity.WARNING if abs(ms) > tolerance_ms / 2 else Severity.NOTE
         yield Finding("clocks", severity, message, f"ask the operator of {org} to synchronize its clock with NTP")
-    if not off_by:
+    if not offsets_ms:
         offset_ms_max = max(abs(ms) for ms in ahead.values())
         yield Finding("clocks", Severity.OK, f"within {offset_ms_max:,} ms of {counted(len(ahead), 'peer')}")
 
@@ -115,7 +115,7 @@ def links(snapshot: Snapshot) -> Iterator[Finding]:
             reason = f": {_grpc_reason(peer.failure)}" if peer.failure else ""
             advice = "ask its operator to run lepton doctor; at least one of you must be able to reach the other"
             if "tls" in revoked:
-                reason, advice = ": this member's TLS key was revoked", renewal_of(snapshot, revoked)
+                reason, advice = ": this member's TLS key was revoked", rotation_advice(snapshot, revoked)
             elif is_outside:
                 reason, advice = ": this organisation is not currently a member", "see quorum"
             elif peer.failure is not None and CERTIFICATE_UNKNOWN in peer.failure:
@@ -162,13 +162,15 @@ def links(snapshot: Snapshot) -> Iterator[Finding]:
 def _refused_by_all(snapshot: Snapshot, peers: tuple[PeerInfo, ...]) -> Iterator[Finding]:
     """Detect a revoked TLS key: peers disconnect the member at once, so it may never receive the block that says so."""
     refusing = [peer for peer in peers if peer.failure is not None and CERTIFICATE_REFUSED in peer.failure]
-    known = snapshot.ledger is not None and ("tls" in snapshot.ledger.revoked or snapshot.ledger.standing in OUTSIDE)
-    if refusing and not known and not any(peer.connected for peer in peers):
+    is_explained = snapshot.ledger is not None and (
+        "tls" in snapshot.ledger.revoked or snapshot.ledger.standing in OUTSIDE
+    )
+    if refusing and not is_explained and not any(peer.connected for peer in peers):
         message = (
             f"no peer is connected, and {len(refusing)} of {len(peers)} refuse this member's certificate: the members "
             "may have revoked its TLS key, or removed it"
         )
-        advice = f"ask another member's operator. If it was revoked: {renewal_of(snapshot, ('tls',))}"
+        advice = f"ask another member's operator. If it was revoked: {rotation_advice(snapshot, ('tls',))}"
         yield Finding("links", Severity.WARNING, message, advice)
 
 

@@ -156,8 +156,8 @@ def _format_missing(snapshot: Snapshot, missing: Iterable[str]) -> str:
     assert snapshot.daemon is not None, "the caller checks that the daemon is running"
     peers = {peer.org: peer for peer in snapshot.daemon.peers}
     return ", ".join(
-        f"{org} (last seen {heard:,.0f} s ago)"
-        if (heard := peers[org].heard_s if org in peers else None) is not None
+        f"{org} (last seen {last_seen_s:,.0f} s ago)"
+        if (last_seen_s := peers[org].heard_s if org in peers else None) is not None
         else org
         for org in missing
     )

@@ -32,7 +32,7 @@ class DiskInfo:
     blocks: int
     """The number of blocks in the database."""
     blocks_per_day: float
-    """0 if there are too few blocks to tell."""
+    """0 if there are too few blocks for an estimate."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ class LedgerInfo:
     motions: int
     """The number of open motions."""
     exposures: tuple[Exposure, ...] = ()
-    """Keys that this member released or received under grants that do not allow fetching."""
+    """Keys that this member shared or received under grants that do not allow fetching."""
     revoked: tuple[str, ...] = ()
     """Keys of the newest card that the members revoked: organisation, node, tls, data."""
     contradiction: tuple[int, int] | None = None
@@ -174,11 +174,11 @@ class Snapshot:
     """None before the first start, or if it cannot be read (then `folder.damaged` contains the reason)."""
     daemon: DaemonInfo | None
     daemon_failure: str | None
-    """Why a running daemon does not answer; None if it answers or does not run."""
+    """Why a running daemon does not respond; None if it responds or is not running."""
     own_ports: tuple[PortInfo, ...]
     """The addresses on the card."""
     listen_port: PortInfo
-    """The address in `listen`; open if something answers there."""
+    """The address in `listen`; open if it accepts connections."""
     unconfined_because: str | None = None
     """Why this machine can't sandbox other members' programs; None if it can."""
     allows_unconfined: bool = False

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from node.app.common.timestamps import iso, now_ms
-from node.app.daemon.queries.ids import only_one
+from node.app.daemon.queries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner
 from node.ledger.contracts import access
@@ -15,19 +15,19 @@ from node.operator import LISTED_MAX, shapes
 
 _OPEN = (State.WAITING, State.GRANTED)
 """The ledger limits the number of open requests. Closed ones can be made without limit, by asking and cancelling."""
-LOOKED_MAX = 10 * LISTED_MAX
+SCAN_ENTRIES_MAX = 10 * LISTED_MAX
 """The maximum number of entries to scan for a listing."""
 
 
 def read_access(state: StateReader, request: str = "", org: str = "", data: str = "") -> list[shapes.Request]:
     """Requests, newest first: all, or those by or to the organisation `org`, or those for the data set `data`.
 
-    Returns at most `LISTED_MAX`, preferring open requests. `request` selects the only one whose id begins so; raises
-    `OperatorRefusal` if there is none or several.
+    Returns at most `LISTED_MAX`, preferring open requests. `request` is an id prefix that selects one request; raises
+    `OperatorRefusal` if the prefix matches none or several.
     """
     entries = view(state, access.NAME)
     if request:
-        ids = {only_one(state, "request", request, "lepton data requests")}
+        ids = {resolve_id(state, "request", request, "lepton data requests")}
     else:
         ids = set(newest_requests(entries, org, data))
     requests = ((id_, store.request(entries, id_)) for id_ in ids)
@@ -44,12 +44,12 @@ def read_access(state: StateReader, request: str = "", org: str = "", data: str 
 
 
 def newest_requests(entries: View, org: str, data: str) -> Iterator[Digest]:
-    """Candidates for the list, which still have to be filtered."""
+    """The ids of recent requests, up to the scan limit. The caller must still filter them."""
     if place := data or org:
-        yield from islice(store.open_requests(entries, place), LOOKED_MAX)
+        yield from islice(store.open_requests(entries, place), SCAN_ENTRIES_MAX)
     names = (f"by-{org}", f"for-{org}") if org else (f"for-{data_owner(data)}",) if data else ("all",)
     for name in names:
-        yield from (Digest(bytes.fromhex(id_)) for id_ in entries.listed(name, LOOKED_MAX))
+        yield from (Digest(bytes.fromhex(id_)) for id_ in entries.listed(name, SCAN_ENTRIES_MAX))
 
 
 def _request(state: StateReader, entries: View, id_: Digest, request: Request) -> shapes.Request:

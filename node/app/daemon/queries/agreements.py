@@ -1,7 +1,7 @@
 """Reads agreements: their terms, who signed them, and whether they are in force now."""
 
 from node.app.common.timestamps import iso, now_ms
-from node.app.daemon.queries.ids import only_one
+from node.app.daemon.queries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest
 from node.ledger.contracts import agreements
@@ -19,7 +19,7 @@ def read_agreements(state: StateReader, agreement: str = "") -> list[shapes.Agre
     """
     now, entries = now_ms(state), view(state, agreements.NAME)
     if agreement:
-        ids = [only_one(state, "agreement", agreement, "lepton agreement list")]
+        ids = [resolve_id(state, "agreement", agreement, "lepton agreement list")]
     else:
         ids = [Digest(bytes.fromhex(id_)) for id_ in entries.listed("all", LISTED_MAX)]
     entries_by_id = ((id_, agreements.agreement(entries, id_)) for id_ in ids)

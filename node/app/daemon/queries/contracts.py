@@ -14,7 +14,7 @@ from node.operator import LISTED_MAX, OperatorRefusal
 def read_contracts(state: StateReader) -> dict[str, Any]:
     """What `lepton contract list --json` prints."""
     entries, height = view(state, rules.NAME), head(state).height
-    contracts = [_listed(name, schedule, height) for name, schedule in rules.contracts(entries)]
+    contracts = [_contract_summary(name, schedule, height) for name, schedule in rules.contracts(entries)]
     for contract in contracts:
         version = rules.version_of(entries, contract["contract"], contract["in_force"] or contract["versions"])
         assert version is not None, "a schedule names versions that are there"
@@ -36,10 +36,14 @@ def read_contract(state: StateReader, contract: str, version: int | None = None)
         versions = list(rules.history(entries, contract, LISTED_MAX))
     else:
         versions = [entry for entry in [rules.version_of(entries, contract, version)] if entry is not None]
-    return {"height": height, **_listed(contract, schedule, height), "history": [_version(entry) for entry in versions]}
+    return {
+        "height": height,
+        **_contract_summary(contract, schedule, height),
+        "history": [_version(entry) for entry in versions],
+    }
 
 
-def _listed(contract: str, schedule: Schedule, height: Height) -> dict[str, Any]:
+def _contract_summary(contract: str, schedule: Schedule, height: Height) -> dict[str, Any]:
     current = schedule.at(height)
     return {
         "contract": contract,
@@ -65,11 +69,11 @@ def _version(version: Version) -> dict[str, Any]:
         "transaction": version.transaction.hex(),
         "digest": version.digest.hex(),
         "data": _data(version),
-        **shown_rules(version.rules),
+        **rules_to_json(version.rules),
     }
 
 
-def shown_rules(rule_set: RuleSet) -> dict[str, Any]:
+def rules_to_json(rule_set: RuleSet) -> dict[str, Any]:
     """A rule set as a JSON object."""
     return {
         "name": rule_set.name,

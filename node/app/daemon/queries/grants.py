@@ -1,11 +1,15 @@
-"""Reads who was granted a data set, and who fetched it."""
+"""Reads who was granted a data set, and who fetched it.
+
+A grant (`Basis` in the access contract) is either a request that the owner granted for one operation, or an
+authorization: the owner gave it without a request, and it permits every operation.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
 
 from node.app.common.timestamps import now_ms
-from node.app.daemon.queries.access import LOOKED_MAX, newest_requests
+from node.app.daemon.queries.access import SCAN_ENTRIES_MAX, newest_requests
 from node.base.codec import decode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
@@ -17,22 +21,22 @@ from node.operator import shapes
 
 @dataclass(frozen=True, slots=True)
 class Exposure:
-    """A data set whose key was released under a grant that does not allow fetching."""
+    """A data set whose key was shared under a grant that does not allow fetching."""
 
     data: str
     recipient: OrgId
     operation: str
     grant: str
     versions: tuple[int, ...]
-    """The versions whose keys were released."""
+    """The versions whose keys were shared."""
     fetches: int
 
 
 def read_grants(state: StateReader, org: str) -> list[shapes.DataGrant]:
-    """Grants and authorizations that `org` gave or received, valid or ended, sorted by data set and recipient."""
+    """The grants that `org` gave or received, valid or ended, sorted by data set and recipient."""
     entries, time_ms = view(state, access.NAME), now_ms(state)
     grants: list[shapes.DataGrant] = []
-    for id_ in {*newest_requests(entries, org, ""), *_authorizations(state, org)}:
+    for id_ in {*newest_requests(entries, org, ""), *_authorization_ids(state, org)}:
         basis = access.basis(state, id_)
         if basis is None or org not in (basis.recipient, data_owner(basis.data)):
             continue
@@ -54,10 +58,10 @@ def read_grants(state: StateReader, org: str) -> list[shapes.DataGrant]:
 
 
 def exposures(state: StateReader, org: OrgId) -> tuple[Exposure, ...]:
-    """The keys that `org` released or received under grants other than `download` and `train`.
+    """The keys that `org` shared or received under grants other than `download` and `train`.
 
-    Only a daemon of an earlier release seals such a key. A fetch without one is not listed, since it reveals nothing.
-    This reads the record of every sealed key, so don't call it on the daemon's event loop.
+    Only older Lepton versions shared keys under such grants. Downloads without a key reveal nothing and are omitted.
+    This reads the record of every shared key, so don't call it on the daemon's event loop.
     """
     entries = view(state, access.NAME)
     bases = (access.basis(state, id_) for id_ in store.sealed_bases(entries))
@@ -75,12 +79,12 @@ def exposures(state: StateReader, org: OrgId) -> tuple[Exposure, ...]:
     )
 
 
-def _authorizations(state: StateReader, org: str) -> Iterator[Digest]:
-    """Candidates for the list. Those that `org` has in force come first, so that other members cannot displace them."""
+def _authorization_ids(state: StateReader, org: str) -> Iterator[Digest]:
+    """Authorization ids. The active ones of `org` are scanned separately, so the scan limit cannot drop them."""
     entries = view(state, sharing.NAME)
-    own = (decode(sharing.Grant, value) for _, value in islice(entries.scan(f"grant/{org}/"), LOOKED_MAX))
+    own = (decode(sharing.Grant, value) for _, value in islice(entries.scan(f"grant/{org}/"), SCAN_ENTRIES_MAX))
     yield from (grant.transaction for grant in own if grant.in_force)
-    for key, _ in islice(entries.scan("authorization/"), LOOKED_MAX):
+    for key, _ in islice(entries.scan("authorization/"), SCAN_ENTRIES_MAX):
         yield Digest(bytes.fromhex(key.removeprefix("authorization/")))
 
 
@@ -94,7 +98,7 @@ def _status(state: StateReader, basis: Basis, time_ms: int) -> str | None:
         return "revoked"
     if request.state is State.GRANTED:
         return "lapsed"
-    # The state does not record whether a request was cancelled before or after its grant, unless that was used.
+    # A cancelled request is known to have been granted only if a fetch or a shared key is recorded for it.
     was_used = store.fetches(entries, basis.id) or store.sealed_versions(entries, basis.id)
     return "cancelled" if was_used else None
 

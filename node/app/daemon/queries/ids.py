@@ -7,20 +7,20 @@ from node.base.types import Digest
 from node.ledger.contracts.registry import CONTRACTS
 from node.operator import OperatorRefusal
 
-FOUND_MAX = 10
+MATCHES_MAX = 10
 """Enough to tell the user that several ids match."""
 _KEYS = {kind: f"{contract.name}/{keys}" for contract in CONTRACTS.values() for kind, keys in contract.ids.items()}
 
 
 def read_ids(state: StateReader, kind: str, begin: str) -> list[str]:
-    """The first `FOUND_MAX` ids that begin with `begin`. `kind` is one of a contract's `ids`."""
+    """The first `MATCHES_MAX` ids that begin with `begin`. `kind` is one of a contract's `ids`."""
     if kind not in _KEYS:
         raise OperatorRefusal(f"there is no kind of id {kind!r}; choose one of: {', '.join(_KEYS)}")
-    entries = islice(state.scan((_KEYS[kind] + begin.lower()).encode()), FOUND_MAX)
+    entries = islice(state.scan((_KEYS[kind] + begin.lower()).encode()), MATCHES_MAX)
     return [key.decode().rpartition("/")[2] for key, _ in entries]
 
 
-def only_one(state: StateReader, kind: str, begin: str, list_command: str) -> Digest:
+def resolve_id(state: StateReader, kind: str, begin: str, list_command: str) -> Digest:
     """Resolve a unique id prefix, or raise `OperatorRefusal`. `list_command` is suggested in the error."""
     ids = read_ids(state, kind, begin)
     if len(ids) != 1:

@@ -22,7 +22,7 @@ def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) ->
     """
     rows = {approval.org: approval.rows for approval in job.approvals}
     entries: list[shapes.Figures] = []
-    for number in sorted({*_newest(job), *(() if job.best is None else (job.best.training_round,))}):
+    for number in sorted({*_recent_rounds(job), *(() if job.best is None else (job.best.training_round,))}):
         reported, here = metrics_of(training, job.id, number), own.get(number)
         if reported is None and here is None:
             continue
@@ -35,7 +35,7 @@ def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) ->
                 "is_complete": _is_complete(job, number),
                 "together": _mean(members, rows),
                 "members": members,
-                "here": None if here is None else _own(here),
+                "here": None if here is None else _own_metrics(here),
             }
         )
     return entries
@@ -47,7 +47,7 @@ def read_versions(
     """Return each round's model with its digest, contributors and metrics. `path_of` locates a round's file."""
     figures = {entry["training_round"]: entry for entry in read_figures(training, job, own)}
     approvals = {approval.org: approval for approval in job.approvals}
-    numbers = {*_newest(job), *(() if job.best is None else (job.best.training_round,))}
+    numbers = {*_recent_rounds(job), *(() if job.best is None else (job.best.training_round,))}
     entries: list[shapes.ModelVersion] = []
     for number in sorted(numbers):
         record = training_round(training, job.id, number)
@@ -75,12 +75,12 @@ def read_unused_rounds(training: View, job: JobView, org: OrgId) -> list[int]:
     """The newest closed training rounds to which this participant did not contribute; none for other members."""
     if org not in job.terms.participants:
         return []
-    records = (training_round(training, job.id, number) for number in _newest(job) if number > 0)
+    records = (training_round(training, job.id, number) for number in _recent_rounds(job) if number > 0)
     closed = (record for record in records if record is not None and record.model is not None)
     return [record.training_round for record in closed if org not in record.candidates]
 
 
-def _newest(job: JobView) -> range:
+def _recent_rounds(job: JobView) -> range:
     last = job.training_round if job.current is not None else -1
     return range(max(0, last - ROUNDS_SHOWN_MAX + 1), last + 1)
 
@@ -98,7 +98,7 @@ def _mean(members: Mapping[Any, float], rows: Mapping[Any, int]) -> float | None
     return sum(value * rows[org] for org, value in members.items()) / total if total else None
 
 
-def _own(evaluation: Evaluation) -> dict[str, Any]:
+def _own_metrics(evaluation: Evaluation) -> dict[str, Any]:
     return asdict(evaluation) | {
         "rows": evaluation.rows,
         "headline": evaluation.headline,

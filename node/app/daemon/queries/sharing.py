@@ -1,4 +1,4 @@
-"""Reads data sets: their versions, who is authorised to have them, and which members keep copies."""
+"""Reads data sets: their versions, who is authorised to have them, and which members store replicas."""
 
 from dataclasses import asdict
 from itertools import islice
@@ -35,7 +35,7 @@ def read_sharing(state: StateReader, data: str = "", owner: str = "") -> list[sh
 
 
 def read_copies(state: StateReader, data: str, version: int) -> list[dict[str, Any]]:
-    """The members that were asked to keep a copy of a version, by name. `state` is asked, held or dropped."""
+    """The members that were asked to store a replica of a version, by name. `state` is asked, held or dropped."""
     entries = view(state, replicas.NAME)
     asked = [
         {

@@ -32,14 +32,14 @@ def read_basis(state: StateReader, org: str, data: str, purpose: str) -> str | N
     authorization = sharing.authorized_by(view(state, sharing.NAME), data, requester)
     requests = access.store.open_requests(view(state, access.NAME), f"{data}/{org}")
     terms = Propose("", placeholder, placeholder, 1, (), purpose, Amount(), 0, 0)
-    why = ""
+    reason = ""
     for basis in (*([] if authorization is None else [authorization]), *requests):
         refusal = tasks.why_not_used(state, Task(requester, terms, 0), Source(data, basis), time_ms=now_ms(state))
         if refusal is None:
             return basis.hex()
-        why = f" ({refusal_message(tasks.NAME, *refusal)})"
+        reason = f" ({refusal_message(tasks.NAME, *refusal)})"
     raise OperatorRefusal(
-        f"you may not compute on {data}{why}: ask {owner} with lepton data request {data} --operation compute "
+        f"you may not compute on {data}{reason}: ask {owner} with lepton data request {data} --operation compute "
         f"--purpose {purpose or 'PURPOSE'!r}, and wait until it is granted"
     )
 
@@ -86,7 +86,7 @@ def _offer(entries: View, provider: OrgId, offer: Offer, applicant: OrgId, time_
         "orgs": list(offer.orgs),
         "from_minute": offer.from_minute,
         "until_minute": offer.until_minute,
-        "why_not": resources.why_not_lent(entries, provider, _smallest(applicant, offer), time_ms),
+        "why_not": resources.why_not_lent(entries, provider, _smallest_lease(applicant, offer), time_ms),
     }
 
 
@@ -94,7 +94,7 @@ def _amount(amount: Amount) -> shapes.Amount:
     return {"cpu": amount.cpu, "memory_mb": amount.memory_mb, "gpu": amount.gpu, "storage_mb": amount.storage_mb}
 
 
-def _smallest(org: OrgId, offer: Offer) -> Lease:
+def _smallest_lease(org: OrgId, offer: Offer) -> Lease:
     """The smallest possible application for this offer."""
     return Lease(org, Amount(1, 1) if offer.most.cpu else Amount(storage_mb=1), 1, 0, 0)
 

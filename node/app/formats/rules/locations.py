@@ -20,7 +20,7 @@ class FilePosition:
     text: str
 
 
-def spot_of(source: str, rule: int, when: str, place: Place | None) -> FilePosition | None:
+def locate_in_condition(source: str, rule: int, when: str, place: Place | None) -> FilePosition | None:
     """Where `place`, a position in the condition of rule number `rule` (from 1), is in `source`; None if not found.
 
     If the condition contains escapes, positions cannot be mapped, and the beginning of the condition is returned.
@@ -39,7 +39,7 @@ def spot_of(source: str, rule: int, when: str, place: Place | None) -> FilePosit
     return _position_at_offset(source, start + len(before) + place.column - 1)
 
 
-def spot_at(source: str, line: int, column: int) -> FilePosition:
+def position_at(source: str, line: int, column: int) -> FilePosition:
     """The position at this line and column."""
     lines = source.splitlines()
     return FilePosition(line, column, lines[line - 1] if line <= len(lines) else "")
@@ -48,4 +48,4 @@ def spot_at(source: str, line: int, column: int) -> FilePosition:
 def _position_at_offset(source: str, offset: int) -> FilePosition:
     before = source[: min(offset, len(source))]
     line = before.count("\n") + 1
-    return spot_at(source, line, len(before) - before.rfind("\n"))
+    return position_at(source, line, len(before) - before.rfind("\n"))

@@ -35,7 +35,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError
 
 from node.app.formats.rules.errors import RulesFileError
-from node.app.formats.rules.locations import FilePosition, spot_of
+from node.app.formats.rules.locations import FilePosition, locate_in_condition
 from node.base.errors import validation_errors
 from node.base.expressions import ExpressionError
 from node.ledger.contracts.rules import (
@@ -207,7 +207,7 @@ def _condition_problems(file: RulesFile) -> list[FileProblem]:
         try:
             language.compile(line.when)
         except ExpressionError as error:
-            spot = spot_of(file.source, number, line.when, error.place)
+            spot = locate_in_condition(file.source, number, line.when, error.place)
             problems.append(FileProblem(f"rule-{error.reason.value}", error.words, number, spot))
     return problems
 

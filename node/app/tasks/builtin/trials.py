@@ -138,9 +138,9 @@ def _dimension(field: str, described: Any) -> Choice | Interval:
         case {"least": int() | float() as least, "most": int() | float() as most}:
             log = bool(described.get("log", False))
             if least > most:
-                raise InputError(f"search: {field} has least = {least}, which is above most = {most}: swap them.")
+                raise InputError(f"search: {field} has `least` = {least}, which is above `most` = {most}: swap them.")
             if log and least <= 0:
-                raise InputError(f"search: {field} has log = true, so least must be above 0, not {least}.")
+                raise InputError(f"search: {field} has `log = true`, so `least` must be above 0, not {least}.")
             return Interval(least, most, log)
     raise InputError(
         f"search: {field} must be a list of values or a range such as {{ least = 1, most = 9, log = false }}."

@@ -74,8 +74,8 @@ class ManagedCluster:
     async def start(self) -> Any:
         """Start the cluster and return it once it is running. Raises `WorkError`."""
         await self.end()
-        if (why := self.over_budget) is not None:
-            raise WorkError(why)
+        if (reason := self.over_budget) is not None:
+            raise WorkError(reason)
         name = self._settings.cluster or ""
         # If this process is killed, the orphaned scheduler exits by itself.
         dask.config.set({"distributed.scheduler.idle-timeout": f"{2 * self._settings.idle_s} s"})
@@ -93,12 +93,12 @@ class ManagedCluster:
         except Exception as error:
             # Each provider raises errors of its own: wrong credentials, exhausted quotas and many more.
             await self.end()
-            why = (
+            reason = (
                 f"it did not start within {self._settings.start_s} s"
                 if isinstance(error, TimeoutError)
                 else _cause(error)
             )
-            raise WorkError(f"{name} could not be started: {why}. See [compute] in node.toml.") from error
+            raise WorkError(f"{name} could not be started: {reason}. See [compute] in node.toml.") from error
         self._update_record()
         return self._cluster
 
@@ -138,12 +138,14 @@ class ManagedCluster:
         if cluster is None or left is None:
             return
         security = getattr(cluster, "security", None)
-        known = {name: getattr(security, name, None) for name in ("tls_ca_file", "tls_client_cert", "tls_client_key")}
+        tls_files = {
+            name: getattr(security, name, None) for name in ("tls_ca_file", "tls_client_cert", "tls_client_key")
+        }
         self._records.left = left.model_copy(
             update={
                 "name": cluster.name,
                 "address": getattr(cluster.scheduler_comm, "address", None) or "",
-                "tls": {name: value for name, value in known.items() if value},
+                "tls": {name: value for name, value in tls_files.items() if value},
                 "machines": [_attributes(machine) for machine in self._machines()],
             }
         )

@@ -66,10 +66,10 @@ class DaskEngine:
         """The cluster's resources. The first call also shuts down a cluster that an earlier daemon left running."""
         if self._settings.cluster is None:
             bodies: list[bytes] = []
-            await self._ask({"do": "capacity"}, [], bodies.append)
+            await self._request({"do": "capacity"}, [], bodies.append)
             return TypeAdapter(Resources).validate_json(bodies[0])
         if not self._has_recovered and (self._folder / RECORDS).exists():
-            await self._ask({"do": "recover"}, [], lambda _body: None)
+            await self._request({"do": "recover"}, [], lambda _body: None)
         self._has_recovered = True
         return self._settings.within(Resources(1 << 20, 1 << 60, self._settings.gpu or 0))
 
@@ -77,7 +77,7 @@ class DaskEngine:
         pending = dict(enumerate(work.items))
         policy = {"needs_sandbox": self._needs_sandbox(work.program), "unconfined": self._unconfined}
 
-        def ended(body: bytes) -> None:
+        def on_item_result(body: bytes) -> None:
             result = _RESULT.validate_python(read_json(body))
             del pending[result.index]
             on_result(result)
@@ -85,11 +85,11 @@ class DaskEngine:
         for _ in range(STARTS_MAX):
             parts = [_WORK.dump_json(replace(work, items=list(pending.values()))), json.dumps(list(pending)).encode()]
             try:
-                await self._ask({"do": "run", "policy": policy}, parts, ended)
+                await self._request({"do": "run", "policy": policy}, parts, on_item_result)
                 return
             except _ProcessExited as error:
-                why = str(error)
-        raise WorkError(f"The Dask client process exited {STARTS_MAX} times: {why}")
+                reason = str(error)
+        raise WorkError(f"The Dask client process exited {STARTS_MAX} times: {reason}")
 
     def processes(self) -> list[tuple[str, int]]:
         """Empty, because items run on other machines."""
@@ -108,9 +108,9 @@ class DaskEngine:
         if self._reading is not None:
             await self._reading
 
-    async def _ask(self, request: Mapping[str, Any], parts: list[bytes], on_body: Callable[[bytes], None]) -> None:
+    async def _request(self, request: Mapping[str, Any], parts: list[bytes], on_body: Callable[[bytes], None]) -> None:
         """Send a request and pass each response body to `on_body`. Raises `WorkError`, `_ProcessExited`."""
-        process = await self._started()
+        process = await self._ensure_started()
         if self._idle is not None:
             self._idle.cancel()
         id_, has_ended = next(self._ids), False
@@ -133,7 +133,7 @@ class DaskEngine:
             if not has_ended:
                 await self._send(process, {"do": "stop", "id": id_}, [])
             if not self._responses:
-                self._idle = asyncio.get_running_loop().call_later(self._settings.idle_s, self._end_idle)
+                self._idle = asyncio.get_running_loop().call_later(self._settings.idle_s, self._stop_idle)
 
     async def _send(self, process: ChildProcess, header: Mapping[str, Any], parts: list[bytes]) -> None:
         # `_read` reports it if the process has exited.
@@ -141,7 +141,7 @@ class DaskEngine:
             async with self._sending:
                 await process.send(header, parts)
 
-    async def _started(self) -> ChildProcess:
+    async def _ensure_started(self) -> ChildProcess:
         async with self._starting:
             if self._process is None or not self._process.lives:
                 passed = {name: os.environ[name] for name in self._settings.environment if name in os.environ}
@@ -165,12 +165,12 @@ class DaskEngine:
                 if header["id"] in self._responses:
                     self._responses[header["id"]].put_nowait((header, body))
         except (FrameError, *GONE):
-            why = await process.why_it_ended()
+            reason = await process.why_it_ended()
         finally:
             await process.kill()
         for responses in self._responses.values():
-            responses.put_nowait(why)
+            responses.put_nowait(reason)
 
-    def _end_idle(self) -> None:
+    def _stop_idle(self) -> None:
         if not self._responses:
             self._ending = asyncio.create_task(self.close())

@@ -19,9 +19,9 @@ from node.base.work import ItemResult, Resources, WorkError, WorkRange
 from node.edge.compute.local import LocalEngine
 from node.edge.compute.usage import whole_machine
 
-SILENCE_S: Final = 120.0
+HEARTBEAT_TIMEOUT_S: Final = 120.0
 """An item is stopped when its client has sent no heartbeat for this long."""
-LOOK_S: Final = 10.0
+POLL_INTERVAL_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,8 +74,8 @@ async def run_item(
         machine.running.setdefault(range_id, set()).add(running)
         machine.last_seen.setdefault(client, time.monotonic())
         try:
-            while not (await asyncio.wait([running], timeout=LOOK_S))[0]:
-                if time.monotonic() > machine.last_seen[client] + SILENCE_S:
+            while not (await asyncio.wait([running], timeout=POLL_INTERVAL_S))[0]:
+                if time.monotonic() > machine.last_seen[client] + HEARTBEAT_TIMEOUT_S:
                     running.cancel()
             running.result()
         except asyncio.CancelledError as error:
@@ -105,9 +105,9 @@ def _files_in(folder: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in folder.glob("*")}
 
 
-def _unpack(inputs: Inputs, place: Path) -> None:
+def _unpack(inputs: Inputs, destination: Path) -> None:
     """Write the inputs atomically, because several items start concurrently."""
-    draft = Path(tempfile.mkdtemp(dir=place.parent))
+    draft = Path(tempfile.mkdtemp(dir=destination.parent))
     for folder, files in (("data", inputs.data), ("files", inputs.files)):
         (draft / folder).mkdir()
         for name, content in files.items():
@@ -115,7 +115,7 @@ def _unpack(inputs: Inputs, place: Path) -> None:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content)
     try:
-        draft.rename(place)
+        draft.rename(destination)
     except OSError:
         # Another item was quicker.
         shutil.rmtree(draft)

@@ -1,4 +1,4 @@
-"""The Dask client process. It receives ranges from the daemon as JSON, and holds none of Lepton's keys.
+"""The Dask client process. It receives ranges of task items from the daemon as JSON, and holds none of Lepton's keys.
 
 When the daemon closes its stdin or dies, it exits and shuts down any cluster that it started.
 """
@@ -25,7 +25,7 @@ from node.programs.framing import read_request
 from node.programs.serving import Answer, take_stdout
 
 CONNECT_S: Final = 30
-ALIVE_S: Final = 10.0
+HEARTBEAT_INTERVAL_S: Final = 10.0
 TRIES_MAX: Final = 10
 """The maximum number of attempts at an item when workers are lost."""
 WORK: Final = TypeAdapter(WorkRange)
@@ -53,15 +53,15 @@ class _Range:
 class Process:
     """Serves the daemon's requests."""
 
-    def __init__(self, settings: Compute, folder: Path, answer: Answer) -> None:
+    def __init__(self, settings: Compute, folder: Path, respond: Answer) -> None:
         self._settings = settings
         self._folder = folder
-        self._answer = answer
+        self._respond = respond
         self._own = None if settings.cluster is None else ManagedCluster(settings, folder / "compute.json")
         self._name = secrets.token_hex(8)
         self._client: Client | None = None
         self._connecting = asyncio.Lock()
-        self._room = Room(ANY)
+        self._slots = Room(ANY)
         self._requests: dict[int, asyncio.Task[None]] = {}
         self._ranges: set[str] = set()
 
@@ -92,43 +92,43 @@ class Process:
                 if id_ in self._requests:
                     self._requests[id_].cancel()
                 return
-        self._requests[id_] = asyncio.create_task(self._answered(id_, work))
+        self._requests[id_] = asyncio.create_task(self._run_request(id_, work))
 
-    async def _answered(self, id_: int, work: Coroutine[Any, Any, None]) -> None:
+    async def _run_request(self, id_: int, work: Coroutine[Any, Any, None]) -> None:
         try:
             await work
-            self._answer({"id": id_, "failure": None}, [])
+            self._respond({"id": id_, "failure": None}, [])
         except WorkError as error:
-            self._answer({"id": id_, "failure": str(error)}, [])
+            self._respond({"id": id_, "failure": str(error)}, [])
         finally:
             del self._requests[id_]
 
     async def _report_capacity(self, id_: int) -> None:
-        await self._connected()
-        self._answer({"id": id_}, [AMOUNT.dump_json(self._room.total)])
+        await self._ensure_connected()
+        self._respond({"id": id_}, [AMOUNT.dump_json(self._slots.total)])
 
     async def _run(self, id_: int, range_: _Range) -> None:
-        await self._connected()
+        await self._ensure_connected()
         self._ranges.add(range_.name)
         try:
-            await self._room.fill(range_.work, lambda pending, _gpus: self._run_in_turn(id_, range_, pending))
+            await self._slots.fill(range_.work, lambda pending, _gpus: self._run_sequentially(id_, range_, pending))
         finally:
             self._ranges.discard(range_.name)
             await self._send_heartbeat()
 
-    async def _run_in_turn(self, id_: int, range_: _Range, pending: PendingItems) -> None:
+    async def _run_sequentially(self, id_: int, range_: _Range, pending: PendingItems) -> None:
         while pending:
             index, item = pending.popleft()
             output = await self._run_one(range_, range_.indexes[index], item)
             if range_.work.out is not None:
                 await asyncio.to_thread(_write, range_.work.out / str(output.result.index), output.files)
-            self._answer({"id": id_}, [RESULT.dump_json(output.result)])
+            self._respond({"id": id_}, [RESULT.dump_json(output.result)])
 
     async def _run_one(self, range_: _Range, index: int, item: Any) -> Ended:
         """Run an item on any worker, retrying if the worker is lost. Raises `WorkError`."""
         last_error: BaseException | None = None
         for _ in range(TRIES_MAX):
-            client = await self._connected()
+            client = await self._ensure_connected()
             try:
                 arguments = (self._name, range_.name, range_.terms, await _scatter(range_, client), index, item)
                 output: Ended = await client.submit(run_item, *arguments, range_.policy, pure=False)
@@ -146,7 +146,7 @@ class Process:
             await asyncio.sleep(1)
         raise WorkError(f"The Dask cluster lost an item {TRIES_MAX} times: {last_error}")
 
-    async def _connected(self) -> Client:
+    async def _ensure_connected(self) -> Client:
         """A connected client, reconnecting if necessary. Raises `WorkError`."""
         async with self._connecting:
             if self._client is not None and self._client.status == "running":
@@ -166,7 +166,7 @@ class Process:
                 whole = Resources(
                     identity["total_threads"], identity["total_memory"] or ANY.memory_bytes, self._settings.gpu or 0
                 )
-                self._room.total = self._settings.within(whole)
+                self._slots.total = self._settings.within(whole)
             except (OSError, TimeoutError) as error:
                 await self._disconnect()
                 raise WorkError(
@@ -195,7 +195,7 @@ class Process:
 
     async def _keep_alive(self) -> None:
         while True:
-            await asyncio.sleep(ALIVE_S)
+            await asyncio.sleep(HEARTBEAT_INTERVAL_S)
             await self._send_heartbeat()
             if self._own is not None and self._own.over_budget is not None:
                 # Running ranges will try to start another cluster, and fail with the budget error.
@@ -238,13 +238,13 @@ def _write(folder: Path, files: Mapping[str, bytes]) -> None:
 
 def main() -> None:
     """Serve the daemon. The first request has the member's folder and the settings, which may contain passwords."""
-    answer, stream = take_stdout(), os.fdopen(os.dup(0), "rb")
+    respond, stream = take_stdout(), os.fdopen(os.dup(0), "rb")
     first = read_request(stream)
     if first is None:
         return
     header, (settings,) = first
 
     async def serve() -> None:
-        await Process(Compute.model_validate_json(settings), Path(header["folder"]), answer).serve(stream)
+        await Process(Compute.model_validate_json(settings), Path(header["folder"]), respond).serve(stream)
 
     asyncio.run(serve())

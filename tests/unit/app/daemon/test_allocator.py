@@ -9,10 +9,10 @@ import pytest
 
 THREADS = """
 import ctypes, threading
-from node.app.daemon.allocator import settle_allocator
+from node.app.daemon.allocator import tune_allocator
 
 if {settled}:
-    settle_allocator()
+    tune_allocator()
 together = threading.Barrier(5)
 for _ in range(4):
     threading.Thread(target=lambda: (bytes(10_000), together.wait())).start()
@@ -35,9 +35,9 @@ def test_threads_share_two_heaps() -> None:
 
 BUFFERS = """
 import psutil
-from node.app.daemon.allocator import settle_allocator
+from node.app.daemon.allocator import tune_allocator
 
-settle_allocator()
+tune_allocator()
 before = psutil.Process().memory_info().rss
 first = bytes(1) * (17 << 20)
 del first

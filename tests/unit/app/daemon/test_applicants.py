@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.daemon.applicants import APPLICANTS_MAX, APPLICANTS_PER_NETWORK_MAX, Applicants, Reception
+from node.app.daemon.applicants import APPLICANTS_MAX, APPLICANTS_PER_NETWORK_MAX, Applicants, JoinRequestHandler
 from node.base.codec import encode
 from node.base.crypto import Ed25519Signer, digest
 from node.base.types import CardBody, Genesis, OrgId, Parameters, PublicKey, Signature
 from node.edge.storage import draft_genesis, sign_card
 from node.edge.storage.identity import make_tls_secret
 from node.edge.transport import JoinRefused
-from node.edge.transport.allowance import Allowance
+from node.edge.transport.allowance import NetworkRateLimiter
 from node.edge.transport.join import ALL, EACH, NETWORKS_MAX
 from node.ledger.genesis import genesis_writes
 from node.ledger.memory import MemoryState
@@ -51,7 +51,7 @@ class Desk:
         state.apply(genesis_writes(Genesis(body, (Signature(bytes(64)),))))
         self.applicants = Applicants(folder / "applicants")
         self.passed = []
-        self.reception = Reception(self.applicants, state, self.passed.append)
+        self.reception = JoinRequestHandler(self.applicants, state, self.passed.append)
 
     def waiting(self):
         return [found.card for found in self.applicants.all()]
@@ -129,7 +129,7 @@ def test_nobody_replaces_a_waiting_card_by_an_older_one(desk):
 
 def test_one_address_cannot_push_out_all_others_cards_within_a_day():
     now_s = [0.0]
-    allowance = Allowance(EACH, ALL, lambda: now_s[0], networks_max=NETWORKS_MAX)
+    allowance = NetworkRateLimiter(EACH, ALL, lambda: now_s[0], networks_max=NETWORKS_MAX)
     taken = 0
     for minute in range(24 * 60):
         now_s[0] = 60.0 * minute

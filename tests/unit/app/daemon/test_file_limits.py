@@ -10,10 +10,10 @@ from node.edge.transport.limits import CONNECTIONS_MAX
 
 SETTLED = """
 import resource
-from node.app.daemon.file_limits import settle_descriptors
+from node.app.daemon.file_limits import raise_descriptor_limit
 
 resource.setrlimit(resource.RLIMIT_NOFILE, ({soft}, {hard}))
-settle_descriptors()
+raise_descriptor_limit()
 print(*resource.getrlimit(resource.RLIMIT_NOFILE))
 """
 

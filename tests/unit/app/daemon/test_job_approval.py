@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from node.app.daemon.job_approval import Approvals
-from node.app.folder.approved_data import ApprovedRows, chosen_for
+from node.app.folder.approved_data import ApprovedRows, read_selection
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.settings import Folder
 from node.base.codec import encode
@@ -131,7 +131,7 @@ async def test_what_was_approved_stays_noted_whatever_is_approved_after_it(tmp_p
         with pytest.raises(OperatorRefusal, match="already"):
             await refused
 
-    noted = chosen_for(tmp_path / "approvals", JOB)
+    noted = read_selection(tmp_path / "approvals", JOB)
     assert isinstance(noted, FileCommitment)
     assert (noted.path, noted.commitment) == ("a.csv", first.data)
     job.approvals = (SimpleNamespace(org="bob", data=first.data),)

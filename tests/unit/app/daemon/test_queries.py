@@ -6,7 +6,7 @@ import pytest
 
 from node.app.common.timestamps import iso
 from node.app.daemon.queries import read
-from node.app.daemon.queries.ids import FOUND_MAX
+from node.app.daemon.queries.ids import MATCHES_MAX
 from node.app.daemon.queries.membership import FAULTS_SHOWN_MAX, MOTION_KINDS
 from node.base.codec import encode
 from node.base.ports import Writes
@@ -155,7 +155,7 @@ def test_a_list_does_not_take_longer_the_more_one_member_has_made():
 
     assert read_after(11 * LISTED_MAX) == read_after(LISTED_MAX)
     for kind in ("agreement", "job", "request"):
-        assert len(read("ids", state, {"kind": kind, "begin": ""})) == FOUND_MAX
+        assert len(read("ids", state, {"kind": kind, "begin": ""})) == MATCHES_MAX
 
 
 def test_who_contradicts_itself_without_end_hides_nobody_and_makes_no_endless_answer():

@@ -4,7 +4,7 @@ import pytest
 import structlog
 from structlog.testing import capture_logs
 
-from node.app.daemon.transaction_log import overhearing, subject
+from node.app.daemon.transaction_log import subject, with_transaction_logging
 from node.base.codec import encode
 from node.base.types import Digest, OrgId, PeerMessage, Signature, Transaction, TransactionBody, Transactions
 from node.ledger.contracts.training import Present
@@ -28,7 +28,7 @@ def _all_levels():
 def test_what_a_peer_hands_on_is_logged_under_the_ids_of_transaction_and_job():
     heard = []
     with capture_logs() as lines:
-        listen = overhearing(OrgId("ada"), lambda peer, message: heard.append(message))
+        listen = with_transaction_logging(OrgId("ada"), lambda peer, message: heard.append(message))
         sent = encode(Transactions((PRESENT.encoded,)), PeerMessage)
 
         listen(OrgId("cyd"), sent)
@@ -41,7 +41,7 @@ def test_what_a_peer_hands_on_is_logged_under_the_ids_of_transaction_and_job():
 def test_what_cannot_be_read_is_left_to_the_engine():
     heard = []
     with capture_logs() as lines:
-        listen = overhearing(OrgId("ada"), lambda peer, message: heard.append(message))
+        listen = with_transaction_logging(OrgId("ada"), lambda peer, message: heard.append(message))
         spoilt = encode(Transactions((b"no transaction",)), PeerMessage)
 
         listen(OrgId("cyd"), spoilt)

@@ -6,7 +6,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from node.app.folder.approved_data import ApprovedRows, Chosen
+from node.app.folder.approved_data import ApprovedRows, SelectedDataSet
 from node.app.folder.commitments import commit_file, keep
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of
@@ -50,8 +50,8 @@ def desk(tmp_path: Path) -> Desk:
 
 
 async def test_a_version_of_the_vault_is_read_through_a_link_and_is_on_no_disk(desk: Desk):
-    path = await desk.rows.choose(JOB, Chosen("ada/patients", 1))
-    await desk.rows.keep(JOB, Chosen("ada/patients", 1))
+    path = await desk.rows.choose(JOB, SelectedDataSet("ada/patients", 1))
+    await desk.rows.keep(JOB, SelectedDataSet("ada/patients", 1))
 
     assert path.name == "patients.csv"
     assert path.read_bytes() == ROWS
@@ -64,7 +64,7 @@ async def test_a_version_of_the_vault_is_read_through_a_link_and_is_on_no_disk(d
 
 
 async def test_after_a_restart_the_same_version_is_opened_again(desk: Desk):
-    await desk.rows.keep(JOB, Chosen("ada/patients", 1))
+    await desk.rows.keep(JOB, SelectedDataSet("ada/patients", 1))
     again = desk.started()
 
     assert (await again.path(JOB)).read_bytes() == ROWS
@@ -73,7 +73,7 @@ async def test_after_a_restart_the_same_version_is_opened_again(desk: Desk):
 
 @pytest.mark.parametrize("note", ["", "[]", "{}", '{"number": null, "data": ""}', '{"path": "rows.csv", "salt": 5}'])
 async def test_a_damaged_note_of_the_choice_is_told_with_what_to_do(desk: Desk, note: str):
-    await desk.rows.keep(JOB, Chosen("ada/patients", 1))
+    await desk.rows.keep(JOB, SelectedDataSet("ada/patients", 1))
     (file,) = desk.folder.approvals.iterdir()
     file.write_text(note)
 
@@ -108,7 +108,7 @@ async def test_a_plain_file_that_was_changed_since_its_approval_is_not_trained_o
 
 async def test_an_approval_means_its_version_also_where_the_vault_counts_anew(desk: Desk):
     version = desk.vault().records.version("patients")
-    await desk.rows.keep(JOB, Chosen("ada/patients", 1, version.root))
+    await desk.rows.keep(JOB, SelectedDataSet("ada/patients", 1, version.root))
     desk.vault().records.forget(version)
     desk.vault().records.keep(replace(version, number=3))
     desk.vault().records.keep(replace(version, number=1, digests=version.digests[:1], root=version.digests[0]))
@@ -125,6 +125,6 @@ async def test_what_is_no_table_or_not_there_is_refused_in_words(desk: Desk, tmp
     desk.add(tmp_path / "notes.npz", "notes")
 
     with pytest.raises(LearnerError, match="ada/notes has type npz"):
-        await desk.rows.choose(JOB, Chosen("ada/notes", 1))
+        await desk.rows.choose(JOB, SelectedDataSet("ada/notes", 1))
     with pytest.raises(LearnerError, match="has no data set"):
-        await desk.rows.choose(JOB, Chosen("ada/nothing", 1))
+        await desk.rows.choose(JOB, SelectedDataSet("ada/nothing", 1))

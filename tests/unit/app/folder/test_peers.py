@@ -9,7 +9,14 @@ import pytest
 import typer
 
 from node.app.daemon.members import LedgerMembers
-from node.app.folder.creation import create_member, draft_network, install_network, keep_peers, kept_peers, sign_network
+from node.app.folder.creation import (
+    create_member,
+    draft_network,
+    install_network,
+    keep_peers,
+    read_peer_cards,
+    sign_network,
+)
 from node.app.folder.settings import Folder, SettingsError
 from node.base.crypto import Ed25519Signer
 from node.base.ports import Silence
@@ -166,7 +173,7 @@ def test_a_newer_card_of_the_same_organisation_key_is_dialled_first(folders):
     keep_peers(folders / "b", [folders / "a2.json"])
     keep_peers(folders / "b", [Folder(folders / "a").card])  # An older one changes nothing.
 
-    members = LedgerMembers(state, kept_peers(folders / "b"))
+    members = LedgerMembers(state, read_peer_cards(folders / "b"))
     assert members.addresses(A) == ("moved.example:7400", *known.addresses)
     assert members.certificates(A) == (known.tls_certificate,)
     assert LedgerMembers(state, {}).addresses(A) == known.addresses
@@ -180,7 +187,7 @@ def test_a_false_card_that_was_handed_over_keeps_no_true_one_out(folders):
         write_card(folders / name, card)
         keep_peers(folders / "b", [folders / name])
 
-    assert kept_peers(folders / "b") == {A: true}
+    assert read_peer_cards(folders / "b") == {A: true}
 
 
 def test_a_card_of_another_organisation_key_counts_for_nothing(folders):

@@ -93,7 +93,7 @@ async def test_an_approval_covers_every_version_of_one_program_until_it_is_withd
     assert programs.is_allowed(allowed)
     assert [why_not(digest, Operation.COMPUTE) for digest in (RELEASED_TASKS["check"], allowed.digest)] == [None] * 2
     assert why_not(RELEASED_TASKS["search"], Operation.COMPUTE) is not None
-    assert "statistics alone" in why_not(allowed.digest, Operation.STATISTICS)
+    assert "allows only statistics" in why_not(allowed.digest, Operation.STATISTICS)
 
     (Folder(tmp_path).programs / f"{RELEASED_TASKS['check']}.py").write_text("# approved before an upgrade")
     programs.forbid(allowed.digest)

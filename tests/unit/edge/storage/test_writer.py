@@ -15,7 +15,7 @@ import pytest
 from node.edge.storage.errors import StoreError
 from node.edge.storage.reader import SqliteReader
 from node.edge.storage.sqlite import FEW_ROWS, SqliteStore
-from node.edge.storage.writer import LOG_BLOCKS, LOG_BYTES_KEPT, ROW_MAX
+from node.edge.storage.writer import BATCH_BLOCKS_MAX, LOG_BLOCKS, LOG_BYTES_KEPT
 from node.ledger.genesis import genesis_writes
 from node.ledger.tree import state_root
 from node.ledger.verification import verify_chain
@@ -107,7 +107,7 @@ async def test_blocks_that_need_not_be_durable_share_a_transaction(written: tupl
     store, chain = written
     asked: list[str] = []
     store._writer.here.set_trace_callback(asked.append)
-    for _ in range(2 * ROW_MAX):
+    for _ in range(2 * BATCH_BLOCKS_MAX):
         await extend(store, chain, durable=False)
         assert store.chain.height() == chain.height
 

@@ -23,8 +23,8 @@ from node.edge.transport.limits import (
     FRAME_BYTES_MAX,
     HANDSHAKE_TIMEOUT_MS,
     IDLE_FRAMES_AT_ONCE,
-    STRANGERS_PER_NETWORK_MAX,
     STREAMS_PER_CONNECTION_MAX,
+    UNAUTHENTICATED_PER_NETWORK_MAX,
     WINDOW_BYTES,
 )
 from node.edge.transport.report import Purpose, RefusalKind
@@ -235,7 +235,7 @@ async def test_to_count_strangers_releases_no_lock_on_the_ledger(parties, tmp_pa
     with (tmp_path / "ledger").open("wb") as ledger:
         fcntl.lockf(ledger, fcntl.LOCK_EX)
         try:
-            for _ in range(STRANGERS_PER_NETWORK_MAX + 5):
+            for _ in range(UNAUTHENTICATED_PER_NETWORK_MAX + 5):
                 opened.append(await asyncio.open_connection("127.0.0.1", victim.transport.bound_port))
             ends = [asyncio.ensure_future(reader.read(1)) for reader, _ in opened]
             async with asyncio.timeout(20):
@@ -263,7 +263,7 @@ async def test_strangers_at_the_join_port_cost_no_member_its_link(parties):
     await server.start(f"127.0.0.2:{port}")
     opened, ends = [], []
     try:
-        for _ in range(STRANGERS_PER_NETWORK_MAX + 5):
+        for _ in range(UNAUTHENTICATED_PER_NETWORK_MAX + 5):
             opened.append(await asyncio.open_connection("127.0.0.2", port, local_addr=("127.0.0.1", 0)))
         ends = [asyncio.ensure_future(reader.read(1)) for reader, _ in opened]
         async with asyncio.timeout(20):

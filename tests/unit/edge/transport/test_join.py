@@ -12,10 +12,10 @@ from node.base.ports import LinkError
 from node.base.types import OrgId
 from node.edge.storage.identity import make_tls_secret
 from node.edge.transport import JoinRefused, JoinServer, TlsKey, certificate_at, introduction, show_card
-from node.edge.transport.allowance import Allowance, Rate, select_evictions
+from node.edge.transport.allowance import NetworkRateLimiter, Rate, select_evictions
 from node.edge.transport.credentials import channel_options, to_pem
 from node.edge.transport.join import CARD_BYTES_MAX, EACH
-from node.edge.transport.limits import CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_MS, STRANGERS_PER_NETWORK_MAX
+from node.edge.transport.limits import CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_MS, UNAUTHENTICATED_PER_NETWORK_MAX
 from node.edge.transport.strangers import parse_address
 
 CHAIN = bytes(32)
@@ -141,7 +141,7 @@ async def until_taken(address, key):
 
 
 async def test_calls_whose_card_never_comes_keep_no_applicant_out():
-    key, calls = made(), 2 * STRANGERS_PER_NETWORK_MAX
+    key, calls = made(), 2 * UNAUTHENTICATED_PER_NETWORK_MAX
     async with listening(lambda card, network: "received", key) as (_, address), AsyncExitStack() as stack:
         credentials = grpc.ssl_channel_credentials(root_certificates=to_pem(key.certificate))
         for _ in range(calls):
@@ -178,7 +178,7 @@ async def test_one_address_is_limited_until_time_has_passed():
 
 def test_each_address_and_all_together_have_their_rates():
     now_s = [0.0]
-    allowance = Allowance(Rate(2, 10), Rate(5, 1), lambda: now_s[0], networks_max=100)
+    allowance = NetworkRateLimiter(Rate(2, 10), Rate(5, 1), lambda: now_s[0], networks_max=100)
 
     assert [allowance.take("a") for _ in range(3)] == [True, True, False]
     assert [allowance.take(f"b{number}") for number in range(4)] == [True, True, True, False]
@@ -187,7 +187,7 @@ def test_each_address_and_all_together_have_their_rates():
 
 
 def test_the_memory_of_addresses_is_bounded():
-    allowance = Allowance(Rate(1, 1e9), Rate(10**9, 1), lambda: 0.0, networks_max=2)
+    allowance = NetworkRateLimiter(Rate(1, 1e9), Rate(10**9, 1), lambda: 0.0, networks_max=2)
 
     assert [allowance.take(address) for address in "abca"] == [True, True, True, True]
     assert [allowance.take(address) for address in "aca"] == [False, False, False]

@@ -431,5 +431,5 @@ async def test_a_link_whose_certificate_changed_meanwhile_is_not_used():
 
     reason = await lane(A, changes, certificate=None).use(link(Purpose.CONTROL), Wire())
 
-    assert "certificate changed" in str(reason)
+    assert "certificate of b changed" in str(reason)
     assert changes == []

@@ -341,6 +341,6 @@ def test_keep_only_deletes_a_stray_file(tmp_path: Path, name: str) -> None:
     place.put(Digest(b"\x01" * 32), b"unwanted")
     (tmp_path / name).write_bytes(b"stray")
 
-    place.keep_only({wanted})
+    place.delete_all_except({wanted})
 
     assert [path.name for path in chunks_in(tmp_path)] == [wanted.hex()]

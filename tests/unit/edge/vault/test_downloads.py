@@ -8,7 +8,7 @@ import pytest
 from node.base.types import Digest
 from node.edge.storage import write_atomically
 from node.edge.vault import Copies, Copy, Download, Downloads, Envelopes, VaultError
-from node.edge.vault.downloads import ARRIVALS_MAX, ENVELOPES_MAX
+from node.edge.vault.downloads import DOWNLOADS_MAX, ENVELOPES_MAX
 
 WRITE = partial(write_atomically, mode=0o600)
 
@@ -53,25 +53,25 @@ def test_what_the_disk_refuses_is_on_no_list(tmp_path):
 
 def test_a_new_one_takes_the_place_of_the_oldest_that_was_stopped_and_left_nothing(tmp_path):
     arrivals = Downloads(tmp_path, WRITE)
-    for number in range(ARRIVALS_MAX):
+    for number in range(DOWNLOADS_MAX):
         arrivals.keep(arrival(number, stopped="revoked"))
     # Its chunks are still to be deleted.
     arrivals.keep_digests(arrival(0).fetch, [Digest(bytes(32))])
 
-    arrivals.keep(arrival(ARRIVALS_MAX))
+    arrivals.keep(arrival(DOWNLOADS_MAX))
 
     kept = [found.version for found in Downloads(tmp_path, WRITE).all()]
-    assert sorted(kept) == [0, *range(2, ARRIVALS_MAX + 1)]
+    assert sorted(kept) == [0, *range(2, DOWNLOADS_MAX + 1)]
 
 
 def test_too_many_are_refused_and_one_may_still_change(tmp_path):
     arrivals = Downloads(tmp_path, lambda path, content: None)
-    for number in range(ARRIVALS_MAX):
+    for number in range(DOWNLOADS_MAX):
         arrivals.keep(arrival(number))
     arrivals.keep(arrival(7, envelope=b"key"))
 
     with pytest.raises(VaultError, match="wait"):
-        arrivals.keep(arrival(ARRIVALS_MAX))
+        arrivals.keep(arrival(DOWNLOADS_MAX))
 
 
 def test_copies_are_those_that_the_disk_has(tmp_path):
