@@ -12,9 +12,9 @@ PRIVATE = 0o600
 
 @contextmanager
 def draft_of(path: Path, *, mode: int = PRIVATE) -> Iterator[BinaryIO]:
-    """A new file that replaces `path` at the end of the `with` block. After an error it is deleted instead.
+    """Write `path` atomically: yield a temporary file that replaces it on exit, or is deleted after an error.
 
-    To make it survive a power loss, sync it within the block. Its attribute `name` is the temporary path. Raises
+    To survive a power loss, the file must be synced before exit. Its attribute `name` is the temporary path. Raises
     `OSError`.
     """
     # Other users may be able to write to the folder. They cannot guess the name, and an existing file is never opened.

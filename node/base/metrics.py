@@ -52,11 +52,9 @@ class Evaluation:
         if self.auc is None or not self.negatives:
             return None
         area = self.auc
-        of_two_positives, of_two_negatives = area / (2 - area), 2 * area**2 / (1 + area)
+        q1, q2 = area / (2 - area), 2 * area**2 / (1 + area)
         variance = (
-            area * (1 - area)
-            + (self.positives - 1) * (of_two_positives - area**2)
-            + (self.negatives - 1) * (of_two_negatives - area**2)
+            area * (1 - area) + (self.positives - 1) * (q1 - area**2) + (self.negatives - 1) * (q2 - area**2)
         ) / (self.positives * self.negatives)
         return math.sqrt(variance)
 

@@ -1,4 +1,8 @@
-"""Interfaces for I/O: clock, keys, disk, network and learner. Production code and test fakes both implement them."""
+"""Interfaces for I/O: clock, keys, disk, network and learner. Production code and test fakes both implement them.
+
+Members have two connections: one for small control messages, and a "bulk" one for data sets, updates and snapshots. A
+"recipe" is a training job's specification of its columns, model and hyperparameters.
+"""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -187,12 +191,12 @@ class Store(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """A member that lost its vote log does not vote below some height, because it may have voted there already."""
+    """A voting pause: a member that lost its vote log abstains at heights where it may have voted already."""
 
     until: Height = GENESIS_HEIGHT
     """The first height at which it votes again."""
     recovered_at: Height | None = None
-    """The chain's height when the operator ended the silence early with `lepton recover`."""
+    """The chain's height when the operator ended the pause early with `lepton recover`."""
 
 
 class VoteLog(Protocol):
@@ -203,7 +207,7 @@ class VoteLog(Protocol):
 
     @property
     def silence(self) -> Silence | None:
-        """The stored silence. None means that the log is missing, so nothing may be signed before `keep_silent`."""
+        """The stored voting pause. None if the log is missing: then nothing may be signed before `keep_silent`."""
         ...
 
     def entries(self) -> list[bytes]:
@@ -219,7 +223,7 @@ class VoteLog(Protocol):
         ...
 
     async def keep_silent(self, silence: Silence) -> None:
-        """Store the silence, synced to disk. Entries for heights after its end are kept."""
+        """Store the voting pause, synced to disk. Entries for heights after its end are kept."""
         ...
 
     async def put_aside(self) -> None:
@@ -230,8 +234,8 @@ class VoteLog(Protocol):
 class Transport(Protocol):
     """Sends messages to other members over authenticated connections.
 
-    `send` never blocks and never fails: messages to a peer that is away or too slow are dropped. `on_link` reports when
-    the peer is connected again.
+    `send` never blocks and never fails: messages to a peer that is offline or too slow are dropped. `on_link` reports
+    when the peer is connected again.
     """
 
     def send(self, peer: OrgId, message: bytes) -> None:
@@ -239,7 +243,7 @@ class Transport(Protocol):
         ...
 
     def fetch(self, peer: OrgId, request: bytes) -> AsyncIterator[bytes | memoryview]:
-        """Send a request on the bulk connection and yield the chunks of the answer. Raises `LinkError`.
+        """Send a request on the bulk connection and yield the response in chunks. Raises `LinkError`.
 
         Chunks may be views into a buffer: copy those that you keep. An empty chunk reports progress on a slow
         connection: 64 KiB more of the next chunk have arrived.
@@ -256,7 +260,7 @@ class Transport(Protocol):
 
 
 class LinkError(OSError):
-    """A peer cannot be reached, disconnected during its answer, or refused; the message says which."""
+    """A peer cannot be reached, disconnected during its response, or refused; the message says which."""
 
 
 class BadChunk(Exception):
@@ -264,7 +268,7 @@ class BadChunk(Exception):
 
 
 BulkServer = Callable[[OrgId, bytes], AsyncIterator[bytes | memoryview]]
-"""Called with (peer, request); yields the chunks of the answer, each at most 2 MiB and valid until the next one.
+"""Called with (peer, request); yields the response in chunks, each at most 2 MiB and valid until the next one.
 
 Raises `BulkRefused` to refuse the request.
 """
@@ -316,7 +320,7 @@ class Sealer(Protocol):
         ...
 
     def open(self, name: str, sealed: bytes) -> bytes:
-        """Decrypt what was sealed with this name. Raises `FileError`."""
+        """Decrypt content that was encrypted with this name. Raises `FileError`."""
         ...
 
 

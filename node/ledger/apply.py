@@ -94,20 +94,20 @@ def build_block(
 
     Stops when the block has as many transactions as the chain or `transactions_max` allow.
     """
-    spent: set[tuple[OrgId, str, str]] = set()
+    over_budget: set[tuple[OrgId, str, str]] = set()
     execution = _Execution(reader, position, max(position.time_ms, system.head(reader).time_ms + 1), verify)
     for transaction in candidates:
         if execution.is_full or execution.count == transactions_max:
             break
         body = transaction.body
-        if (body.org, body.contract, body.method) in spent:
+        if (body.org, body.contract, body.method) in over_budget:
             continue
         try:
             execution.include(transaction)
         except Unacceptable as error:
             if error.code == BUDGET_SPENT:
                 # Skip similar transactions by the same member, or a thousand of them might be executed in vain.
-                spent.add((body.org, body.contract, body.method))
+                over_budget.add((body.org, body.contract, body.method))
     return execution.finish(position.last_certificate)
 
 
@@ -132,9 +132,9 @@ def execute_block(reader: StateReader, position: Position, block: Block, verify:
             raise InvalidBlock(f"transaction {index} may not be included: {error}") from error
     executed = execution.finish(block.last_certificate)
     computed = executed.block.header
-    for field, label in _RESULTS:
+    for field, name in _RESULTS:
         if getattr(header, field) != getattr(computed, field):
-            raise InvalidBlock(f"the header's {label} does not match the result of executing the block")
+            raise InvalidBlock(f"the header's {name} does not match the result of executing the block")
     assert computed == header, "a header field is compared nowhere"
     return Executed(block, executed.receipts, executed.writes, executed.next_members)
 
@@ -373,9 +373,9 @@ def _check_position(reader: Readable, position: Position, header: Header) -> Non
         ("member set", header.members, member_set_digest(position.members)),
         ("parameters", header.parameters, parameters_digest(position.parameters)),
     )
-    for label, actual, wanted in expected:
+    for name, actual, wanted in expected:
         if actual != wanted:
-            raise InvalidBlock(f"the header's {label} field is wrong for height {position.height}")
+            raise InvalidBlock(f"the header's {name} field is wrong for height {position.height}")
     if header.author not in position.members.keys:
         raise InvalidBlock(f"the author {header.author} is not a member")
     parent_time_ms = system.head(reader).time_ms

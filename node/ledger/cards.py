@@ -1,4 +1,4 @@
-"""The rules for organisations' cards that do not depend on the state."""
+"""Stateless validation of member cards, the signed lists of an organisation's public keys and addresses."""
 
 from node.base.codec import encode
 from node.base.ports import Verifier

@@ -37,9 +37,9 @@ def verify_certificate(
         return f"the certificate is for round {certificate.round} of height {certificate.height}"
     if any(first >= second for first, second in pairwise(names)):
         return "the certificate's signatures are not in ascending order of organisation, or contain duplicates"
-    strangers = [org for org in names if org not in members.keys]
-    if strangers:
-        return f"{strangers[0]} signed the certificate but is not in the member set at height {certificate.height}"
+    non_members = [org for org in names if org not in members.keys]
+    if non_members:
+        return f"{non_members[0]} signed the certificate but is not in the member set at height {certificate.height}"
     if len(names) < members.quorum:
         return f"the certificate has {len(names)} of the {members.quorum} signatures needed for a quorum"
     message = vote_signing_bytes(chain, kind, certificate.height, certificate.round, certificate.block)

@@ -59,8 +59,8 @@ def verify_genesis(genesis: Genesis, verify: Verifier = crypto.verify) -> None:
     if any(first.body.org >= second.body.org for first, second in pairwise(body.cards)):
         raise InvalidGenesis("the cards are not in ascending order of organisation, or contain duplicates")
     for card in body.cards:
-        if fault := card_fault(card, body.time_ms, verify):
-            raise InvalidGenesis(fault[1])
+        if error := card_fault(card, body.time_ms, verify):
+            raise InvalidGenesis(error[1])
     for kind in ("organisation_key", "node_key", "data_key", "tls_certificate"):
         if len({getattr(card.body, kind) for card in body.cards}) < len(body.cards):
             raise InvalidGenesis(f"two cards share one {kind.replace('_', ' ')}")
@@ -94,7 +94,7 @@ def genesis_writes(genesis: Genesis) -> Writes:
 
 
 def _check_parameters(parameters: Parameters) -> None:
-    sane = (
+    is_valid = (
         64 << 10 < parameters.block_bytes_max <= BLOCK_BYTES_LIMIT
         and 0 < parameters.organisation_transactions_max <= parameters.block_transactions_max
         and parameters.block_transactions_max <= 100_000
@@ -104,5 +104,5 @@ def _check_parameters(parameters: Parameters) -> None:
         and 0 < parameters.motion_ms < 1 << 40
         and is_cel_version(parameters.cel_version)
     )
-    if not sane:
+    if not is_valid:
         raise InvalidGenesis(f"the parameters are out of range or inconsistent: {parameters}")

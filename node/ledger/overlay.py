@@ -62,15 +62,15 @@ def _merged(
     at = 0
     for key, value in base:
         while at < len(own) and own[at][0] < key:
-            if (mine := own[at][1]) is not None:
-                yield own[at][0], mine
+            if (own_value := own[at][1]) is not None:
+                yield own[at][0], own_value
             at += 1
         if at < len(own) and own[at][0] == key:
-            if (mine := own[at][1]) is not None:
-                yield key, mine
+            if (own_value := own[at][1]) is not None:
+                yield key, own_value
             at += 1
         else:
             yield key, value
-    for key, mine in own[at:]:
-        if mine is not None:
-            yield key, mine
+    for key, own_value in own[at:]:
+        if own_value is not None:
+            yield key, own_value

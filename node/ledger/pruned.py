@@ -48,17 +48,17 @@ def verify_based(
     if not 1 <= base <= height:
         raise ChainBroken(height, f"the stored block range, {base} to {height}, is invalid")
     state, root = _state(height, stored)
-    kept = _StoredBlocks(chain, stored, list(_sets(height, state)), verify)
+    blocks = _StoredBlocks(chain, stored, list(_sets(height, state)), verify)
     try:
-        path = build_path(kept.sets, kept.certified_header, Height(height))
+        path = build_path(blocks.sets, blocks.certified_header, Height(height))
         trusted = verify_path(genesis, path, verify)
     except (Untrusted, Unprovable) as error:
         raise ChainBroken(height, f"the latest block cannot be verified from the genesis: {error}") from error
     if trusted.header.state_root != root:
         raise ChainBroken(height, "the state does not match the latest block's state root")
     check_rows(height, "state tree", stored.stored_tree, tree_rows(sorted(state.pages.items())))
-    transactions = kept.check_from(base, height, header_digest(trusted.header), progress)
-    kept.check_headers_below(base)
+    transactions = blocks.check_from(base, height, header_digest(trusted.header), progress)
+    blocks.check_headers_below(base)
     check_counts(height, read_stored(height, stored.stored_counts), height - base + 1, transactions)
     return Verified(Height(height), header_digest(trusted.header), root, transactions, Height(base))
 
@@ -160,6 +160,6 @@ class _StoredBlocks:
 
     def _check_index(self, height: int, certified: CertifiedBlock, receipts: tuple[Receipt, ...]) -> None:
         for index, transaction in enumerate(certified.block.transactions):
-            place = read_stored(height, lambda id_=transaction.id: self.stored.stored_place(id_))  # type: ignore[misc]
-            if place != (height, index) or receipts[index].transaction != transaction.id:
+            position = read_stored(height, lambda id_=transaction.id: self.stored.stored_place(id_))  # type: ignore[misc]
+            if position != (height, index) or receipts[index].transaction != transaction.id:
                 raise ChainBroken(height, "the transaction index does not match the block")

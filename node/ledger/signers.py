@@ -39,14 +39,14 @@ def signing_right(reader: Readable, members: MemberSet, org: OrgId, time_ms: int
       (Hyperledger Fabric once locked such members out: fabric#4875.)
     """
     entries = view(reader, membership.NAME)
-    standing = membership.status_of(entries, org)
-    if standing is None:
+    status = membership.status_of(entries, org)
+    if status is None:
         return None
     if (key := members.keys.get(org)) is not None:
-        expired = standing.tls_until_ms < time_ms
+        expired = status.tls_until_ms < time_ms
         reason = f"{org}'s TLS certificate has expired; to renew it, run: lepton keys rotate tls"
         return SigningRight(key, ("term-over", reason) if expired else None)
-    if standing.state is not State.CANDIDATE:
+    if status.state is not State.CANDIDATE:
         return None
     card = membership.card_of(entries, org)
     assert card is not None, "a candidate has a card"

@@ -121,15 +121,15 @@ class Sizes:
             start, stop = prefix << shift, prefix + 1 << shift
             return keys[stop] - keys[start], bytes_[stop] - bytes_[start]
 
-        waiting = [(0, 0)]
-        while waiting:
-            prefix, depth = waiting.pop()
+        stack = [(0, 0)]
+        while stack:
+            prefix, depth = stack.pop()
             count, size = (counted if depth <= TOP_LEVELS else below)(prefix, depth)
             is_small = size <= (chunk_bytes if depth < TOP_LEVELS else crowded_bytes)
             if is_small or count < 2 or not is_branch(count, depth):
                 yield prefix, depth
             else:
-                waiting += [(prefix * PARTS + part, depth + 1) for part in reversed(range(PARTS))]
+                stack += [(prefix * PARTS + part, depth + 1) for part in reversed(range(PARTS))]
 
 
 def upper_nodes(parts: Sequence[Subtree]) -> tuple[Digest, list[TopLevelEntry]]:

@@ -1,4 +1,4 @@
-"""The read interface for verifying a stored ledger, and the checks that `proofs` and `based` share."""
+"""The read interface for verifying a stored ledger, and the checks that `verification` and `pruned` share."""
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -83,14 +83,14 @@ class Verified:
 def check_counts(height: int, counts: tuple[int, int, int], blocks: int, transactions: int) -> None:
     """Raise `ChainBroken` if the database has rows that belong to no block."""
     expected = (blocks, transactions, transactions)
-    for label, actual, wanted in zip(("blocks", "receipts", "indexed transactions"), counts, expected, strict=True):
+    for name, actual, wanted in zip(("blocks", "receipts", "indexed transactions"), counts, expected, strict=True):
         if actual != wanted:
-            raise ChainBroken(height, f"wrong number of {label} in the database: {actual}, expected {wanted}")
+            raise ChainBroken(height, f"wrong number of {name} in the database: {actual}, expected {wanted}")
 
 
 def check_rows(
     height: int,
-    label: str,
+    name: str,
     stored: Callable[[], Iterator[tuple[bytes, bytes]]],
     expected: Iterable[tuple[bytes, bytes]],
 ) -> None:
@@ -99,11 +99,9 @@ def check_rows(
         for actual, wanted in zip_longest(stored(), expected):
             if actual != wanted:
                 first = min(row[0] for row in (actual, wanted) if row is not None)
-                raise ChainBroken(
-                    height, f"the {label} does not match the blocks, starting at key {_format_key(first)}"
-                )
+                raise ChainBroken(height, f"the {name} does not match the blocks, starting at key {_format_key(first)}")
     except OSError as error:
-        raise ChainBroken(height, f"the {label} cannot be read: {error}") from error
+        raise ChainBroken(height, f"the {name} cannot be read: {error}") from error
 
 
 def read_stored(height: int, read: Callable[[], T]) -> T:
@@ -114,12 +112,12 @@ def read_stored(height: int, read: Callable[[], T]) -> T:
         raise ChainBroken(height, str(error)) from error
 
 
-def stored_as(height: int, kind: type[T], stored: bytes, label: str) -> T:
+def stored_as(height: int, kind: type[T], stored: bytes, name: str) -> T:
     """Decode stored bytes. Raises `ChainBroken`."""
     try:
         return decode(kind, stored)
     except DecodeError as error:
-        raise ChainBroken(height, f"the {label} is damaged: {error}") from error
+        raise ChainBroken(height, f"the {name} is damaged: {error}") from error
 
 
 def _format_key(key: bytes) -> str:

@@ -202,15 +202,15 @@ def _propagate(digests: bytes | bytearray, entries: list[TopLevelEntry], levels:
         at, end = 0, len(entries)
         while at < end:
             index = (entries[at][0] - 1) // PARTS
-            kept = _DIGEST_BYTES * (PARTS * index + 1)
-            stop = kept + _DIGEST_BYTES * PARTS
+            copy_from = _DIGEST_BYTES * (PARTS * index + 1)
+            stop = copy_from + _DIGEST_BYTES * PARTS
             # Concatenate unchanged and changed digests, because changing a copy in place takes twice as long.
             parts = b""
-            while at < end and (place := _DIGEST_BYTES * entries[at][0]) < stop:
-                parts += digests[kept:place] + entries[at][1]
-                kept = place + _DIGEST_BYTES
+            while at < end and (offset := _DIGEST_BYTES * entries[at][0]) < stop:
+                parts += digests[copy_from:offset] + entries[at][1]
+                copy_from = offset + _DIGEST_BYTES
                 at += 1
-            above.append((index, branch_digest(parts + digests[kept:stop])))
+            above.append((index, branch_digest(parts + digests[copy_from:stop])))
         nodes += above
         entries = above
     return nodes
@@ -224,7 +224,7 @@ def _apply_changes(read: _PageReader, pages: _Pages, prefix: int, depth: int, ch
         leaves = _with_changes(b"" if page is None else page[1:], changes)
         return _put(pages, prefix, depth, leaves, page)
     parts = _parts(page)
-    for part, group in groupby(changes, lambda change: _part_at(change[0], depth)):
+    for part, group in groupby(changes, lambda change: _child_index(change[0], depth)):
         parts[part] = _apply_changes(read, pages, prefix * PARTS + part, depth + 1, list(group))
     if is_branch(sum(count for count, _ in parts), depth):
         return _put_branch(pages, number, parts)
@@ -251,7 +251,7 @@ def _put(pages: _Pages, prefix: int, depth: int, leaves: bytes, before: bytes | 
         return count, ZERO_DIGEST if page is None else _sha256(_NODE + page).digest()
     parts: list[_Summary] = [(0, ZERO_DIGEST)] * PARTS
     whole = [leaves[at : at + _LEAF_BYTES] for at in range(0, len(leaves), _LEAF_BYTES)]
-    for part, group in groupby(whole, lambda leaf: _part_at(leaf, depth)):
+    for part, group in groupby(whole, lambda leaf: _child_index(leaf, depth)):
         parts[part] = _put(pages, prefix * PARTS + part, depth + 1, b"".join(group), None)
     return _put_branch(pages, number, parts)
 
@@ -265,21 +265,21 @@ def _put_branch(pages: _Pages, number: int, parts: list[_Summary]) -> _Summary:
 def _parts(page: bytes) -> list[_Summary]:
     """The numbers of keys and the digests in a branch's page."""
     counts = _COUNTS.unpack_from(page, _BRANCH_BYTES)
-    return [(count, page[at : at + _DIGEST_BYTES]) for count, at in zip(counts, _PART_PLACES, strict=True)]
+    return [(count, page[at : at + _DIGEST_BYTES]) for count, at in zip(counts, _CHILD_OFFSETS, strict=True)]
 
 
-_PART_PLACES = range(1, _BRANCH_BYTES, _DIGEST_BYTES)
+_CHILD_OFFSETS = range(1, _BRANCH_BYTES, _DIGEST_BYTES)
 
 
 def _with_changes(leaves: bytes, changes: Iterable[_Change]) -> bytes:
     for key, value in changes:
-        at = _place(leaves, key)
+        at = _leaf_offset(leaves, key)
         after = at + _LEAF_BYTES if leaves[at : at + 32] == key else at
         leaves = leaves[:at] + (b"" if value is None else key + value) + leaves[after:]
     return leaves
 
 
-def _place(leaves: bytes, key: bytes) -> int:
+def _leaf_offset(leaves: bytes, key: bytes) -> int:
     """The position of the key's leaf, or where it would be inserted."""
     low, high = 0, len(leaves) // _LEAF_BYTES
     while low < high:
@@ -309,14 +309,14 @@ def prove_key(tree: TreeReader, key: bytes) -> StateProof:
         if parts == _NO_PARTS:
             return StateProof(tuple(nodes))
         nodes.append(_BRANCH + parts)
-        prefix = prefix * PARTS + _part_at(hashed, depth)
+        prefix = prefix * PARTS + _child_index(hashed, depth)
     depth = TOP_LEVELS
     while (page := tree.page(page_number(prefix, depth))) is not None:
         if page[:1] == _LEAVES:
             nodes.append(page)
             break
         nodes.append(page[:_BRANCH_BYTES])
-        prefix = prefix * PARTS + _part_at(hashed, depth)
+        prefix = prefix * PARTS + _child_index(hashed, depth)
         depth += 1
     return StateProof(tuple(nodes))
 
@@ -330,22 +330,22 @@ def verify_key(root: Digest, key: bytes, value: bytes | None, proof: StateProof)
         if _sha256(_NODE + node).digest() != expected:
             return False
         if node[:1] == _LEAVES:
-            at = 1 + _place(node[1:], hashed)
+            at = 1 + _leaf_offset(node[1:], hashed)
             leaf_value = node[at + 32 : at + _LEAF_BYTES] if node[at : at + 32] == hashed else None
             return depth == len(proof.nodes) - 1 and leaf_value == (None if value is None else _value_hash(value))
-        at = _PART_PLACES[_part_at(hashed, depth)]
+        at = _CHILD_OFFSETS[_child_index(hashed, depth)]
         expected = node[at : at + _DIGEST_BYTES]
     return value is None and expected == ZERO_DIGEST
 
 
-def _part_at(key: bytes, depth: int) -> int:
+def _child_index(key: bytes, depth: int) -> int:
     """The child of a node at this depth to which a key's hash, or a leaf, belongs."""
     byte = key[depth // 2]
     return byte % PARTS if depth % 2 else byte // PARTS
 
 
 def key_hash(key: bytes) -> bytes:
-    """The key's hash, whose bits determine its place in the tree."""
+    """The key's hash, whose bits determine its position in the tree."""
     return _sha256(_KEY + key).digest()
 
 

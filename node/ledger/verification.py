@@ -44,10 +44,10 @@ def verify_chain(
         return verify_based(genesis, stored, verify, progress)
     height = read_stored(0, stored.height)
     for at in range(1, height + 1):
-        kept = read_stored(at, partial(stored.stored_block, at))
-        if kept is None:
+        stored_block = read_stored(at, partial(stored.stored_block, at))
+        if stored_block is None:
             raise ChainBroken(at, "the block is missing")
-        for index, id_ in enumerate(replay.take(at, kept)):
+        for index, id_ in enumerate(replay.execute(at, stored_block)):
             if read_stored(at, partial(stored.stored_place, id_)) != (at, index):
                 raise ChainBroken(at, "the transaction index does not match the block")
         progress(at)
@@ -69,7 +69,7 @@ class _Replay:
         self._verify = verify
         self._cel_version = cel_version
 
-    def take(self, height: int, stored: StoredBlock) -> tuple[Digest, ...]:
+    def execute(self, height: int, stored: StoredBlock) -> tuple[Digest, ...]:
         """Execute a block and compare the results with what is stored. Returns its transactions' ids."""
         block = stored_as(height, Block, stored.block, "block")
         certificate = stored_as(height, Certificate, stored.certificate, "certificate")

@@ -10,7 +10,7 @@ from node.tables.drafting import DraftColumn, draft_columns
 from node.tables.errors import TableError
 from node.tables.layout import GAPS, is_gap
 from node.tables.matching import category_patterns, literal, padded, with_categories
-from node.tables.notation import DATABASE_GAPS, GAP_TEXTS
+from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
 from node.tables.raw import Batch
 from node.tables.read_as import parse_read_as
 from node.tables.reading import Rows, column_names, open_rows
@@ -20,9 +20,9 @@ from node.tables.validation import Fit, Fitting, Misfit, describe_ranges
 from node.tables.writing import open_writer, with_output_types
 
 __all__ = [
-    "DATABASE_GAPS",
+    "DATABASE_NULLS",
     "GAPS",
-    "GAP_TEXTS",
+    "MISSING_MARKERS",
     "Batch",
     "Conversions",
     "Converter",

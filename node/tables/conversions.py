@@ -117,12 +117,14 @@ class Converter:
 
         Raises `TableError` if a column does not exist, or if two would get the same name.
         """
-        absent = sorted({*conversions.drop, *conversions.column} - set(names))
-        if absent:
-            raise TableError(f"the table has no column {', '.join(map(repr, absent))}; it has {', '.join(names)}")
-        both = sorted(set(conversions.drop) & set(conversions.column))
-        if both:
-            raise TableError(f"{', '.join(map(repr, both))} cannot be both dropped and converted")
+        unknown_columns = sorted({*conversions.drop, *conversions.column} - set(names))
+        if unknown_columns:
+            raise TableError(
+                f"the table has no column {', '.join(map(repr, unknown_columns))}; it has {', '.join(names)}"
+            )
+        conflicting = sorted(set(conversions.drop) & set(conversions.column))
+        if conflicting:
+            raise TableError(f"{', '.join(map(repr, conflicting))} cannot be both dropped and converted")
         self._constant = dict(conversions.constant)
         self._steps = {
             name: conversions.column.get(name, Conversion()) for name in names if name not in conversions.drop
@@ -131,9 +133,9 @@ class Converter:
         """The new name of each column that is kept, by its old name."""
         self.names = (*self.kept.values(), *self._constant)
         """The columns of the converted table."""
-        twice = sorted({name for name in self.names if self.names.count(name) > 1})
-        if twice:
-            raise TableError(f"the converted table would have duplicate column names: {', '.join(twice)}")
+        duplicates = sorted({name for name in self.names if self.names.count(name) > 1})
+        if duplicates:
+            raise TableError(f"the converted table would have duplicate column names: {', '.join(duplicates)}")
         if not 0 < len(self.names) <= COLUMNS_MAX:
             raise TableError(f"the converted table must have 1 to {COLUMNS_MAX} columns, not {len(self.names)}")
         self._types = {name: step.type or types.get(self.kept[name]) for name, step in self._steps.items()}
@@ -147,9 +149,9 @@ class Converter:
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
             if name in self._steps:
                 original = plain(cells)
-                columns[self.kept[name]], faults = _converted(self._steps[name], self._types[name], original)
-                for rule, reason, wrong in faults:
-                    indices = pc.indices_nonzero(wrong)
+                columns[self.kept[name]], violations = _convert_column(self._steps[name], self._types[name], original)
+                for rule, reason, invalid in violations:
+                    indices = pc.indices_nonzero(invalid)
                     refused += [
                         Misfit(int(batch.rows[at]), name, rule, shown_value(value), reason)
                         for at, value in zip(indices.to_pylist(), as_python(original.take(indices)), strict=True)
@@ -163,44 +165,46 @@ def _constant(name: str, value: Scalar, kind: str | None, count: int) -> Any:
     cells = pa.array([value] * count, None if count else pa.string())
     if kind is None:
         return cells
-    values, wrong = typed(kind, cells)
-    if pc.any(wrong).as_py():
+    values, invalid = typed(kind, cells)
+    if pc.any(invalid).as_py():
         raise TableError(f"the constant {name} is not of type {kind}, which the schema requires")
     return values
 
 
-_Faults = list[tuple[str, str, Any]]
+_Violations = list[tuple[str, str, Any]]
 
 
-def _converted(step: Conversion, kind: str | None, cells: Any) -> tuple[Any, _Faults]:
-    faults: _Faults = []
+def _convert_column(step: Conversion, kind: str | None, cells: Any) -> tuple[Any, _Violations]:
+    violations: _Violations = []
     if step.missing:
-        cells = _replaced(cells, _missing_replacer(step.missing))[0]
+        cells = _replace_values(cells, _missing_replacer(step.missing))[0]
     if step.map:
-        cells, unknown = _replaced(cells, partial(_mapped, _by_text(step.map), step.otherwise), as_texts=True)
-        faults.append(("map", 'not in the map: add it, or set otherwise = "keep" or "missing"', unknown))
+        cells, unknown = _replace_values(cells, partial(_map_value, _by_text(step.map), step.otherwise), as_texts=True)
+        violations.append(("map", 'not in the map: add it, or set otherwise = "keep" or "missing"', unknown))
     if step.unit is not None:
-        numbers, wrong = typed("number", cells)
-        faults.append(("unit", "not a number", wrong))
-        cells = _in_unit(step.unit, numbers)
+        numbers, invalid = typed("number", cells)
+        violations.append(("unit", "not a number", invalid))
+        cells = _convert_unit(step.unit, numbers)
     if kind is not None:
-        cells, wrong = typed(kind, cells)
-        faults.append(("type", f"not of type {kind}", wrong))
-    return cells, [fault for fault in faults if pc.any(fault[2]).as_py()]
+        cells, invalid = typed(kind, cells)
+        violations.append(("type", f"not of type {kind}", invalid))
+    return cells, [violation for violation in violations if pc.any(violation[2]).as_py()]
 
 
-def _in_unit(unit: Unit, numbers: Any) -> Any:
+def _convert_unit(unit: Unit, numbers: Any) -> Any:
     values = pc.add(pc.multiply(numbers, float(unit.factor)), float(unit.offset))
     return values if unit.decimals is None else pc.round(values, unit.decimals)
 
 
-def _replaced(cells: Any, new: Callable[[str], tuple[str | None, bool]], *, as_texts: bool = False) -> tuple[Any, Any]:
-    """Apply `new` to each distinct value. Returns (new cells, mask of rejected cells).
+def _replace_values(
+    cells: Any, replace_value: Callable[[str], tuple[str | None, bool]], *, as_texts: bool = False
+) -> tuple[Any, Any]:
+    """Apply `replace_value` to each distinct value. Returns (new cells, mask of rejected cells).
 
-    `new` maps a value's text to (new text or None for missing, whether the value is rejected).
+    `replace_value` maps a value's text to (new text or None for missing, whether the value is rejected).
     """
     encoded = as_text(cells).dictionary_encode()
-    results = [new(value) for value in encoded.dictionary.to_pylist()]
+    results = [replace_value(value) for value in encoded.dictionary.to_pylist()]
     refused = pa.array([bad for _, bad in results], pa.bool_()).take(encoded.indices)
     if as_texts:
         values = pa.array([value for value, _ in results], pa.string()).take(encoded.indices)
@@ -211,15 +215,15 @@ def _replaced(cells: Any, new: Callable[[str], tuple[str | None, bool]], *, as_t
 
 
 def _missing_replacer(missing: Sequence[Scalar]) -> Callable[[str], tuple[str | None, bool]]:
-    known = {_key(value) for value in missing}
-    return lambda value: (None if _key(value) in known else value, False)
+    markers = {_key(value) for value in missing}
+    return lambda value: (None if _key(value) in markers else value, False)
 
 
 def _by_text(values: Mapping[str, Scalar]) -> dict[str, str]:
     return {_key(old): new if isinstance(new, str) else _text(new) for old, new in values.items()}
 
 
-def _mapped(values: Mapping[str, str], otherwise: str, value: str) -> tuple[str | None, bool]:
+def _map_value(values: Mapping[str, str], otherwise: str, value: str) -> tuple[str | None, bool]:
     new = values.get(_key(value))
     if new is not None:
         return new, False

@@ -13,23 +13,23 @@ from node.tables.formulas import unescape_formula, unescape_formulas
 from node.tables.layout import (
     find_layout,
     find_separator,
-    has_bare_gaps,
     has_row_names,
+    has_unquoted_na,
     is_number,
     require_one_column,
     require_quotes_at_separators,
     split_records,
 )
-from node.tables.prefetch import one_ahead
+from node.tables.prefetch import prefetch
 from node.tables.raw import BROKEN_MAX, Batch, BrokenRow, BrokenRows, RawTable
 from node.tables.read_as import ReadAs
-from node.tables.records import OPEN_QUOTE, whole_rows
+from node.tables.records import OPEN_QUOTE, split_at_rows
 from node.tables.sources import TableSource
 
 HEAD_BYTES = 1 << 18
 """How much of the file is searched for the separator and the header line."""
 _SEPARATORS = {";": "semicolons", "\t": "tabs", "|": "vertical bars", " ": "spaces"}
-_AFTER_THE_END = " \t\r\n\x1a"
+_TRAILING_CHARACTERS = " \t\r\n\x1a"
 """The last one is the end-of-file character that DOS programs write."""
 
 
@@ -51,7 +51,7 @@ def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
         pieces = text_pieces(source, encoding)
         if is_old_mac:
             pieces = ((piece.replace(b"\r", b"\n"), read) for piece, read in pieces)
-        return one_ahead(_batches(source.name, whole_rows(pieces, source.name), names, separator, skipped_bytes))
+        return prefetch(_batches(source.name, split_at_rows(pieces, source.name), names, separator, skipped_bytes))
 
     return RawTable(
         names,
@@ -60,7 +60,7 @@ def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
         is_sheet=True,
         unnamed=layout.unnamed,
         counter=layout.counter,
-        gaps=frozenset({"NA"}) if has_bare_gaps(head, separator) else frozenset(),
+        gaps=frozenset({"NA"}) if has_unquoted_na(head, separator) else frozenset(),
     )
 
 
@@ -80,7 +80,7 @@ def _head(source: TableSource, encoding: str) -> tuple[str, bool]:
     if is_old_mac:
         piece = piece.replace(b"\r", b"\n")
     if len(piece) > HEAD_BYTES:
-        piece, _, _ = next(whole_rows(iter([(piece[:HEAD_BYTES], 0)]), source.name))
+        piece, _, _ = next(split_at_rows(iter([(piece[:HEAD_BYTES], 0)]), source.name))
     return piece.decode(errors="replace"), is_old_mac
 
 
@@ -97,7 +97,7 @@ def _batches(
         ragged: list[csv.InvalidRow] = []
         table = _parse_rows(name, last, rows, names, separator, ragged)
         for row in ragged:
-            if not row.text.strip(_AFTER_THE_END):
+            if not row.text.strip(_TRAILING_CHARACTERS):
                 continue
             # A last line without a line break means that the file was truncated, so it is not a footnote.
             is_remark = row.actual_columns == 1 and not is_number(row.text) and rows.endswith((b"\n", b"\r"))
@@ -107,7 +107,7 @@ def _batches(
         last += count
         if is_left_open:
             raise TableError(f"{name}, row {last}: {OPEN_QUOTE}")
-        yield Batch(numbers, table, broken.taken(), read)
+        yield Batch(numbers, table, broken.drain(), read)
 
 
 def _width_mismatch(row: csv.InvalidRow) -> str:

@@ -30,22 +30,24 @@ class DraftColumn:
     values: int = 0
     missing: int = 0
     least: float | int | None = None
+    """The minimum of a numeric column."""
     most: float | int | None = None
+    """The maximum of a numeric column."""
     types: list[str] = field(default_factory=lambda: list(TYPES))
-    """The types that fit every value so far, the narrowest first."""
+    """The types that match every value so far, the narrowest first."""
     counts: Counter[str] | None = field(default_factory=Counter)
     """Row count per distinct value; None if there are too many values."""
 
     @property
     def type(self) -> str:
-        """The narrowest type that fits; `text` if the column is empty."""
+        """The narrowest matching type; `text` if the column is empty."""
         return self.types[0] if self.values else "text"
 
     @property
     def categories(self) -> tuple[str, ...]:
         """The distinct values in ascending order if they are few enough to be categories; else empty."""
-        few = {"text": CATEGORIES_MAX, "integer": CODES_MAX}.get(self.type, 0)
-        if self.counts is None or not 0 < len(self.counts) <= few or 2 * len(self.counts) > self.values:
+        categories_max = {"text": CATEGORIES_MAX, "integer": CODES_MAX}.get(self.type, 0)
+        if self.counts is None or not 0 < len(self.counts) <= categories_max or 2 * len(self.counts) > self.values:
             return ()
         if self.type == "text":
             return tuple(sorted(self.counts))
@@ -82,17 +84,17 @@ def _update_column(column: DraftColumn, cells: Any) -> None:
     if pa.types.is_boolean(cells.type):
         # Parquet booleans would otherwise also be accepted as numbers.
         column.types = [kind for kind in column.types if kind not in ("integer", "number")]
-    fitting = {}
+    values_by_type = {}
     for kind in column.types:
-        values, wrong = typed(kind, cells)
-        if not pc.any(wrong).as_py():
-            fitting[kind] = values
-    column.types = list(fitting)
+        values, invalid = typed(kind, cells)
+        if not pc.any(invalid).as_py():
+            values_by_type[kind] = values
+    column.types = list(values_by_type)
     for kind in ("integer", "number"):
-        if kind in fitting:
-            ends = pc.min_max(fitting[kind]).as_py()
-            seen = [end for end in (column.least, column.most, ends["min"], ends["max"]) if end is not None]
-            column.least, column.most = (min(seen), max(seen)) if seen else (None, None)
+        if kind in values_by_type:
+            extremes = pc.min_max(values_by_type[kind]).as_py()
+            bounds = [end for end in (column.least, column.most, extremes["min"], extremes["max"]) if end is not None]
+            column.least, column.most = (min(bounds), max(bounds)) if bounds else (None, None)
             break
     if column.counts is not None:
         for entry in pc.value_counts(as_text(cells)).to_pylist():

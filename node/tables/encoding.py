@@ -36,11 +36,11 @@ def find_encoding(source: TableSource) -> str:
     """Return the Python codec name for the file. Raises `TableError` if the user must specify it."""
     with source.open() as file:
         head = file.read(1 << 12)
-        for mark, name in _BOMS:
-            if head.startswith(mark):
+        for bom, name in _BOMS:
+            if head.startswith(bom):
                 return name
-        if (without_mark := _detect_bomless_utf_16(head)) is not None:
-            return without_mark
+        if (utf_16 := _detect_bomless_utf_16(head)) is not None:
+            return utf_16
         file.seek(0)
         return _detect_8_bit_encoding(source, file)
 
@@ -96,9 +96,9 @@ def _detect_8_bit_encoding(source: TableSource, file: BinaryIO) -> str:
     file.seek(0)
     while piece := file.read(PIECE_BYTES):
         try:
-            strange = not piece.isascii() and _MOJIBAKE.search(piece.decode(_WESTERN)) is not None
+            is_garbled = not piece.isascii() and _MOJIBAKE.search(piece.decode(_WESTERN)) is not None
         except UnicodeDecodeError:
-            strange = True
-        if strange:
+            is_garbled = True
+        if is_garbled:
             raise TableError(f"{source.name} has text that is neither UTF-8 nor Windows-1252: {_ADVICE}")
     return _WESTERN

@@ -124,7 +124,7 @@ def has_row_names(head: str, separator: str) -> bool:
     return bool(first) and (len(first) == len(quoted) or first == [str(at) for at in range(1, len(first) + 1)])
 
 
-def has_bare_gaps(head: str, separator: str) -> bool:
+def has_unquoted_na(head: str, separator: str) -> bool:
     """Whether NA is unquoted while all other text is quoted, which is how R writes missing values."""
     bare = set(re.split(rf"[{re.escape(separator)}\r\n]", re.sub('"(?:[^"]|"")*"', "", head)))
     return "NA" in bare and not any(cell[:1].isalpha() for cell in bare - {"NA", "TRUE", "FALSE", "NaN", "Inf"})
@@ -143,12 +143,12 @@ def find_layout(records: Records, name: str, first: int = 0, *, row_names: bool 
     if names_at != filled[0] and not _is_header(records, names_at, width):
         names_at = filled[0]
     below = [records[at] for at in filled if at > names_at]
-    written = _as_wide_as_rows(records[names_at], below, row_names=row_names)
-    names = tuple(name or f"column {at}" for at, name in enumerate(written, 1))
-    _require_header(written, below, name)
+    header = _as_wide_as_rows(records[names_at], below, row_names=row_names)
+    names = tuple(name or f"column {at}" for at, name in enumerate(header, 1))
+    _require_header(header, below, name)
     notes = []
     counter = None
-    if not written[0] and len(written) > 1 and _ascend([row[0] for row in below]):
+    if not header[0] and len(header) > 1 and _is_ascending([row[0] for row in below]):
         counter = names[0]
         notes.append("skipped the first column, an unnamed row index")
     if above := filled.index(names_at):
@@ -157,7 +157,7 @@ def find_layout(records: Records, name: str, first: int = 0, *, row_names: bool 
     if below and _are_units(below[0], below[1:]):
         rows_at = next(at for at in filled if at > names_at) + 1
         notes.append("skipped the line below the header, which looks like units, not data")
-    unnamed = frozenset(name for name, own in zip(names, written, strict=True) if not own)
+    unnamed = frozenset(name for name, own in zip(names, header, strict=True) if not own)
     return Layout(names, names_at, rows_at, tuple(notes), unnamed, counter)
 
 
@@ -166,16 +166,16 @@ def is_number(cell: str) -> bool:
     return _NUMBER.fullmatch(cell) is not None
 
 
-def _as_wide_as_rows(written: Sequence[str], below: Records, *, row_names: bool) -> Sequence[str]:
+def _as_wide_as_rows(header: Sequence[str], below: Records, *, row_names: bool) -> Sequence[str]:
     """Add an empty name if every row has one cell more than the header: an empty last cell, or R's row name."""
-    if not below or {len(row) for row in below} != {len(written) + 1}:
-        return written
+    if not below or {len(row) for row in below} != {len(header) + 1}:
+        return header
     if not any(row[-1] for row in below):
-        return [*written, ""]
-    return ["", *written] if row_names else written
+        return [*header, ""]
+    return ["", *header] if row_names else header
 
 
-def _ascend(cells: Sequence[str]) -> bool:
+def _is_ascending(cells: Sequence[str]) -> bool:
     """Whether these are ascending whole numbers, as R and pandas number rows."""
     if len(cells) < 2 or not all(re.fullmatch("[0-9]{1,18}", cell) for cell in cells):
         return False

@@ -22,24 +22,24 @@ _FULL_WIDTH = 0xFEE0
 _FORMULA_SIGNS = ("=", "+", "-", "@")
 
 
-def match_names(wanted: Sequence[str], found: Sequence[str]) -> dict[str, str]:
-    """The wanted spelling of each name in `found` that matches one in `wanted`."""
-    return _matched(wanted, found, lambda name: re.sub(r"[\s_.-]+", " ", _folded(name)).strip(), one_each=True)
+def match_names(wanted: Sequence[str], actual: Sequence[str]) -> dict[str, str]:
+    """The wanted spelling of each name in `actual` that matches one in `wanted`."""
+    return _match(wanted, actual, lambda name: re.sub(r"[\s_.-]+", " ", _fold(name)).strip(), one_each=True)
 
 
-def match_categories(wanted: Sequence[str], found: Sequence[str]) -> dict[str, str]:
-    """The wanted spelling of each category in `found` that matches one in `wanted`."""
-    return _matched(wanted, found, _folded)
+def match_categories(wanted: Sequence[str], actual: Sequence[str]) -> dict[str, str]:
+    """The wanted spelling of each category in `actual` that matches one in `wanted`."""
+    return _match(wanted, actual, _fold)
 
 
 def with_categories(cells: Any, categories: Sequence[str]) -> Any:
     """Text cells in which every match of a category has that category's spelling."""
     encoded = cells.dictionary_encode()
     distinct = encoded.dictionary.to_pylist()
-    spelled = match_categories(categories, [text for text in distinct if text is not None])
-    if all(old == new for old, new in spelled.items()):
+    renames = match_categories(categories, [text for text in distinct if text is not None])
+    if all(old == new for old, new in renames.items()):
         return cells
-    return pa.array([spelled.get(text, text) for text in distinct], pa.string()).take(encoded.indices)
+    return pa.array([renames.get(text, text) for text in distinct], pa.string()).take(encoded.indices)
 
 
 def category_patterns(categories: Sequence[str]) -> list[str]:
@@ -47,10 +47,10 @@ def category_patterns(categories: Sequence[str]) -> list[str]:
 
     Unicode compatibility forms are covered only for the category's own spelling and full-width ASCII.
     """
-    spellings = Counter(map(_folded, categories))
+    spellings = Counter(map(_fold, categories))
     patterns = []
     for category in categories:
-        folded = _folded(category)
+        folded = _fold(category)
         # No cell is exactly equal to a category with blanks around it: the reader removes them.
         forms = ["".join(map(_composed_or_not, category))] if category == category.strip(BLANKS) else []
         if spellings[folded] == 1:
@@ -92,23 +92,23 @@ def _composed_or_not(character: str) -> str:
     return literal(character) if decomposed == character else f"(?:{literal(character)}|{literal(decomposed)})"
 
 
-def _folded(text: str) -> str:
+def _fold(text: str) -> str:
     folded = " ".join(unicodedata.normalize("NFKC", text).casefold().split())
     # A model may know a category with the apostrophe that escapes a formula, which the CSV reader removes.
     return folded.lstrip("'") if folded.lstrip("'").startswith(_FORMULA_SIGNS) else folded
 
 
-def _matched(
-    wanted: Sequence[str], found: Sequence[str], folded: Callable[[str], str], *, one_each: bool = False
+def _match(
+    wanted: Sequence[str], actual: Sequence[str], folded: Callable[[str], str], *, one_each: bool = False
 ) -> dict[str, str]:
-    exact = set(wanted) & set(found)
+    exact = set(wanted) & set(actual)
     by_folded: dict[str, str | None] = {}
     for name in wanted:
         by_folded[folded(name)] = None if folded(name) in by_folded else name
-    spelled = {name: name for name in found if name in exact}
-    others = {name: by_folded.get(folded(name)) for name in found if name not in exact}
+    renames = {name: name for name in actual if name in exact}
+    others = {name: by_folded.get(folded(name)) for name in actual if name not in exact}
     repeated = Counter(others.values())
     for name, new in others.items():
         if new is not None and not (one_each and (new in exact or repeated[new] > 1)):
-            spelled[name] = new
-    return spelled
+            renames[name] = new
+    return renames

@@ -14,20 +14,20 @@ BLANKS = " \t\r\n\v\f\0\u00a0\u2007\u2009\u200b\u202f\u3000\ufeff"
 _DIGIT = "[0-9\uff10-\uff19]"
 _SIGN = "[+\u2212\uff0b\uff0d-]"
 _WIDE_NUMBER = f"^{_SIGN}?{_DIGIT}({_DIGIT}|{_SIGN}|[.,:/ \uff0c\uff0e\uff0f\uff1a])*$"
-_UNTIDY = f"^[{BLANKS}]|[{BLANKS}]$|[\u0300-\u036f\uff10-\uff19]|^\u2212"
+_NOT_NORMALIZED = f"^[{BLANKS}]|[{BLANKS}]$|[\u0300-\u036f\uff10-\uff19]|^\u2212"
 
 
-def is_untidy(cells: Any) -> bool:
-    """Whether `tidied` would change any cell."""
+def needs_normalizing(cells: Any) -> bool:
+    """Whether `normalize_text` would change any cell."""
     ends = (match(cells, blank) for match in (pc.starts_with, pc.ends_with) for blank in (" ", "\t", "\0"))
     if any(pc.any(mask).as_py() for mask in ends):
         return True
     if pc.all(pc.string_is_ascii(cells)).as_py() is not False:
         return False
-    return bool(pc.any(pc.match_substring_regex(cells, _UNTIDY)).as_py())
+    return bool(pc.any(pc.match_substring_regex(cells, _NOT_NORMALIZED)).as_py())
 
 
-def tidied(cells: Any) -> Any:
+def normalize_text(cells: Any) -> Any:
     """The normalised cells. Those that are empty then become null."""
     cells = pc.utf8_trim(pc.utf8_normalize(cells, "NFC"), BLANKS)
     # Only for numbers and dates: in other texts NFKC changes the meaning, such as m² into m2.

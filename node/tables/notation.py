@@ -1,7 +1,7 @@
 """Infers how each column formats numbers, dates and missing values, and rewrites the cells in standard form.
 
 Standard form is a decimal point, no thousands separators, and ISO 8601 dates. A column that is mostly text stays text.
-Stray text in a numeric column is left unchanged, so that the caller can report it.
+Other text in a numeric column is left unchanged, so that the caller can report it.
 """
 
 import re
@@ -15,15 +15,15 @@ import pyarrow.compute as pc
 
 from node.tables.diagnostics import cause_of
 from node.tables.layout import GAPS
-from node.tables.normalization import is_untidy, tidied
+from node.tables.normalization import needs_normalizing, normalize_text
 from node.tables.raw import Batch
 from node.tables.read_as import ReadAs
 
 _EXPONENT = "([eE][+-]?[0-9]{1,3})?"
-_CLOCK = "([ T:]+[0-9]{1,2}:[0-9]{2}(:[0-9]{2}([.][0-9]+)?)?( ?[AaPp][Mm])?)?"
+_TIME_OF_DAY = "([ T:]+[0-9]{1,2}:[0-9]{2}(:[0-9]{2}([.][0-9]+)?)?( ?[AaPp][Mm])?)?"
 _MIDNIGHT = "[ T:](0?0:00(:00([.]0+)?)?|12:00(:00)? ?[Aa][Mm])$"
 """Some programs add it to dates that have no time."""
-_ODD_CLOCK = f"{_MIDNIGHT}|[Mm]$|[ T:][0-9]:|[0-9]{4}:[0-9]"
+_NONSTANDARD_TIME = f"{_MIDNIGHT}|[Mm]$|[ T:][0-9]:|[0-9]{4}:[0-9]"
 _MONTH_NAMES: Final = (
     "j[aä]n",
     "feb",
@@ -52,22 +52,22 @@ _SHAPES: Final = {
     "comma, thousands by point": "^[+-]?[0-9]{1,3}([.][0-9]{3})+(,[0-9]*)?$",
     "point, thousands by space": "^[+-]?[0-9]{1,3}([ '\u2019\u00a0\u2009\u202f][0-9]{3})+([.][0-9]*)?$",
     "comma, thousands by space": "^[+-]?[0-9]{1,3}([ '\u2019\u00a0\u2009\u202f][0-9]{3})+,[0-9]*$",
-    "day": f"^[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}{_CLOCK}Z?([+-][0-9]{{2}}:[0-9]{{2}})?$",
-    "day by year": f"^[0-9]{{4}}[/.-][0-9]{{1,2}}[/.-][0-9]{{1,2}}{_CLOCK}$",
-    "day by signs": f"^[0-9]{{4}}年[0-9]{{1,2}}月[0-9]{{1,2}}日{_CLOCK}$",
-    "day, month by points": f"^[0-9]{{1,2}}[.][0-9]{{1,2}}[.][0-9]{{4}}{_CLOCK}$",
-    "day, month by name": f"^[0-9]{{1,2}}[ .-]*({_MONTHS})[a-z]*[ .-]*[0-9]{{4}}{_CLOCK}$",
-    "month by name, day": f"^({_MONTHS})[a-z]*[ .]+[0-9]{{1,2}},? +[0-9]{{4}}{_CLOCK}$",
-    "day, month": f"^(1[3-9]|2[0-9]|3[01])[/-][0-9]{{1,2}}[/-][0-9]{{4}}{_CLOCK}$",
-    "month, day": f"^[0-9]{{1,2}}[/-](1[3-9]|2[0-9]|3[01])[/-][0-9]{{4}}{_CLOCK}$",
-    "day or month first": f"^[0-9]{{1,2}}[/-][0-9]{{1,2}}[/-][0-9]{{4}}{_CLOCK}$",
+    "day": f"^[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}{_TIME_OF_DAY}Z?([+-][0-9]{{2}}:[0-9]{{2}})?$",
+    "day by year": f"^[0-9]{{4}}[/.-][0-9]{{1,2}}[/.-][0-9]{{1,2}}{_TIME_OF_DAY}$",
+    "day by signs": f"^[0-9]{{4}}年[0-9]{{1,2}}月[0-9]{{1,2}}日{_TIME_OF_DAY}$",
+    "day, month by points": f"^[0-9]{{1,2}}[.][0-9]{{1,2}}[.][0-9]{{4}}{_TIME_OF_DAY}$",
+    "day, month by name": f"^[0-9]{{1,2}}[ .-]*({_MONTHS})[a-z]*[ .-]*[0-9]{{4}}{_TIME_OF_DAY}$",
+    "month by name, day": f"^({_MONTHS})[a-z]*[ .]+[0-9]{{1,2}},? +[0-9]{{4}}{_TIME_OF_DAY}$",
+    "day, month": f"^(1[3-9]|2[0-9]|3[01])[/-][0-9]{{1,2}}[/-][0-9]{{4}}{_TIME_OF_DAY}$",
+    "month, day": f"^[0-9]{{1,2}}[/-](1[3-9]|2[0-9]|3[01])[/-][0-9]{{4}}{_TIME_OF_DAY}$",
+    "day or month first": f"^[0-9]{{1,2}}[/-][0-9]{{1,2}}[/-][0-9]{{4}}{_TIME_OF_DAY}$",
     "truth": "^([Tt]rue|TRUE|[Ff]alse|FALSE)$",
 }
 _BY_POINT = ("point", "point, thousands by comma")
 _BY_COMMA = ("comma", "comma, thousands by point", "comma, thousands by space")
-_UNCLEAR = ("point or thousands", "comma or thousands")
-_NUMBERS = ("whole", "digits", *_UNCLEAR, *_BY_POINT, *_BY_COMMA, "point, thousands by space")
-_DAY_ORDERS: Final = {
+_AMBIGUOUS = ("point or thousands", "comma or thousands")
+_NUMBERS = ("whole", "digits", *_AMBIGUOUS, *_BY_POINT, *_BY_COMMA, "point, thousands by space")
+_DATE_ORDERS: Final = {
     "day by year": "ymd",
     "day by signs": "ymd",
     "day, month by points": "dmy",
@@ -76,21 +76,21 @@ _DAY_ORDERS: Final = {
     "day, month": "dmy",
     "month, day": "mdy",
 }
-_DAYS = ("day", *_DAY_ORDERS, "day or month first")
+_DATES = ("day", *_DATE_ORDERS, "day or month first")
 _COMMA_NUMBER = f"^[+-]?([0-9]{{1,3}}([. '\u2019\u00a0\u2009\u202f][0-9]{{3}})+|[0-9]*)(,[0-9]*)?{_EXPONENT}$"
 _POINT_NUMBER = (
     f"^[+-]?([0-9]{{1,3}}(,[0-9]{{2,3}})*([, '\u2019\u00a0\u2009\u202f][0-9]{{3}})+|[0-9]*)([.][0-9]*)?{_EXPONENT}$"
 )
-_FEW = 100
+_SAMPLE_CELLS = 100
 """Number of cells that is enough to classify a column as text."""
-_ODD_MAX = 20
+_UNPARSED_MAX = 20
 """Number of unparsable cells kept per column for diagnostics."""
-GAP_TEXTS: Final = tuple(
+MISSING_MARKERS: Final = tuple(
     sorted({text for gap in GAPS for text in (gap, gap.upper(), gap.title())} | {"NaN", "NaT", "k.A.", "k. A.", "N/a"})
 )
 """Missing-value markers in numeric and date columns. Once seen there, they may also apply to text columns."""
-_GAP_TEXTS = pa.array(GAP_TEXTS)
-DATABASE_GAPS: Final = frozenset({"NULL", "\\N", "#NULL!", "<NA>"})
+_MISSING_ARRAY = pa.array(MISSING_MARKERS)
+DATABASE_NULLS: Final = frozenset({"NULL", "\\N", "#NULL!", "<NA>"})
 """Markers that databases and statistics programs also write in text columns."""
 
 
@@ -106,26 +106,26 @@ class Notation:
     """Whether the decimal point in numbers such as 1.234 was inferred from other columns."""
     day_order: str | None = None
     """`dmy`, `mdy` or `ymd` if the dates are not written as 2024-01-31."""
-    is_untidy: bool = False
-    """Whether `tidied` would change any cell."""
+    needs_normalizing: bool = False
+    """Whether `normalize_text` would change any cell."""
     gaps: Mapping[str, int] = field(default_factory=dict)
     """The missing-value markers seen, each with its first row."""
-    unclear: str | None = None
+    ambiguity: str | None = None
     """For an ambiguous column, the ambiguity and how to resolve it."""
-    odd: str | None = None
+    text_reason: str | None = None
     """For a text column that looks like numbers or dates, why it was not parsed."""
 
 
-class Survey:
+class FormatDetector:
     """Collects format statistics for a table, batch by batch."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._columns = {name: _Column() for name in names}
 
-    def see(self, batch: Batch) -> None:
-        """Take the next rows into account."""
+    def update(self, batch: Batch) -> None:
+        """Update the statistics with the next rows."""
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
-            self._columns[name].see(cells, batch.rows)
+            self._columns[name].update(cells, batch.rows)
 
     def notations(
         self, read_as: ReadAs, texts: Mapping[str, Collection[str]], gaps: Collection[str] = ()
@@ -135,31 +135,35 @@ class Survey:
         `texts` maps columns that must be read as text to values that never count as missing. `gaps` are markers that
         always count as missing.
         """
-        seen = {shape for column in self._columns.values() if not column.is_mostly_text for shape in column.shapes}
-        decimal = read_as.decimal or _only([(".", seen & {*_BY_POINT}), (",", seen & {*_BY_COMMA})])
+        seen_shapes = {
+            shape for column in self._columns.values() if not column.is_mostly_text for shape in column.shapes
+        }
+        decimal = read_as.decimal or _only([(".", seen_shapes & {*_BY_POINT}), (",", seen_shapes & {*_BY_COMMA})])
         day_first = read_as.day_first
         if day_first is None:
-            day_first = _only([(True, seen & {"day, month"}), (False, seen & {"month, day"})])
+            day_first = _only([(True, seen_shapes & {"day, month"}), (False, seen_shapes & {"month, day"})])
         notations = {name: column.notation(decimal, day_first) for name, column in self._columns.items()}
         # A missing-value marker seen in a numeric column also applies to text columns, unless it is alphabetic: there,
         # ND may be North Dakota and NA may be Namibia.
         proven = {
             gap for name, column in self._columns.items() if not column.is_mostly_text for gap in notations[name].gaps
         }
-        certain = {*DATABASE_GAPS, *gaps, *(gap for gap in proven if not gap.isalpha())}
+        certain = {*DATABASE_NULLS, *gaps, *(gap for gap in proven if not gap.isalpha())}
         for name, column in self._columns.items():
             if name in texts:
-                notations[name] = Notation(is_untidy=notations[name].is_untidy, gaps=notations[name].gaps)
+                notations[name] = Notation(
+                    needs_normalizing=notations[name].needs_normalizing, gaps=notations[name].gaps
+                )
             if name in texts or column.is_mostly_text:
                 values = {text.casefold() for text in texts.get(name, ())}
                 # If the column's categories are known, alphabetic markers apply too, unless they are a category.
-                known = certain | proven if values else certain
-                here = {
+                markers = certain | proven if values else certain
+                column_markers = {
                     gap: row
                     for gap, row in notations[name].gaps.items()
-                    if gap in known and gap.casefold() not in values
+                    if gap in markers and gap.casefold() not in values
                 }
-                notations[name] = replace(notations[name], gaps=here)
+                notations[name] = replace(notations[name], gaps=column_markers)
         return notations
 
 
@@ -171,11 +175,11 @@ class _Column:
         self.is_text = False
         self._arrow_type: str | None = None
         """Set if the file itself gives the column a type other than text."""
-        self._is_untidy = False
-        self._has_clocks = False
-        self._has_odd_clocks = False
+        self._needs_normalizing = False
+        self._has_times = False
+        self._has_nonstandard_times = False
         """Whether any time is midnight or not in HH:MM form."""
-        self._odd: list[tuple[int, str]] = []
+        self._unparsed: list[tuple[int, str]] = []
         """(row, text) of the first cells that are neither numbers nor dates."""
         self._gaps: dict[str, int] = {}
         self._first: dict[str, int] = {}
@@ -186,13 +190,13 @@ class _Column:
         """Whether at least half of the cells are neither numbers nor dates."""
         return self.is_text or self.shapes["text"] * 2 >= self.shapes.total() > 0
 
-    def see(self, cells: Any, rows: Any) -> None:
+    def update(self, cells: Any, rows: Any) -> None:
         if not pa.types.is_string(cells.type):
             self._arrow_type = str(cells.type)
             return
         if self.is_text:
-            self._is_untidy = self._is_untidy or is_untidy(cells)
-            self._note_gaps(cells, pc.is_in(cells, value_set=_GAP_TEXTS), rows)
+            self._needs_normalizing = self._needs_normalizing or needs_normalizing(cells)
+            self._record_missing(cells, pc.is_in(cells, value_set=_MISSING_ARRAY), rows)
             return
         gaps = cells.is_null()
         if self._gaps:
@@ -200,52 +204,54 @@ class _Column:
         if pc.any(gaps).as_py():
             cells, rows = _drop_masked(cells, gaps, rows)
         if len(cells) and not self._is_plain(cells):
-            self._tally(cells, rows)
+            self._count_shapes(cells, rows)
 
     def _is_plain(self, cells: Any) -> bool:
-        """Whether all cells are numbers or dates in standard form. This check is ten times as fast as `_tally`."""
-        if self.shapes["day"] and _fits(cells, pa.date32()):
+        """Whether all cells are numbers or dates in standard form. Ten times as fast as `_count_shapes`."""
+        if self.shapes["day"] and _can_cast(cells, pa.date32()):
             shape: str | None = "day"
         elif self.shapes["point"]:
-            shape = "point" if _fits(cells, pa.float64()) else None
+            shape = "point" if _can_cast(cells, pa.float64()) else None
         else:
             zeros = pc.and_(pc.starts_with(cells, "0"), pc.greater(pc.binary_length(cells), 1))
-            shape = "whole" if _fits(cells, pa.int64()) and not pc.any(zeros).as_py() else None
+            shape = "whole" if _can_cast(cells, pa.int64()) and not pc.any(zeros).as_py() else None
         if shape is not None:
             self.shapes[shape] += len(cells)
         return shape is not None
 
-    def _tally(self, cells: Any, rows: Any) -> None:
-        self._is_untidy = self._is_untidy or is_untidy(cells)
-        if self._is_untidy:
-            cells = tidied(cells)
-        gaps = pc.is_in(cells, value_set=_GAP_TEXTS)
-        self._note_gaps(cells, gaps, rows)
-        left, rows = _drop_masked(cells, pc.or_(gaps, cells.is_null()), rows)
+    def _count_shapes(self, cells: Any, rows: Any) -> None:
+        self._needs_normalizing = self._needs_normalizing or needs_normalizing(cells)
+        if self._needs_normalizing:
+            cells = normalize_text(cells)
+        gaps = pc.is_in(cells, value_set=_MISSING_ARRAY)
+        self._record_missing(cells, gaps, rows)
+        remaining, rows = _drop_masked(cells, pc.or_(gaps, cells.is_null()), rows)
         # Try the most frequent shapes first, since most cells of a column are alike.
         for shape in sorted(_SHAPES, key=lambda shape: -self.shapes[shape]):
-            if not len(left):
+            if not len(remaining):
                 return
-            fits = pc.match_substring_regex(left, _SHAPES[shape])
-            count = pc.sum(fits).as_py() or 0
+            matches = pc.match_substring_regex(remaining, _SHAPES[shape])
+            count = pc.sum(matches).as_py() or 0
             if count:
                 self.shapes[shape] += count
-                self._first.setdefault(shape, int(rows[pc.index(fits, True).as_py()]))
-                if shape in _DAYS:
-                    self._see_clocks(left.filter(fits))
-                left, rows = _drop_masked(left, fits, rows)
-        for row, text in zip(rows[: _ODD_MAX - len(self._odd)].tolist(), left[:_ODD_MAX].to_pylist(), strict=False):
-            self._odd.append((row, text))
-        self.shapes["text"] += len(left)
-        self.is_text = self.shapes["text"] * 2 > self.shapes.total() >= _FEW
+                self._first.setdefault(shape, int(rows[pc.index(matches, True).as_py()]))
+                if shape in _DATES:
+                    self._record_times(remaining.filter(matches))
+                remaining, rows = _drop_masked(remaining, matches, rows)
+        for row, text in zip(
+            rows[: _UNPARSED_MAX - len(self._unparsed)].tolist(), remaining[:_UNPARSED_MAX].to_pylist(), strict=False
+        ):
+            self._unparsed.append((row, text))
+        self.shapes["text"] += len(remaining)
+        self.is_text = self.shapes["text"] * 2 > self.shapes.total() >= _SAMPLE_CELLS
 
-    def _see_clocks(self, days: Any) -> None:
+    def _record_times(self, days: Any) -> None:
         days = days.filter(pc.match_substring(days, ":"))
         if len(days):
-            self._has_clocks |= not pc.all(pc.match_substring_regex(days, _MIDNIGHT)).as_py()
-            self._has_odd_clocks |= bool(pc.any(pc.match_substring_regex(days, _ODD_CLOCK)).as_py())
+            self._has_times |= not pc.all(pc.match_substring_regex(days, _MIDNIGHT)).as_py()
+            self._has_nonstandard_times |= bool(pc.any(pc.match_substring_regex(days, _NONSTANDARD_TIME)).as_py())
 
-    def _note_gaps(self, cells: Any, gaps: Any, rows: Any) -> None:
+    def _record_missing(self, cells: Any, gaps: Any, rows: Any) -> None:
         if pc.any(gaps).as_py():
             for gap in pc.unique(cells.filter(gaps)).to_pylist():
                 self._gaps.setdefault(gap, int(rows[pc.index(cells, gap).as_py()]))
@@ -254,40 +260,44 @@ class _Column:
         """`decimal` and `day_first` come from the other columns or from the user."""
         if self._arrow_type is not None:
             return Notation(self._arrow_type)
-        notation = Notation("null", is_untidy=self._is_untidy, gaps=self._gaps)
+        notation = Notation("null", needs_normalizing=self._needs_normalizing, gaps=self._gaps)
         if self.is_mostly_text:
-            return replace(notation, type="string", odd=_common_cause([text for _, text in self._odd]))
+            return replace(notation, type="string", text_reason=_common_cause([text for _, text in self._unparsed]))
         values = self.shapes.total()
         if not values:
             return notation
-        if (matching := sum(self.shapes[shape] for shape in _DAYS)) * 2 > values:
-            notation = self._days(notation, day_first)
+        if (matching := sum(self.shapes[shape] for shape in _DATES)) * 2 > values:
+            notation = self._date_notation(notation, day_first)
         elif self.shapes["truth"] * 2 > values:
             matching, notation = self.shapes["truth"], replace(notation, type="bool")
         else:
-            matching, notation = sum(self.shapes[shape] for shape in _NUMBERS), self._numbers(notation, decimal)
-        return notation if matching == values else replace(notation, type="string", odd=self._explain_mixed_types())
+            matching, notation = sum(self.shapes[shape] for shape in _NUMBERS), self._number_notation(notation, decimal)
+        return (
+            notation
+            if matching == values
+            else replace(notation, type="string", text_reason=self._explain_mixed_types())
+        )
 
     def _explain_mixed_types(self) -> str:
         """Explain which row keeps the column from having a single type."""
-        if not self._odd:
+        if not self._unparsed:
             return "it mixes numbers, dates or booleans"
-        row, text = self._odd[0]
+        row, text = self._unparsed[0]
         cause = cause_of(text)
         return f"row {row} differs from most others" + (f" ({cause})" if cause else "")
 
-    def _numbers(self, notation: Notation, decimal: str | None) -> Notation:
+    def _number_notation(self, notation: Notation, decimal: str | None) -> Notation:
         shapes = {shape for shape in _NUMBERS if self.shapes[shape]}
         proven = {mark for mark, proof in ((".", _BY_POINT), (",", _BY_COMMA)) if shapes & {*proof}}
         # A column that has both decimal points and decimal commas is ambiguous, too.
         decimal = None if len(proven) == 2 else (*proven, decimal)[0]
-        ambiguous = [shape for shape in _UNCLEAR if shape in shapes]
+        ambiguous = [shape for shape in _AMBIGUOUS if shape in shapes]
         if decimal is None and ambiguous:
             row = min(self._first[shape] for shape in ambiguous)
             mark = "." if ambiguous[0].startswith("point") else ","
             notation = replace(
                 notation,
-                unclear=f"row {row} has a number such as 1{mark}234, where '{mark}' may mark decimals or thousands: "
+                ambiguity=f"row {row} has a number such as 1{mark}234, where '{mark}' may mark decimals or thousands: "
                 "pass --read-as decimal-comma or --read-as decimal-point",
             )
         standard = {"whole", "digits", "point"} | ({"point or thousands"} if decimal == "." else set())
@@ -301,23 +311,23 @@ class _Column:
             follows_others=not proven and decimal == "." and "point or thousands" in shapes,
         )
 
-    def _days(self, notation: Notation, day_first: bool | None) -> Notation:
-        shapes = {shape for shape in _DAYS if self.shapes[shape]}
-        proven = {_DAY_ORDERS[shape] for shape in shapes if shape in _DAY_ORDERS}
+    def _date_notation(self, notation: Notation, day_first: bool | None) -> Notation:
+        shapes = {shape for shape in _DATES if self.shapes[shape]}
+        proven = {_DATE_ORDERS[shape] for shape in shapes if shape in _DATE_ORDERS}
         preferred = set() if day_first is None else {"dmy" if day_first else "mdy"}
         if len(proven) > 1:
-            return replace(notation, type="string", odd="its dates have inconsistent day, month and year order")
+            return replace(notation, type="string", text_reason="its dates have inconsistent day, month and year order")
         order = next(iter(proven or preferred)) if proven or preferred else None
         if order is None and "day or month first" in shapes:
             row = self._first["day or month first"]
             notation = replace(
                 notation,
-                unclear=f"row {row} has a date such as 01/02/2024, which may be in January or in February: "
+                ambiguity=f"row {row} has a date such as 01/02/2024, which may be in January or in February: "
                 "pass --read-as day-first or --read-as month-first",
             )
         if shapes == {"day"}:
-            order = "ymd" if self._has_odd_clocks else None
-        return replace(notation, type="timestamp[s]" if self._has_clocks else "date32[day]", day_order=order)
+            order = "ymd" if self._has_nonstandard_times else None
+        return replace(notation, type="timestamp[s]" if self._has_times else "date32[day]", day_order=order)
 
 
 def without_units(batch: Batch, units: Sequence[str]) -> Batch:
@@ -334,21 +344,21 @@ def without_units(batch: Batch, units: Sequence[str]) -> Batch:
 
 
 def to_standard_form(cells: Any, notation: Notation) -> Any:
-    """A column's cells in standard form. Cells that do not fit the notation stay as they are."""
+    """A column's cells in standard form. Cells that do not match the notation stay as they are."""
     if not pa.types.is_string(cells.type):
         return cells
-    if notation.is_untidy:
-        cells = tidied(cells)
+    if notation.needs_normalizing:
+        cells = normalize_text(cells)
     if notation.gaps:
         cells = pc.if_else(pc.is_in(cells, pa.array(list(notation.gaps))), pa.scalar(None, pa.string()), cells)
     if notation.decimal is not None:
-        cells = _with_points(cells, notation.decimal)
+        cells = _to_decimal_points(cells, notation.decimal)
     if notation.day_order is None:
         return cells
-    return _with_years_first(cells, notation.day_order, has_clocks=notation.type != "date32[day]")
+    return _to_iso_dates(cells, notation.day_order, has_times=notation.type != "date32[day]")
 
 
-def _with_points(cells: Any, decimal: str) -> Any:
+def _to_decimal_points(cells: Any, decimal: str) -> Any:
     thousands = "[, '\u2019\u00a0\u2009\u202f]" if decimal == "." else "[. '\u2019\u00a0\u2009\u202f]"
     numbers = pc.replace_substring_regex(cells, thousands, "")
     if decimal == ",":
@@ -357,7 +367,7 @@ def _with_points(cells: Any, decimal: str) -> Any:
     return pc.if_else(is_number, numbers, cells)
 
 
-def _with_years_first(cells: Any, order: str, *, has_clocks: bool) -> Any:
+def _to_iso_dates(cells: Any, order: str, *, has_times: bool) -> Any:
     """Rewrite dates as YYYY-MM-DD, followed by HH:MM unless all times are midnight."""
     digits = {"y": "[0-9]{4}", "m": "[0-9]{1,2}", "d": "[0-9]{1,2}"}
     days = "[./年月-]".join(f"(?P<{part}>{digits[part]})" for part in order)
@@ -368,12 +378,12 @@ def _with_years_first(cells: Any, order: str, *, has_clocks: bool) -> Any:
             numbered = pc.replace_substring_regex(numbered, f"^(?i:{name})[a-z]*[ .]+([0-9]+),? +", rf"\1-{number}-")
     parts = pc.extract_regex(numbered, f"^{days}日?(?P<clock>.*)$")
     year, month, day, clock = (pc.struct_field(parts, name) for name in ("y", "m", "d", "clock"))
-    written = pc.binary_join_element_wise(year, _two_digits(month), _two_digits(day), "-")
-    clock = _in_24_hours(clock) if has_clocks else pc.replace_substring_regex(clock, _MIDNIGHT, "")
-    return pc.coalesce(pc.binary_join_element_wise(written, clock, ""), cells)
+    iso_dates = pc.binary_join_element_wise(year, _two_digits(month), _two_digits(day), "-")
+    clock = _to_24_hour(clock) if has_times else pc.replace_substring_regex(clock, _MIDNIGHT, "")
+    return pc.coalesce(pc.binary_join_element_wise(iso_dates, clock, ""), cells)
 
 
-def _in_24_hours(clocks: Any) -> Any:
+def _to_24_hour(clocks: Any) -> Any:
     """Rewrite times in 24-hour HH:MM form."""
     clocks = pc.replace_substring_regex(clocks, "^[ T:]+", " ")
     clocks = pc.replace_substring_regex(clocks, "^ ([0-9]):", r" 0\1:")
@@ -396,10 +406,10 @@ def _only(choices: Sequence[tuple[Any, set[str]]]) -> Any:
     return proven[0] if len(proven) == 1 else None
 
 
-def _fits(cells: Any, type_: Any) -> bool:
+def _can_cast(cells: Any, type_: Any) -> bool:
     """Whether all cells are values of the type. A few are tried first, since a failed conversion is slow."""
     try:
-        for sample in (cells[:1], cells[-1:], cells[:_FEW], cells):
+        for sample in (cells[:1], cells[-1:], cells[:_SAMPLE_CELLS], cells):
             values = sample.cast(type_)
     except pa.ArrowInvalid:
         return False
@@ -409,9 +419,9 @@ def _fits(cells: Any, type_: Any) -> bool:
 
 def _common_cause(texts: Sequence[str]) -> str | None:
     """Return the usual reason why these cells aren't numbers, if most are numbers with a common prefix or suffix."""
-    around = {re.sub("[0-9.,' ]+", "", text) for text in texts}
+    affixes = {re.sub("[0-9.,' ]+", "", text) for text in texts}
     cause, count = Counter(map(cause_of, texts)).most_common(1)[0] if texts else (None, 0)
-    return cause if 2 * count > len(texts) >= 2 * len(around) else None
+    return cause if 2 * count > len(texts) >= 2 * len(affixes) else None
 
 
 def _drop_masked(cells: Any, mask: Any, rows: Any) -> tuple[Any, Any]:

@@ -7,7 +7,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-def one_ahead(items: Iterator[T]) -> Iterator[T]:
+def prefetch(items: Iterator[T]) -> Iterator[T]:
     """Yield `items`, prefetching one at a time on a thread that exits with this iterator."""
     with ThreadPoolExecutor(1) as pool:
         prefetched = pool.submit(next, items, None)

@@ -23,7 +23,7 @@ class BrokenRow:
 
     row: int
     words: str
-    """What is wrong, without quoting a value."""
+    """The error message. It never quotes a value."""
     is_remark: bool = False
     """Whether the row is a single text cell, like a footnote."""
 
@@ -66,7 +66,7 @@ class BrokenRows:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._waiting: list[BrokenRow] = []
+        self._pending: list[BrokenRow] = []
         self._count = 0
 
     def add(self, row: BrokenRow) -> None:
@@ -77,12 +77,12 @@ class BrokenRows:
                 f"{self._name} has more than {BROKEN_MAX} unreadable rows, such as row {row.row} "
                 f"({row.words}): check the file format"
             )
-        self._waiting.append(row)
+        self._pending.append(row)
 
-    def taken(self) -> tuple[BrokenRow, ...]:
+    def drain(self) -> tuple[BrokenRow, ...]:
         """Return the rows added since the last call, in ascending order."""
-        taken, self._waiting = tuple(self._waiting), []
-        return taken
+        rows, self._pending = tuple(self._pending), []
+        return rows
 
 
 def text_batch(
@@ -90,4 +90,4 @@ def text_batch(
 ) -> Batch:
     """Build a batch from text columns."""
     cells = pa.RecordBatch.from_arrays([pa.array(column, pa.string()) for column in columns], names=names)
-    return Batch(np.array(rows, dtype=np.int64), cells, broken.taken(), read_bytes)
+    return Batch(np.array(rows, dtype=np.int64), cells, broken.drain(), read_bytes)

@@ -17,11 +17,11 @@ from node.tables.delimited import read_delimited
 from node.tables.errors import TableError
 from node.tables.jsonlines import read_json_lines
 from node.tables.matching import match_names
-from node.tables.notation import Notation, Survey, to_standard_form, without_units
+from node.tables.notation import FormatDetector, Notation, to_standard_form, without_units
 from node.tables.parquet import read_parquet
 from node.tables.raw import COLUMNS_MAX, Batch, BrokenRow, RawTable
 from node.tables.read_as import AUTO_DETECT, ReadAs
-from node.tables.remarks import LAST_ROWS, last_row, part_of, without_empty_rows
+from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_rows
 from node.tables.sources import TableSource
 from node.tables.workbook import read_workbook
 
@@ -32,7 +32,7 @@ class Rows:
 
     names: tuple[str, ...]
     types: Mapping[str, str]
-    """Arrow's name of each column's type, which fits all rows."""
+    """Arrow's name of each column's type, valid for all rows."""
     batches: Iterator[Batch]
     """Raises `TableError`, and any error from reading the source."""
     notes: tuple[str, ...]
@@ -58,28 +58,32 @@ def open_rows(
     are ignored, whatever they contain.
     """
     table = _read(source, read_as)
-    spelled = match_names(columns, table.names)
-    wanted = [name for name in table.names if name != table.counter and (not only or name in spelled)]
-    _require_columns(source.name, wanted, is_part=only)
-    seen = _scan(table)
-    named = {name: texts[new] for name, new in spelled.items() if new in texts}
-    notations = seen.survey.notations(read_as, named, table.gaps)
-    wanted = [name for name in wanted if name not in table.unnamed or notations[name].type != "null"]
-    unclear = [f"column {name}, {notations[name].unclear}" for name in wanted if notations[name].unclear]
-    if unclear:
-        raise TableError(f"{source.name}, {unclear[0]}")
+    renames = match_names(columns, table.names)
+    selected = [name for name in table.names if name != table.counter and (not only or name in renames)]
+    _require_columns(source.name, selected, is_part=only)
+    scan = _scan(table)
+    text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
+    notations = scan.detector.notations(read_as, text_columns, table.gaps)
+    selected = [name for name in selected if name not in table.unnamed or notations[name].type != "null"]
+    ambiguities = [f"column {name}, {notations[name].ambiguity}" for name in selected if notations[name].ambiguity]
+    if ambiguities:
+        raise TableError(f"{source.name}, {ambiguities[0]}")
     notes = [
         *table.notes,
-        *(f"column {old!r} is read as {new!r}" for old, new in spelled.items() if old != new),
-        *_notes(notations, wanted, read_as),
-        # Callers that pass `columns` know the types and report each cell that does not fit.
-        *(f"column {name} is read as text: {odd}" for name in wanted if (odd := notations[name].odd) and not columns),
-        *seen.notes,
+        *(f"column {old!r} is read as {new!r}" for old, new in renames.items() if old != new),
+        *_notes(notations, selected, read_as),
+        # Callers that pass `columns` know the types and report each invalid cell.
+        *(
+            f"column {name} is read as text: {why}"
+            for name in selected
+            if (why := notations[name].text_reason) and not columns
+        ),
+        *scan.notes,
     ]
-    names = {name: spelled.get(name, name) for name in wanted}
-    types = {names[name]: notations[name].type for name in wanted}
-    batches = _batches(table, notations, names, seen)
-    return Rows(tuple(names.values()), types, batches, tuple(notes), seen.count, seen.broken)
+    names = {name: renames.get(name, name) for name in selected}
+    types = {names[name]: notations[name].type for name in selected}
+    batches = _batches(table, notations, names, scan)
+    return Rows(tuple(names.values()), types, batches, tuple(notes), scan.count, scan.broken)
 
 
 def column_names(source: TableSource) -> tuple[str, ...]:
@@ -115,13 +119,15 @@ def _notes(notations: Mapping[str, Notation], columns: Sequence[str], read_as: R
     """Describe the columns that were not in standard form and how they were read."""
     notes = []
     for mark, style in ((",", "decimal commas"), (".", "decimal points and thousands separators")):
-        if named := [name for name in columns if notations[name].decimal == mark]:
-            notes.append(f"numbers are read with {style} in {_listed(named)}")
-    if read_as.decimal is None and (named := [name for name in columns if notations[name].follows_others]):
-        notes.append(f"numbers such as 1.234 in {_listed(named)} are read with a decimal point, like the other columns")
+        if affected := [name for name in columns if notations[name].decimal == mark]:
+            notes.append(f"numbers are read with {style} in {_listed(affected)}")
+    if read_as.decimal is None and (affected := [name for name in columns if notations[name].follows_others]):
+        notes.append(
+            f"numbers such as 1.234 in {_listed(affected)} are read with a decimal point, like the other columns"
+        )
     for order, style in (("dmy", "day first"), ("mdy", "month first")):
-        if named := [name for name in columns if notations[name].day_order == order]:
-            notes.append(f"dates are read with the {style} in {_listed(named)}")
+        if affected := [name for name in columns if notations[name].day_order == order]:
+            notes.append(f"dates are read with the {style} in {_listed(affected)}")
     for name in columns:
         if gaps := notations[name].gaps:
             texts = ", ".join(map(repr, gaps))
@@ -137,7 +143,7 @@ def _listed(names: Sequence[str]) -> str:
 class _Scan:
     """The result of the first pass."""
 
-    survey: Survey
+    detector: FormatDetector
     rows: int = 0
     """The last row's number."""
     count: int = 0
@@ -160,50 +166,50 @@ class _Scan:
 
 def _scan(table: RawTable) -> _Scan:
     """Scan all rows, holding back the last few until it is clear whether they are data, totals or footnotes."""
-    seen = _Scan(Survey(table.names))
-    held: Batch | None = None
+    scan = _Scan(FormatDetector(table.names))
+    tail: Batch | None = None
     broken: list[BrokenRow] = []
     for batch in table.batches():
-        if held is not None:
-            seen.survey.see(held)
+        if tail is not None:
+            scan.detector.update(tail)
         broken += batch.broken
-        filled = without_empty_rows(batch) if table.is_sheet else batch
-        if filled is not batch:
-            seen.empty += np.setdiff1d(batch.rows, filled.rows, assume_unique=True).tolist()
-        seen.rows = max([seen.rows, *batch.rows[-1:].tolist(), *(row.row for row in batch.broken[-1:])])
-        rest = max(0, len(filled.rows) - LAST_ROWS)
-        seen.survey.see(part_of(filled, 0, rest))
-        if rest or held is None or len(filled.rows):
-            held = part_of(filled, rest)
-    seen.last_row = seen.rows
-    if held is not None:
+        non_empty = without_empty_rows(batch) if table.is_sheet else batch
+        if non_empty is not batch:
+            scan.empty += np.setdiff1d(batch.rows, non_empty.rows, assume_unique=True).tolist()
+        scan.rows = max([scan.rows, *batch.rows[-1:].tolist(), *(row.row for row in batch.broken[-1:])])
+        rest = max(0, len(non_empty.rows) - LAST_ROWS)
+        scan.detector.update(slice_batch(non_empty, 0, rest))
+        if rest or tail is None or len(non_empty.rows):
+            tail = slice_batch(non_empty, rest)
+    scan.last_row = scan.rows
+    if tail is not None:
         if table.is_sheet:
             remarks = {row.row for row in broken if row.is_remark}
-            seen.last_row = last_row(seen.rows, held, set(seen.empty), remarks)
-        seen.has_remarks = not set(range(seen.last_row + 1, seen.rows + 1)) <= set(seen.empty)
-        seen.survey.see(part_of(held, 0, int(np.searchsorted(held.rows, seen.last_row, "right"))))
-    seen.broken = broken[0] if broken and broken[0].row <= seen.last_row else None
-    seen.count = seen.last_row - sum(row <= seen.last_row for row in seen.empty)
-    return seen
+            scan.last_row = last_row(scan.rows, tail, set(scan.empty), remarks)
+        scan.has_remarks = not set(range(scan.last_row + 1, scan.rows + 1)) <= set(scan.empty)
+        scan.detector.update(slice_batch(tail, 0, int(np.searchsorted(tail.rows, scan.last_row, "right"))))
+    scan.broken = broken[0] if broken and broken[0].row <= scan.last_row else None
+    scan.count = scan.last_row - sum(row <= scan.last_row for row in scan.empty)
+    return scan
 
 
 def _batches(
-    table: RawTable, notations: Mapping[str, Notation], names: Mapping[str, str], seen: _Scan
+    table: RawTable, notations: Mapping[str, Notation], names: Mapping[str, str], scan: _Scan
 ) -> Iterator[Batch]:
-    places = [table.names.index(name) for name in names]
+    indices = [table.names.index(name) for name in names]
     batches = table.batches()
     # A table without rows still has its columns.
-    nothing = pa.RecordBatch.from_arrays([pa.array([], pa.string()) for _ in table.names], names=table.names)
-    first = next(batches, Batch(np.empty(0, np.int64), nothing, (), 0))
+    empty_cells = pa.RecordBatch.from_arrays([pa.array([], pa.string()) for _ in table.names], names=table.names)
+    first = next(batches, Batch(np.empty(0, np.int64), empty_cells, (), 0))
     for batch in chain([first], batches):
-        filled = without_empty_rows(batch) if table.is_sheet else batch
-        filled = part_of(filled, 0, int(np.searchsorted(filled.rows, seen.last_row, "right")))
+        non_empty = without_empty_rows(batch) if table.is_sheet else batch
+        non_empty = slice_batch(non_empty, 0, int(np.searchsorted(non_empty.rows, scan.last_row, "right")))
         columns = [
-            to_standard_form(filled.cells.column(place), notations[name])
-            for place, name in zip(places, names, strict=True)
+            to_standard_form(non_empty.cells.column(index), notations[name])
+            for index, name in zip(indices, names, strict=True)
         ]
         yield replace(
-            filled,
+            non_empty,
             cells=pa.RecordBatch.from_arrays(columns, names=list(names.values())),
-            broken=tuple(row for row in batch.broken if row.row <= seen.last_row),
+            broken=tuple(row for row in batch.broken if row.row <= scan.last_row),
         )

@@ -10,7 +10,7 @@ OPEN_QUOTE = "an unclosed quote would swallow the rows below it: close the quote
 _QUOTED = re.compile(rb'(?:\A|(?<=[^"\w]))"(?:[^"]|"")*+("|\Z)')
 
 
-def whole_rows(pieces: Iterator[tuple[bytes, int]], name: str) -> Iterator[tuple[bytes, int, bool]]:
+def split_at_rows(pieces: Iterator[tuple[bytes, int]], name: str) -> Iterator[tuple[bytes, int, bool]]:
     """Yield (whole rows, bytes of the source read so far, whether the last cell has an opening quote only).
 
     `pieces` are (text, bytes read so far). The last piece may end without a line break. Raises `TableError`.

@@ -36,9 +36,9 @@ _SUMS = (
 )
 
 
-def last_row(last: int, held: Batch, empty: Collection[int], remarks: Collection[int]) -> int:
-    """The number of the last data row. `last` is the file's last row; `held` has its last rows that are not empty."""
-    cells = dict(zip(held.rows.tolist(), held.cells.to_pylist(), strict=True))
+def last_row(last: int, tail: Batch, empty: Collection[int], remarks: Collection[int]) -> int:
+    """The number of the last data row. `last` is the file's last row; `tail` has its last rows that are not empty."""
+    cells = dict(zip(tail.rows.tolist(), tail.cells.to_pylist(), strict=True))
     while (
         last in remarks
         or last in empty
@@ -50,7 +50,7 @@ def last_row(last: int, held: Batch, empty: Collection[int], remarks: Collection
 
 
 def _is_sum(row: Mapping[str, Any], above: Sequence[Mapping[str, Any]]) -> bool:
-    """Whether a row has only one number, greater than any above it: a sum without a label."""
+    """Whether a row has only one number, greater than any above it: a total without a caption."""
     filled = [name for name, value in row.items() if value is not None]
     if len(filled) != 1 or len(row) == 1:
         return False
@@ -65,7 +65,7 @@ def _digits(value: Any) -> int:
 
 
 def _is_footer(row: Mapping[str, Any], *, above_is_empty: bool) -> bool:
-    """Whether a row is labelled as a sum, or is a note below an empty row."""
+    """Whether a row is captioned as a total, or is a note below an empty row."""
     texts = [value for value in row.values() if value is not None]
     if len(row) == 1 or len(texts) == len(row) or not isinstance(texts[0], str):
         return False
@@ -80,19 +80,21 @@ def without_empty_rows(batch: Batch) -> Batch:
     columns, names = batch.cells.columns, batch.cells.schema.names
     if len(columns) == 1:
         return batch
-    left_out = []
+    drop_masks = []
     if all(column.null_count for column in columns):
-        left_out.append(reduce(pc.and_, (column.is_null() for column in columns)))
+        drop_masks.append(reduce(pc.and_, (column.is_null() for column in columns)))
     if pc.any(pc.equal(columns[0], names[0])).as_py():
-        again = reduce(pc.and_, (pc.equal(column, name) for column, name in zip(columns, names, strict=True)))
-        left_out.append(pc.fill_null(again, False))
-    kept = pc.invert(reduce(pc.or_, left_out)) if left_out else None
-    if kept is None or pc.all(kept).as_py():
+        is_header = reduce(pc.and_, (pc.equal(column, name) for column, name in zip(columns, names, strict=True)))
+        drop_masks.append(pc.fill_null(is_header, False))
+    keep_mask = pc.invert(reduce(pc.or_, drop_masks)) if drop_masks else None
+    if keep_mask is None or pc.all(keep_mask).as_py():
         return batch
-    return replace(batch, rows=batch.rows[kept.to_numpy(zero_copy_only=False)], cells=batch.cells.filter(kept))
+    return replace(
+        batch, rows=batch.rows[keep_mask.to_numpy(zero_copy_only=False)], cells=batch.cells.filter(keep_mask)
+    )
 
 
-def part_of(batch: Batch, first: int, end: int | None = None) -> Batch:
+def slice_batch(batch: Batch, first: int, end: int | None = None) -> Batch:
     """The rows from `first` up to `end` of the batch."""
     length = None if end is None else end - first
     return replace(batch, rows=batch.rows[first:end], cells=batch.cells.slice(first, length))

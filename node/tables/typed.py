@@ -61,9 +61,9 @@ _BOOLEAN: Final = pa.array([*_TRUE_TEXTS, *_FALSE_TEXTS])
 """Boolean spellings in several languages."""
 _INTEGER: Final = r"^-?[0-9]{1,18}(\.0+)?$"
 _NUMBER: Final = r"^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,3})?$"
-_CLOCK = r"([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9](\.[0-9]{1,6})?)?"
+_TIME_OF_DAY = r"([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9](\.[0-9]{1,6})?)?"
 _ZONE = r"(Z|[+-][0-9]{2}:[0-9]{2})"
-_TIME: Final = f"^[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}[T ]{_CLOCK}{_ZONE}?$"
+_TIME: Final = f"^[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}[T ]{_TIME_OF_DAY}{_ZONE}?$"
 _IDENTIFIER: Final = r"^([0-9]+[eE][0-9]+|0[0-9]+|-?[0-9]{16,}(\.[0-9]*)?|\+[0-9]{7,})$"
 """Parses as a number but would not survive as a float: codes such as 12E3 and 007, long keys, phone numbers."""
 
@@ -123,8 +123,8 @@ def with_types(table: Any, types: Mapping[str, str]) -> Any:
     for name, cells in zip(table.column_names, table.columns, strict=True):
         kind = _KINDS.get(types[name])
         if kind is not None and pa.types.is_string(cells.type):
-            values, wrong = typed(kind, plain(cells.combine_chunks()))
-            cells = cells if pc.any(wrong).as_py() else values
+            values, invalid = typed(kind, plain(cells.combine_chunks()))
+            cells = cells if pc.any(invalid).as_py() else values
         columns.append(cells)
     return pa.table(columns, names=table.column_names)
 
@@ -164,11 +164,11 @@ def _all_false(cells: Any) -> Any:
     return pa.repeat(pa.scalar(False), len(cells))
 
 
-def _null_invalid(cells: Any, good: Any) -> tuple[Any, Any]:
+def _null_invalid(cells: Any, is_valid: Any) -> tuple[Any, Any]:
     """Return (the cells with invalid ones set to null, mask of the invalid ones that were not already null)."""
-    good = pc.fill_null(good, False)
-    wrong = pc.and_(pc.is_valid(cells), pc.invert(good))
-    return pc.if_else(good, cells, pa.scalar(None, cells.type)), wrong
+    is_valid = pc.fill_null(is_valid, False)
+    invalid = pc.and_(pc.is_valid(cells), pc.invert(is_valid))
+    return pc.if_else(is_valid, cells, pa.scalar(None, cells.type)), invalid
 
 
 def _finite(cells: Any) -> tuple[Any, Any]:
@@ -179,26 +179,28 @@ def _from_text(kind: str, cells: Any) -> tuple[Any, Any]:
     match kind:
         case "boolean":
             lower = pc.utf8_lower(cells)
-            kept, wrong = _null_invalid(lower, pc.is_in(lower, value_set=_BOOLEAN))
-            truths = pc.is_in(kept, value_set=_TRUE)
-            return pc.if_else(pc.is_valid(kept), truths, pa.scalar(None, pa.bool_())), wrong
+            valid_cells, invalid = _null_invalid(lower, pc.is_in(lower, value_set=_BOOLEAN))
+            is_true = pc.is_in(valid_cells, value_set=_TRUE)
+            return pc.if_else(pc.is_valid(valid_cells), is_true, pa.scalar(None, pa.bool_())), invalid
         case "integer":
-            kept, wrong = _null_invalid(cells, pc.match_substring_regex(cells, _INTEGER))
-            return _remove_pattern(kept, ".", r"\.0+$").cast(pa.int64()), wrong
+            valid_cells, invalid = _null_invalid(cells, pc.match_substring_regex(cells, _INTEGER))
+            return _remove_pattern(valid_cells, ".", r"\.0+$").cast(pa.int64()), invalid
         case "number":
-            kept, wrong = _null_invalid(cells, pc.match_substring_regex(cells, _NUMBER))
-            values, infinite = _finite(_remove_pattern(kept, "+", r"^\+").cast(pa.float64()))
-            return values, pc.or_(wrong, infinite)
+            valid_cells, invalid = _null_invalid(cells, pc.match_substring_regex(cells, _NUMBER))
+            values, infinite = _finite(_remove_pattern(valid_cells, "+", r"^\+").cast(pa.float64()))
+            return values, pc.or_(invalid, infinite)
         case "date":
-            kept, wrong = _null_invalid(cells, _is_date(cells))
-            return kept.cast(pa.date32()), wrong
+            valid_cells, invalid = _null_invalid(cells, _is_date(cells))
+            return valid_cells.cast(pa.date32()), invalid
         case "time":
             days = pc.utf8_slice_codeunits(cells, 0, 10)
             # A date without a time means midnight.
             cells = pc.if_else(_is_date(cells), pc.binary_join_element_wise(cells, "00:00", " "), cells)
-            kept, wrong = _null_invalid(cells, pc.and_(pc.match_substring_regex(cells, _TIME), _is_date(days)))
-            zoned = pc.fill_null(pc.match_substring_regex(kept, f"{_ZONE}$"), True)
-            return pc.if_else(zoned, kept, pc.binary_join_element_wise(kept, "Z", "")).cast(ARROW["time"]), wrong
+            valid_cells, invalid = _null_invalid(cells, pc.and_(pc.match_substring_regex(cells, _TIME), _is_date(days)))
+            zoned = pc.fill_null(pc.match_substring_regex(valid_cells, f"{_ZONE}$"), True)
+            return pc.if_else(zoned, valid_cells, pc.binary_join_element_wise(valid_cells, "Z", "")).cast(
+                ARROW["time"]
+            ), invalid
         case _:
             return cells, _all_false(cells)
 
@@ -232,8 +234,8 @@ def _from_typed(kind: str, cells: Any) -> tuple[Any, Any]:
         return cells.cast(pa.date32()), _all_false(cells)
     if kind == "date" and pa.types.is_timestamp(type_) and type_.tz is None:
         # Programs without a date type store dates as midnight timestamps.
-        kept, wrong = _null_invalid(cells, pc.equal(cells, pc.floor_temporal(cells, unit="day")))
-        return kept.cast(pa.date32()), wrong
+        valid_cells, invalid = _null_invalid(cells, pc.equal(cells, pc.floor_temporal(cells, unit="day")))
+        return valid_cells.cast(pa.date32()), invalid
     return pa.nulls(len(cells), ARROW[kind]), pc.is_valid(cells)
 
 
@@ -243,18 +245,18 @@ def _cast_integral(kind: str, cells: Any) -> tuple[Any, Any]:
     if pa.types.is_floating(cells.type):
         cells = cells.cast(pa.float64())
         whole = pc.and_(pc.equal(cells, pc.floor(cells)), pc.less_equal(pc.abs(cells), _EXACT))
-        cells, wrong = _null_invalid(cells, whole)
+        cells, invalid = _null_invalid(cells, whole)
     elif pa.types.is_decimal(cells.type):
         # Databases export long keys as decimals, which would lose their last digits as floats.
         is_short = pc.less(pc.abs(cells.cast(pa.float64())), float(1 << 63))
-        cells, wrong = _null_invalid(cells, pc.and_(pc.equal(cells, pc.trunc(cells)), is_short))
+        cells, invalid = _null_invalid(cells, pc.and_(pc.equal(cells, pc.trunc(cells)), is_short))
     else:
         limit = pa.scalar((1 << 63) - 1, pa.uint64()) if pa.types.is_uint64(cells.type) else None
-        cells, wrong = (
+        cells, invalid = (
             _null_invalid(cells, pc.less_equal(cells, limit)) if limit is not None else (cells, _all_false(cells))
         )
     values = cells.cast(pa.int64())
     if kind == "integer":
-        return values, wrong
-    kept, other = _null_invalid(values, pc.and_(pc.greater_equal(values, 0), pc.less_equal(values, 1)))
-    return kept.cast(pa.bool_()), pc.or_(wrong, other)
+        return values, invalid
+    valid_cells, other = _null_invalid(values, pc.and_(pc.greater_equal(values, 0), pc.less_equal(values, 1)))
+    return valid_cells.cast(pa.bool_()), pc.or_(invalid, other)

@@ -39,6 +39,7 @@ class Misfit:
     value: str | None
     """The cell as `shown_value` returns it."""
     words: str
+    """The error message."""
 
 
 @dataclass(slots=True)
@@ -55,7 +56,7 @@ class ColumnFit:
 
 @dataclass(frozen=True, slots=True)
 class Fit:
-    """The result for a whole table."""
+    """The validation result for a whole table."""
 
     rows: int
     columns: tuple[ColumnFit, ...]
@@ -66,7 +67,7 @@ class Fit:
 
     @property
     def misfits(self) -> int:
-        """The total over all columns and rules."""
+        """The number of violations over all columns and rules."""
         return self.broken_rows + sum(sum(column.misfits.values()) for column in self.columns)
 
 
@@ -76,7 +77,7 @@ class Fitting:
     def __init__(self, columns: Sequence[SchemaColumn], names: Sequence[str], *, examples: int = EXAMPLES) -> None:
         """`columns` are the schema's, `names` the table's."""
         self._schema = {column.name: column for column in columns}
-        self._kept_max = min(examples, EXAMPLES_MAX)
+        self._examples_max = min(examples, EXAMPLES_MAX)
         self._rows = 0
         self._broken_rows = 0
         self._columns = {name: ColumnFit(name) for name in (*self._schema, *names)}
@@ -91,10 +92,10 @@ class Fitting:
     def take(self, batch: Batch) -> None:
         """Check the next rows."""
         for broken in batch.broken:
-            self._take_broken(broken)
+            self._check_broken_row(broken)
         self._rows += batch.cells.num_rows + len(batch.broken)
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
-            self._take_column(batch, name, plain(cells))
+            self._check_column(batch, name, plain(cells))
 
     def result(self) -> Fit:
         """The result for all rows so far."""
@@ -103,55 +104,55 @@ class Fitting:
         examples = tuple(misfit for key in keys for misfit in self._examples[key])
         return Fit(self._rows, tuple(self._columns.values()), self._broken_rows, examples)
 
-    def _take_broken(self, broken: BrokenRow) -> None:
+    def _check_broken_row(self, broken: BrokenRow) -> None:
         self._broken_rows += 1
-        self._keep(Misfit(broken.row, "", "row", None, broken.words))
+        self._add_example(Misfit(broken.row, "", "row", None, broken.words))
 
-    def _take_column(self, batch: Batch, name: str, cells: Any) -> None:
+    def _check_column(self, batch: Batch, name: str, cells: Any) -> None:
         counts = self._columns[name]
         counts.missing += cells.null_count
         counts.values += len(cells) - cells.null_count
         column = self._schema.get(name)
         if column is None:
             return
-        for rule, reason, wrong in _faults(column, cells):
-            count = pc.sum(wrong).as_py() or 0
+        for rule, reason, invalid in _violations(column, cells):
+            count = pc.sum(invalid).as_py() or 0
             if not count:
                 continue
             counts.misfits[rule] = counts.misfits.get(rule, 0) + count
-            room = self._kept_max - len(self._examples.get((name, rule), ()))
-            shown = pc.indices_nonzero(wrong)[: max(0, room)]
+            free_slots = self._examples_max - len(self._examples.get((name, rule), ()))
+            shown = pc.indices_nonzero(invalid)[: max(0, free_slots)]
             for at, value in zip(shown.to_pylist(), as_python(cells.take(shown)), strict=True):
                 cause = cause_of(value) if rule == "type" and isinstance(value, str) else None
                 more = f": {cause}" if cause else ""
-                self._keep(Misfit(int(batch.rows[at]), name, rule, shown_value(value), reason + more))
+                self._add_example(Misfit(int(batch.rows[at]), name, rule, shown_value(value), reason + more))
 
     def _add(self, misfit: Misfit) -> None:
         counts = self._columns[misfit.column].misfits
         counts[misfit.rule] = counts.get(misfit.rule, 0) + 1
-        self._keep(misfit)
+        self._add_example(misfit)
 
-    def _keep(self, misfit: Misfit) -> None:
-        kept = self._examples.setdefault((misfit.column, misfit.rule), [])
-        if len(kept) < self._kept_max:
-            kept.append(misfit)
+    def _add_example(self, misfit: Misfit) -> None:
+        examples = self._examples.setdefault((misfit.column, misfit.rule), [])
+        if len(examples) < self._examples_max:
+            examples.append(misfit)
 
 
-def _faults(column: SchemaColumn, cells: Any) -> Iterator[tuple[str, str, Any]]:
+def _violations(column: SchemaColumn, cells: Any) -> Iterator[tuple[str, str, Any]]:
     """Yield (rule, explanation, mask of the cells that break it). A cell breaks one rule at most."""
     if not column.nullable:
         yield "missing", "the schema does not allow missing values", pc.is_null(cells)
-    values, wrong = typed(column.type, cells)
-    yield "type", f"not of type {column.type}", wrong
+    values, invalid = typed(column.type, cells)
+    yield "type", f"not of type {column.type}", invalid
     outside = _outside(column, values)
     if outside is not None:
         yield "range", f"not {describe_ranges(column)}", outside
     if column.categories:
         texts = with_categories(as_text(values), column.categories)
-        known = pc.is_in(texts, value_set=pa.array(column.categories, pa.string()))
+        is_declared = pc.is_in(texts, value_set=pa.array(column.categories, pa.string()))
         if outside is not None:
-            known = pc.or_(known, outside)
-        yield "category", "not one of the schema's categories", pc.and_(pc.is_valid(values), pc.invert(known))
+            is_declared = pc.or_(is_declared, outside)
+        yield "category", "not one of the schema's categories", pc.and_(pc.is_valid(values), pc.invert(is_declared))
 
 
 def describe_ranges(column: SchemaColumn) -> str:
@@ -170,11 +171,11 @@ def describe_ranges(column: SchemaColumn) -> str:
 def _outside(column: SchemaColumn, values: Any) -> Any | None:
     outside = None
     exact = int if column.type == "integer" else float
-    for bound, beyond in ((column.least, pc.less), (column.most, pc.greater)):
+    for bound, compare in ((column.least, pc.less), (column.most, pc.greater)):
         if bound is None:
             continue
-        past = beyond(values, pa.scalar(exact(bound), values.type))
-        outside = past if outside is None else pc.or_(outside, past)
+        exceeds = compare(values, pa.scalar(exact(bound), values.type))
+        outside = exceeds if outside is None else pc.or_(outside, exceeds)
     return None if outside is None else pc.fill_null(outside, False)
 
 

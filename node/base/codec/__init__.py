@@ -21,7 +21,7 @@ Each value has exactly one encoding, and `decode` rejects all others, so that a 
 A count that exceeds the remaining input is rejected before anything is allocated for it.
 """
 
-from node.base.codec.hints import DecodeError, keeps_bytes, register_check, register_size, versioned
+from node.base.codec.hints import DecodeError, caches_encoding, register_check, register_size, versioned
 from node.base.codec.layout import decode, encode
 
-__all__ = ["DecodeError", "decode", "encode", "keeps_bytes", "register_check", "register_size", "versioned"]
+__all__ = ["DecodeError", "caches_encoding", "decode", "encode", "register_check", "register_size", "versioned"]

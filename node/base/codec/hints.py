@@ -15,7 +15,7 @@ T = TypeVar("T")
 U32 = struct.Struct(">I")
 _SIZES: dict[Any, int] = {}
 _CHECKS: dict[Any, Callable[[Any], bool]] = {}
-_CLASSES_KEEPING_BYTES: set[type] = set()
+_CACHING_CLASSES: set[type] = set()
 _VERSION_FIELDS: dict[type, str] = {}
 VERSION_MARK = b"\xff"
 
@@ -34,18 +34,18 @@ def register_check(new_type: Any, check: Callable[[Any], bool]) -> None:
     _CHECKS[new_type] = check
 
 
-def keeps_bytes(cls: type[T]) -> type[T]:
-    """Class decorator: keep the bytes of a decoded value in its cached property `encoded`, and reuse them to encode it.
+def caches_encoding(cls: type[T]) -> type[T]:
+    """Class decorator: store a decoded value's bytes in its cached property `encoded`, and reuse them to encode it.
 
     For frozen dataclasses. A value has only one encoding, so the bytes are the same as if it were encoded again.
     """
-    _CLASSES_KEEPING_BYTES.add(cls)
+    _CACHING_CLASSES.add(cls)
     return cls
 
 
-def keeps(cls: Any) -> bool:
-    """Whether the class is decorated with `keeps_bytes`."""
-    return cls in _CLASSES_KEEPING_BYTES
+def has_cached_encoding(cls: Any) -> bool:
+    """Whether the class is decorated with `caches_encoding`."""
+    return cls in _CACHING_CLASSES
 
 
 def versioned(name: str) -> Callable[[type[T]], type[T]]:

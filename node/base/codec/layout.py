@@ -27,5 +27,7 @@ def decode(as_type: type[T], data: bytes) -> T:
     value: T
     value, stop = reader(hint)(data, 0)
     if stop != len(data):
-        raise DecodeError(f"{len(data) - stop} bytes after the end of {getattr(as_type, '__name__', as_type)}")
+        raise DecodeError(
+            f"trailing data: {len(data) - stop} bytes after the end of {getattr(as_type, '__name__', as_type)}"
+        )
     return value

@@ -13,8 +13,8 @@ from node.base.codec.hints import (
     Scalar,
     compile_function,
     fields,
+    has_cached_encoding,
     item,
-    keeps,
     optional,
     scalar,
     union,
@@ -92,7 +92,7 @@ def _tuple_reader(entry: Reader) -> Reader:
         (count,) = unpack(data, at)
         # Every item has at least one byte, so a larger count is wrong.
         if count > left:
-            raise DecodeError(f"{count} items cannot fit in {left} bytes")
+            raise DecodeError(f"truncated data: {count} items cannot fit in {left} bytes")
         at += 4
         items = []
         for _ in range(count):
@@ -116,15 +116,15 @@ def _plain_reader(hint: Any) -> Reader:
         source.names["cls"] = hint
         result = f"cls({', '.join(f'{name}_' for name, _ in fields(hint))})"
     read: Reader = source.build(result)
-    if not keeps(hint):
+    if not has_cached_encoding(hint):
         return read
 
-    def read_kept(data: bytes, at: int) -> tuple[Any, int]:
+    def read_and_cache(data: bytes, at: int) -> tuple[Any, int]:
         value, stop = read(data, at)
         value.__dict__["encoded"] = data[at:stop]
         return value, stop
 
-    return read_kept
+    return read_and_cache
 
 
 class _Source:
@@ -200,7 +200,7 @@ class _Source:
 
 
 def _truncated(data: bytes, at: int, count: int) -> DecodeError:
-    return DecodeError(f"{count} bytes expected at offset {at}, {len(data) - at} left")
+    return DecodeError(f"truncated data: the value at offset {at} has only {len(data) - at} of {count} bytes")
 
 
 def _invalid_value(name: str, value: Any) -> DecodeError:

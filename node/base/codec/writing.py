@@ -15,8 +15,8 @@ from node.base.codec.hints import (
     Scalar,
     compile_function,
     fields,
+    has_cached_encoding,
     item,
-    keeps,
     optional,
     scalar,
     union,
@@ -77,8 +77,8 @@ def _union_writer(arms: tuple[Any, ...]) -> Writer:
 def _tuple_writer(entry: Writer) -> Writer:
     def write_tuple(value: tuple[Any, ...], out: list[bytes]) -> None:
         out.append(U32.pack(len(value)))
-        for each in value:
-            entry(each, out)
+        for element in value:
+            entry(element, out)
 
     return write_tuple
 
@@ -88,22 +88,22 @@ def _plain_writer(hint: Any) -> Writer:
     source = _Source()
     spec = scalar(hint)
     if spec is not None:
-        source.take("value", "value_", spec)
+        source.scalar("value", "value_", spec)
     else:
         for name, field_hint in fields(hint):
             source.field(name, field_hint)
     write: Writer = source.build()
-    if not keeps(hint):
+    if not has_cached_encoding(hint):
         return write
 
-    def write_kept(value: Any, out: list[bytes]) -> None:
-        kept = value.__dict__.get("encoded")
-        if kept is None:
+    def write_cached(value: Any, out: list[bytes]) -> None:
+        cached = value.__dict__.get("encoded")
+        if cached is None:
             write(value, out)
         else:
-            out.append(kept)
+            out.append(cached)
 
-    return write_kept
+    return write_cached
 
 
 class _Source:
@@ -126,9 +126,9 @@ class _Source:
             self._names[f"write{at}"] = writer(hint)
             self._lines.append(f" write{at}(value.{name}, out)")
             return
-        self.take(f"value.{name}", f"{name}_", spec)
+        self.scalar(f"value.{name}", f"{name}_", spec)
 
-    def take(self, expression: str, value: str, spec: Scalar) -> None:
+    def scalar(self, expression: str, value: str, spec: Scalar) -> None:
         """Write the expression's result, a simple value, by way of the local variable `value`."""
         at, lines = len(self._names), self._lines
         lines.append(f" {value} = {expression}")

@@ -1,4 +1,4 @@
-"""HPKE (RFC 9180), base mode: X25519, HKDF-SHA256, AES-256-GCM.
+"""Public-key encryption ("sealing") with HPKE (RFC 9180), base mode: X25519, HKDF-SHA256, AES-256-GCM.
 
 The library's HPKE accepts no associated data, so the context to which a ciphertext is bound goes into `info`.
 """
@@ -20,8 +20,8 @@ class SealError(ValueError):
 def seal(public_key: bytes, plaintext: bytes, info: bytes) -> bytes:
     """Encrypt to the X25519 public key (32 bytes), bound to the context `info`.
 
-    Raises `SealError` for a low-order key, whose shared secret would be constant (RFC 9180 7.1.4). A card can
-    contain such a key, because the ledger does not check data keys.
+    Raises `SealError` for a low-order key, whose shared secret would be constant (RFC 9180 7.1.4). A member can
+    publish such a key, because the ledger does not check data keys.
     """
     try:
         return _SUITE.encrypt(plaintext, X25519PublicKey.from_public_bytes(public_key), info)

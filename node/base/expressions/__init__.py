@@ -11,18 +11,19 @@ from node.base.expressions.errors import ExpressionError, Place, Reason
 from node.base.expressions.ladder import ConditionList, EvaluationFailed, Hit, Missed
 from node.base.expressions.language import (
     EXPRESSION_CHARACTERS_MAX,
+    Boolean,
     Condition,
     Kind,
     Language,
     Number,
     Text,
     Texts,
-    Truth,
     Value,
 )
 
 __all__ = [
     "EXPRESSION_CHARACTERS_MAX",
+    "Boolean",
     "Condition",
     "ConditionList",
     "EvaluationFailed",
@@ -36,6 +37,5 @@ __all__ = [
     "Reason",
     "Text",
     "Texts",
-    "Truth",
     "Value",
 ]

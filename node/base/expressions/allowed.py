@@ -75,14 +75,14 @@ class Usage:
 def check(checked: Checked, text: str, sizes: Mapping[str, Size]) -> Usage:
     """Check an expression. Raises `ExpressionError`, with a position in `text`, if it is not allowed."""
     checker = _Checker(checked, text, sizes)
-    root = checker.cost(checked.expr, {}, 0)[0]
+    total_cost = checker.cost(checked.expr, {}, 0)[0]
     if checked.type_map[checked.expr.id].primitive != _BOOL:
         message = "the expression must evaluate to true or false; use a comparison"
         raise ExpressionError(Reason.NOT_A_CONDITION, message)
-    if root > COST_MAX:
-        message = f"the expression may take {root:,} steps; the limit is {COST_MAX:,}"
+    if total_cost > COST_MAX:
+        message = f"the expression may take {total_cost:,} steps; the limit is {COST_MAX:,}"
         raise ExpressionError(Reason.TOO_COSTLY, message)
-    return Usage(frozenset(checker.read), root)
+    return Usage(frozenset(checker.read), total_cost)
 
 
 _Scope = Mapping[str, Size]
@@ -167,21 +167,21 @@ class _Checker:
         outer = {**scope, loop.accu_var: Size()}
         inner = {**outer, loop.iter_var: Size(range_size.bytes_max)}
         start, _ = self.cost(loop.accu_init, scope, depth + 1)
-        each = sum(self.cost(part, inner, depth + 1)[0] for part in (loop.loop_condition, loop.loop_step))
+        item_steps = sum(self.cost(part, inner, depth + 1)[0] for part in (loop.loop_condition, loop.loop_step))
         end, _ = self.cost(loop.result, outer, depth + 1)
-        return steps + start + end + range_size.items_max * each, Size()
+        return steps + start + end + range_size.items_max * item_steps, Size()
 
     def _not_allowed(self, node: Node, message: str) -> ExpressionError:
-        return ExpressionError(Reason.NOT_ALLOWED, message, self._place(node))
+        return ExpressionError(Reason.NOT_ALLOWED, message, self._position(node))
 
-    def _place(self, node: Node) -> Place | None:
+    def _position(self, node: Node) -> Place | None:
         positions = self.checked.source_info.positions
         if node.id not in positions:
             return None
-        return place(self.text, positions[node.id])
+        return position_at(self.text, positions[node.id])
 
 
-def place(text: str, at: int) -> Place:
+def position_at(text: str, at: int) -> Place:
     """The line and column of the character with this index."""
     before = text[:at]
     return Place(before.count("\n") + 1, len(before) - before.rfind("\n"))

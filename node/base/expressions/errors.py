@@ -41,7 +41,7 @@ class Place:
 class ExpressionError(Exception):
     """The expression cannot be used as a condition.
 
-    `words` may quote the library. They are only for the author of the expression, and must never get into the ledger.
+    `words` is the error message for the expression's author. It may quote the library, so it must stay off the ledger.
     """
 
     def __init__(self, reason: Reason, words: str, place: Place | None = None) -> None:

@@ -49,7 +49,7 @@ class ConditionList:
         self.cost = sum(condition.cost for condition in conditions)
 
     def first_match(self, values: Mapping[str, Value]) -> Hit | Missed | EvaluationFailed:
-        """Find the first true condition. If a value exceeds its type's size limit, returns `Fell(0)`."""
+        """Find the first true condition. A value above its type's size limit gives `EvaluationFailed(0)`."""
         activation = self._reader.activation(values)
         if activation is None:
             return EvaluationFailed(0)

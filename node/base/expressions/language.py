@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 from node._proto.expression_pb2 import Checked
 from node.base.expressions import allowed
 from node.base.expressions.errors import ExpressionError, Place, Reason
-from node.base.expressions.tokens import first_stray
+from node.base.expressions.tokens import first_invalid_character
 
 EXPRESSION_CHARACTERS_MAX = 1_000
 BRACES_MAX = 4
@@ -31,7 +31,7 @@ Value = bool | int | str | tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Truth:
+class Boolean:
     """`true` or `false`."""
 
 
@@ -56,7 +56,7 @@ class Texts:
     """The maximum size of each string."""
 
 
-Kind = Truth | Number | Text | Texts
+Kind = Boolean | Number | Text | Texts
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,9 +102,9 @@ class Language:
         """Compile and type-check an expression, without checking whether it is allowed. Raises `ExpressionError`."""
         if not _is_text(text):
             raise ExpressionError(Reason.SYNTAX, "the expression is not valid UTF-8")
-        if (stray := first_stray(text)) is not None:
-            message = f"Syntax error: unexpected character {text[stray]!r}; strings must be quoted"
-            raise ExpressionError(Reason.SYNTAX, message, allowed.place(text, stray))
+        if (invalid_at := first_invalid_character(text)) is not None:
+            message = f"Syntax error: unexpected character {text[invalid_at]!r}; strings must be quoted"
+            raise ExpressionError(Reason.SYNTAX, message, allowed.position_at(text, invalid_at))
         try:
             return self._environment.compile(text)
         except RuntimeError as error:
@@ -160,7 +160,7 @@ def _compile_error(output: str, reason: Reason) -> ExpressionError:
 
 def _cel_type(kind: Kind) -> cel.Type:
     match kind:
-        case Truth():
+        case Boolean():
             return cel.Type.BOOL
         case Number():
             return cel.Type.INT
@@ -172,7 +172,7 @@ def _cel_type(kind: Kind) -> cel.Type:
 
 def _size(kind: Kind) -> allowed.Size:
     match kind:
-        case Truth() | Number():
+        case Boolean() | Number():
             return allowed.Size()
         case Text(bytes_max):
             return allowed.Size(bytes_max)
@@ -183,7 +183,7 @@ def _size(kind: Kind) -> allowed.Size:
 def _check(kind: Kind) -> Callable[[Value], bool]:
     """A predicate that checks a value's type and size."""
     match kind:
-        case Truth():
+        case Boolean():
             return lambda value: value is True or value is False
         case Number():
             return lambda value: type(value) is int and -INT_MAX - 1 <= value <= INT_MAX

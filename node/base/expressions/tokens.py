@@ -41,7 +41,7 @@ _TOKENS = re.compile(
 )
 
 
-def first_stray(text: str) -> int | None:
+def first_invalid_character(text: str) -> int | None:
     """The index of the first character that cannot be part of CEL; None if there is none."""
     tokens = _TOKENS.match(text)
     assert tokens is not None, "the pattern also matches an empty text"

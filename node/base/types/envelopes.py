@@ -33,7 +33,7 @@ class Binding:
     """`owner/name`."""
     version: int
     basis: Digest
-    """The transaction that permits the access: a request that was granted, or an `authorize`."""
+    """The grant's id: the transaction of a granted request, or of an `authorize`."""
     recipient: OrgId
 
 
@@ -123,8 +123,8 @@ def _require_same(actual: Binding, wanted: Binding) -> None:
         ("recipient", actual.recipient, wanted.recipient),
         ("network", actual.chain.hex(), wanted.chain.hex()),
     )
-    what, other, own = next(line for line in comparisons if line[1] != line[2])
-    raise EnvelopeRefused(f"the key envelope is for {what} {other}, expected {own}")
+    subject, received, expected = next(line for line in comparisons if line[1] != line[2])
+    raise EnvelopeRefused(f"the key envelope is for {subject} {received}, expected {expected}")
 
 
 def _agreement(binding: Binding) -> str:

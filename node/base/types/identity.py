@@ -1,4 +1,7 @@
-"""Organisations and their keys: cards, the genesis that all founders sign, and the members that vote at a height."""
+"""Organisations and their keys: member cards, the genesis that all founders sign, and the voting member set.
+
+A member card is an organisation's signed list of its public keys and addresses.
+"""
 
 import re
 from dataclasses import dataclass

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
-from node.base.codec import encode, keeps_bytes
+from node.base.codec import caches_encoding, encode
 from node.base.crypto import digest, merkle_root
 from node.base.types.consensus import Certificate
 from node.base.types.names import Digest, Height, OrgId, Signature
@@ -31,7 +31,7 @@ class TransactionBody:
     payload: bytes
 
 
-@keeps_bytes
+@caches_encoding
 @dataclass(frozen=True)
 class Transaction:
     """A signed transaction."""
@@ -121,7 +121,7 @@ class Event:
     body: bytes
 
 
-@keeps_bytes
+@caches_encoding
 @dataclass(frozen=True)
 class Receipt:
     """The outcome of a transaction. A refused one changes nothing, except that its nonce is used."""

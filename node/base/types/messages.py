@@ -14,7 +14,7 @@ from node.base.types.statements import Statement
 
 @dataclass(frozen=True, slots=True)
 class Tip:
-    """The height of the sender's chain. Sent on connection, after new blocks, and in answer to an outdated vote."""
+    """The height of the sender's chain. Sent on connection, after new blocks, and in response to an outdated vote."""
 
     height: Height
     head: Digest
@@ -34,7 +34,7 @@ class BlocksRequest:
 
 @dataclass(frozen=True, slots=True)
 class BlocksResponse:
-    """Blocks in ascending order; fewer than requested if the answer would be too large or the chain ends."""
+    """Blocks in ascending order; fewer than requested if the response would be too large or the chain ends."""
 
     start: Height
     blocks: tuple[CertifiedBlock, ...]
@@ -69,12 +69,12 @@ class TipRequest:
     """Asks for the receiver's height. Sent by members whose vote log is missing."""
 
     nonce: Digest
-    """New at each start, so that answers to earlier requests do not count."""
+    """New at each start, so that responses to earlier requests do not count."""
 
 
 @dataclass(frozen=True, slots=True)
 class CertifiedTip:
-    """The answer to a `TipRequest`: the sender's last block and the certificate that made it final, if any."""
+    """The response to a `TipRequest`: the sender's last block and the certificate that made it final, if any."""
 
     nonce: Digest
     height: Height

@@ -1,4 +1,4 @@
-"""Loads a job's examples, from the recipe's columns or with the program's `load_data`."""
+"""Loads a job's rows, from the columns that its recipe (training config) declares or with a program's `load_data`."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -16,14 +16,14 @@ _BINARY_CLASSES: Final = 2
 
 
 def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> Rows:
-    """Read the examples in file order, with labels if `labelled`. Raises `LearnerError`."""
+    """Read the rows in file order, with labels if `labelled`. Raises `LearnerError`."""
     if not recipe.uses_load_data:
         return table.read_rows(recipe, path, labelled=labelled, read_as=read_as)
-    # The module may depend on global variables that `load_data` sets.
+    # `load_data` may set globals that `build_model` reads, so discard any model that was built before this call.
     restart_program()
     inputs, labels = read_examples(recipe, path)
-    if isinstance(recipe.label, str) or recipe.classes:
+    if recipe.is_classification:
         classes = len(recipe.classes) or _BINARY_CLASSES
         if not np.isin(labels, np.arange(classes)).all():
             raise ProgramError(f"load_data must return class indices from 0 to {classes - 1} as targets.")
-    return Rows(len(inputs), {}, {}, labels if labelled else None, (), examples=inputs)
+    return Rows(count=len(inputs), numeric={}, codes={}, labels=labels if labelled else None, notes=(), examples=inputs)

@@ -90,10 +90,10 @@ def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Matrix, Flo
     if isinstance(preprocessing.recipe.label, Numeric):
         # A rare label value would show in the update, just like a rare feature value.
         labels = suppress_rare_values(labels.astype(np.float32).reshape(-1, 1)).astype(np.float64).reshape(-1)
-    kept = rows_to_train_on(preprocessing.recipe, labels)
-    if not kept.all():
-        features, labels = features[kept], labels[kept]
-        weights = None if weights is None else weights[kept]
+    is_trainable = rows_to_train_on(preprocessing.recipe, labels)
+    if not is_trainable.all():
+        features, labels = features[is_trainable], labels[is_trainable]
+        weights = None if weights is None else weights[is_trainable]
     return (features if rows.examples is not None else suppress_rare_values(features)), labels, weights
 
 
@@ -103,16 +103,16 @@ def rows_to_train_on(recipe: Recipe, labels: Floats) -> np.ndarray[tuple[int], n
     Raises `LearnerError` if no rows remain.
     """
     if isinstance(recipe.label, Numeric):
-        kept = np.full(len(labels), len(labels) >= CATEGORY_ROWS_MIN)
+        is_trainable = np.full(len(labels), len(labels) >= CATEGORY_ROWS_MIN)
     else:
         classes = labels.astype(np.int64)
-        kept = np.bincount(classes)[classes] >= CATEGORY_ROWS_MIN
-    if not kept.any():
+        is_trainable = np.bincount(classes)[classes] >= CATEGORY_ROWS_MIN
+    if not is_trainable.any():
         raise LearnerError(
             f"Too few rows to train on: at least one label needs {CATEGORY_ROWS_MIN} rows, "
             "or an update could reveal them."
         )
-    return kept
+    return is_trainable
 
 
 def suppress_rare_values(features: Matrix) -> Matrix:

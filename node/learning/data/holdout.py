@@ -18,7 +18,7 @@ from node.learning.data.table import Rows
 from node.learning.spec.recipe import Latest, Recipe
 from node.tables import TableError, as_text, column_names, file_source, open_rows, plain, with_types
 
-ONE_IN: Final = 5
+HOLDOUT_DIVISOR: Final = 5
 """A fifth of the rows is held out."""
 
 Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]
@@ -28,18 +28,18 @@ def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> t
     """Return (training rows, held-out rows). The latter is None if the recipe doesn't set `held_out`."""
     if not recipe.held_out:
         return rows, None
-    by = recipe.held_out
+    setting = recipe.held_out
     if rows.examples is None:
-        if isinstance(by, Latest):
-            held = latest_rows(data, by.latest)
+        if isinstance(setting, Latest):
+            is_held_out = latest_rows(data, setting.latest)
         else:
-            held = held_out_rows(data, split_key, by if isinstance(by, str) else None)
-    elif by is not True:
+            is_held_out = held_out_rows(data, split_key, setting if isinstance(setting, str) else None)
+    elif setting is not True:
         raise LearnerError("held_out cannot name a column when the program uses load_data. Set held_out = true.")
     else:
-        held = _unless_all(np.array([_is_held_out(example.tobytes(), split_key) for example in rows.examples]))
-    assert len(held) == rows.count, "both passes read the same rows"
-    return rows.part(np.flatnonzero(~held).tolist()), rows.part(np.flatnonzero(held).tolist())
+        is_held_out = _clear_if_all(np.array([_is_held_out(example.tobytes(), split_key) for example in rows.examples]))
+    assert len(is_held_out) == rows.count, "both passes read the same rows"
+    return rows.part(np.flatnonzero(~is_held_out).tolist()), rows.part(np.flatnonzero(is_held_out).tolist())
 
 
 def held_out_rows(path: Path, key: bytes, group: str | None = None) -> Mask:
@@ -48,7 +48,7 @@ def held_out_rows(path: Path, key: bytes, group: str | None = None) -> Mask:
     With `group`, only that column is hashed, unless its cell is empty. `key` is a secret of at most 64 bytes that keeps
     others from predicting the split. If every row would be held out, none is. Raises `LearnerError`.
     """
-    held: list[bool] = []
+    is_held_out: list[bool] = []
     try:
         source = file_source(path)
         names = column_names(source)
@@ -61,10 +61,10 @@ def held_out_rows(path: Path, key: bytes, group: str | None = None) -> Mask:
                 rows = [
                     group_value or row for group_value, row in zip(_join_cells(batch.cells, [group]), rows, strict=True)
                 ]
-            held += [_is_held_out(row.encode(), key) for row in rows]
+            is_held_out += [_is_held_out(row.encode(), key) for row in rows]
     except TableError as error:
         raise LearnerError(f"{error}.") from error
-    return _unless_all(np.array(held, np.bool_))
+    return _clear_if_all(np.array(is_held_out, np.bool_))
 
 
 def latest_rows(path: Path, column: str) -> Mask:
@@ -86,17 +86,17 @@ def latest_rows(path: Path, column: str) -> Mask:
         raise LearnerError(
             f"{path.name}: cannot order rows by column {column}. held_out.latest needs a date, time or numeric column."
         )
-    known = times.drop_null()
-    if not len(known):
+    present_times = times.drop_null()
+    if not len(present_times):
         return np.zeros(len(times), np.bool_)
-    held_count = min(len(known), -(-len(times) // ONE_IN))
-    cutoff = known[pc.sort_indices(known)[len(known) - held_count].as_py()]
-    held = pc.fill_null(pc.greater_equal(times, cutoff), False)
-    return _unless_all(np.asarray(held.to_numpy(zero_copy_only=False), np.bool_))
+    held_count = min(len(present_times), -(-len(times) // HOLDOUT_DIVISOR))
+    cutoff = present_times[pc.sort_indices(present_times)[len(present_times) - held_count].as_py()]
+    is_held_out = pc.fill_null(pc.greater_equal(times, cutoff), False)
+    return _clear_if_all(np.asarray(is_held_out.to_numpy(zero_copy_only=False), np.bool_))
 
 
-def _unless_all(held: Mask) -> Mask:
-    return held if not held.all() else np.zeros_like(held)
+def _clear_if_all(is_held_out: Mask) -> Mask:
+    return is_held_out if not is_held_out.all() else np.zeros_like(is_held_out)
 
 
 def _join_cells(cells: Any, names: Sequence[str]) -> list[str]:
@@ -112,4 +112,4 @@ def _join_cells(cells: Any, names: Sequence[str]) -> list[str]:
 
 def _is_held_out(row: bytes, key: bytes) -> bool:
     digest = hashlib.blake2b(row, digest_size=8, key=key).digest()
-    return int.from_bytes(digest, "big") % ONE_IN == 0
+    return int.from_bytes(digest, "big") % HOLDOUT_DIVISOR == 0

@@ -46,13 +46,13 @@ def outside_model(preprocessing: Preprocessing, rows: Rows) -> dict[str, str]:
     reasons = outside_recipe(preprocessing.recipe, rows)
     for column in preprocessing.recipe.columns:
         if isinstance(column, Numeric) and column.name not in reasons:
-            values, usual = _present(rows.numeric[column.name]), preprocessing.numeric[column.name]
+            values, scaling = _present(rows.numeric[column.name]), preprocessing.numeric[column.name]
             if len(values) >= ROWS_MIN and differs(
-                float(np.median(values)), float(np.std(values)), usual.mean, usual.scale
+                float(np.median(values)), float(np.std(values)), scaling.mean, scaling.scale
             ):
-                ends = usual.mean - 2 * usual.scale, usual.mean + 2 * usual.scale
-                known = _format_range(*(_format_value(column, end) for end in ends))
-                reasons[column.name] = _describe(column, values, known, "the model was trained on about")
+                bounds = scaling.mean - 2 * scaling.scale, scaling.mean + 2 * scaling.scale
+                expected = _format_range(*(_format_value(column, end) for end in bounds))
+                reasons[column.name] = _describe(column, values, expected, "the model was trained on about")
     return reasons
 
 

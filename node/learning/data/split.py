@@ -15,16 +15,16 @@ from node.tables import open_writer
 
 def split(table: pa.Table, label: str, fraction: float = 1 / 4, seed: int = 0) -> tuple[pa.Table, pa.Table]:
     """Return (training rows, held-out rows), stratified by label and in their original order."""
-    kept, held = split_rows(_labels(table, label), fraction, seed)
-    return table.take(pa.array(kept, pa.int64())), table.take(pa.array(held, pa.int64()))
+    train_rows, test_rows = split_rows(_labels(table, label), fraction, seed)
+    return table.take(pa.array(train_rows, pa.int64())), table.take(pa.array(test_rows, pa.int64()))
 
 
 def split_rows(labels: Sequence[object], fraction: float = 1 / 4, seed: int = 0) -> tuple[list[int], list[int]]:
     """Return the indices of the training rows and the held-out rows, stratified by label."""
-    held: set[int] = set()
+    test_rows: set[int] = set()
     for rows in _strata(labels, seed):
-        held.update(rows[: int(len(rows) * fraction + 0.5)])
-    return [row for row in range(len(labels)) if row not in held], sorted(held)
+        test_rows.update(rows[: int(len(rows) * fraction + 0.5)])
+    return [row for row in range(len(labels)) if row not in test_rows], sorted(test_rows)
 
 
 def deal(table: pa.Table, label: str, parts: int, seed: int = 0) -> list[pa.Table]:

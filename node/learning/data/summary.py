@@ -10,7 +10,7 @@ from node.learning.data.features import rows_to_train_on, statistics_of
 from node.learning.data.holdout import split_holdout
 from node.learning.data.ranges import outside_recipe
 from node.learning.data.table import Floats, Rows
-from node.learning.spec.recipe import Numeric, Recipe, parse_recipe
+from node.learning.spec.recipe import Recipe, parse_recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 
 
@@ -26,7 +26,7 @@ def summarize(
     rows, _ = split_holdout(recipe, all_rows, data, split_key)
     assert rows.labels is not None, "labelled rows have labels"
     notes = list(all_rows.notes)
-    if not isinstance(recipe.label, Numeric):
+    if recipe.is_classification:
         notes += _notes_on_classes(recipe, rows.labels)
     if _are_identical(rows):
         notes.append(
@@ -60,18 +60,18 @@ def _are_identical(rows: Rows) -> bool:
 def _notes_on_classes(recipe: Recipe, labels: Floats) -> list[str]:
     """Return warnings about classes that are too small, and about data with a single class."""
     names = recipe.classes or ("0", "1")
-    kept = rows_to_train_on(recipe, labels)
+    is_trainable = rows_to_train_on(recipe, labels)
     notes = [
         f"column {recipe.label_name}: excluded label {names[index]} from training; it has fewer than "
         f"{CATEGORY_ROWS_MIN} rows, which an update could reveal"
-        for index in np.unique(labels[~kept]).astype(int)
+        for index in np.unique(labels[~is_trainable]).astype(int)
     ]
-    trained = np.unique(labels[kept]).astype(int)
-    if len(trained) == 1:
-        only = names[trained[0]]
-        others = " or ".join(name for name in names if name != only)
+    trained_classes = np.unique(labels[is_trainable]).astype(int)
+    if len(trained_classes) == 1:
+        only_class = names[trained_classes[0]]
+        others = " or ".join(name for name in names if name != only_class)
         notes.append(
-            f"column {recipe.label_name}: all training rows have label {only}; unless another participant has "
-            f"rows with label {others}, the model will always predict {only}"
+            f"column {recipe.label_name}: all training rows have label {only_class}; unless another participant has "
+            f"rows with label {others}, the model will always predict {only_class}"
         )
     return notes

@@ -1,4 +1,4 @@
-"""Reads a table and validates it against the recipe.
+"""Reads a table and validates it against the columns that the job's recipe (training config) declares.
 
 Errors give the column and row number (the first row after the header is 1). They never include an individual's value,
 because they end up in logs. This module runs in the worker and in commands, never in the daemon.
@@ -82,9 +82,9 @@ class _Column:
 
 def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> Rows:
     """Read the rows in file order, with labels if `labelled`. Raises `LearnerError`."""
-    wanted = [column.name for column in recipe.columns]
+    required = [column.name for column in recipe.columns]
     if labelled:
-        wanted += [recipe.label_name, *filter(None, [recipe.weight])]
+        required += [recipe.label_name, *filter(None, [recipe.weight])]
     categorical = {
         column.name: (*column.categories, *column.missing)
         for column in recipe.columns
@@ -92,11 +92,13 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
     }
     if recipe.classes:
         categorical[recipe.label_name] = tuple(recipe.classes)
-    table, rows, reading = _read(path, read_as, columns=wanted, texts=categorical, only=True)
-    absent = [name for name in wanted if name not in table.column_names]
-    if absent:
-        noun = "column" if len(absent) == 1 else "columns"
-        raise LearnerError(f"{path.name} is missing the {noun} {_format_names(absent)}, which the recipe requires.")
+    table, rows, reading = _read(path, read_as, columns=required, texts=categorical, only=True)
+    missing_columns = [name for name in required if name not in table.column_names]
+    if missing_columns:
+        noun = "column" if len(missing_columns) == 1 else "columns"
+        raise LearnerError(
+            f"{path.name} is missing the {noun} {_format_names(missing_columns)}, which the recipe requires."
+        )
     if not table.num_rows:
         raise LearnerError(f"{path.name} has no rows.")
     numeric: dict[str, Floats] = {}
@@ -209,10 +211,10 @@ def _categories(declared: Categorical, column: _Column) -> Codes:
             )
         cells = cells.cast(pa.string())
     # pandas writes 12 as 12.0 in columns with NaN. Strip the ".0" unless "12.0" is itself declared.
-    known = [*declared.categories, *declared.missing]
-    cells = with_categories(cells, known)
+    declared_values = [*declared.categories, *declared.missing]
+    cells = with_categories(cells, declared_values)
     whole = pc.replace_substring_regex(cells, r"^(-?[0-9]+)\.0+$", r"\1")
-    cells = pc.if_else(pc.is_in(cells, pa.array(known)), cells, whole)
+    cells = pc.if_else(pc.is_in(cells, pa.array(declared_values)), cells, whole)
     if declared.missing:
         cells = pc.if_else(pc.is_in(cells, pa.array(declared.missing)), pa.scalar(None, pa.string()), cells)
     codes = _to_numpy(pc.index_in(cells, pa.array(declared.categories)).cast(pa.float64()), UNKNOWN)

@@ -24,14 +24,16 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
     rows = read_rows(recipe, data, labelled=True)
     assert rows.labels is not None, "labelled rows have labels"
     row_folds = _folds(rows.labels, folds, is_number=isinstance(recipe.label, Numeric))
-    kept, held = (rows.part(np.flatnonzero(mask).tolist()) for mask in (row_folds != fold, row_folds == fold))
-    if not kept.count or not held.count:
+    train_rows, test_rows = (
+        rows.part(np.flatnonzero(mask).tolist()) for mask in (row_folds != fold, row_folds == fold)
+    )
+    if not train_rows.count or not test_rows.count:
         raise LearnerError(f"Too few rows ({rows.count}) for {folds} folds. Use fewer folds.")
-    scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, kept)}, withheld=False)
+    scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
     preprocessing, parameters = prepare_from(recipe, scaling, start)
-    features, labels, weights = training_data(preprocessing, kept)
+    features, labels, weights = training_data(preprocessing, train_rows)
     *_, parameters = train_rounds(preprocessing, parameters, features, labels, rounds, weights)
-    return evaluate_rows(preprocessing, parameters, [held])
+    return evaluate_rows(preprocessing, parameters, [test_rows])
 
 
 def _folds(labels: Floats, folds: int, *, is_number: bool) -> np.ndarray[Any, np.dtype[np.int64]]:

@@ -70,10 +70,10 @@ def try_job(
     assert rows.labels is not None, "labelled rows have labels"
     # Stratify by class. Regression labels form a single stratum.
     strata = [0] * rows.count if isinstance(recipe.label, Numeric) else rows.labels.tolist()
-    kept, held = (rows.part(indices) for indices in split_rows(strata))
-    scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, kept)}, withheld=False)
+    train_rows, test_rows = (rows.part(indices) for indices in split_rows(strata))
+    scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
     preprocessing, parameters = prepare_from(recipe, scaling, start)
-    features, labels, weights = training_data(preprocessing, kept)
+    features, labels, weights = training_data(preprocessing, train_rows)
     norm, started_s = 0.0, time.monotonic()
     for number, trained in enumerate(train_rounds(preprocessing, parameters, features, labels, rounds, weights), 1):
         update = np.frombuffer(trained, "<f4") - np.frombuffer(parameters, "<f4")
@@ -83,7 +83,7 @@ def try_job(
     return Trial(
         rows=summary["rows"],
         trained_on=len(labels),
-        held_out=evaluate_rows(preprocessing, parameters, [held]),
+        held_out=evaluate_rows(preprocessing, parameters, [test_rows]),
         round_s=round_s,
         told=read_blob(recipe, blob),
         update_values=preprocessing.length if recipe.start else _max_parameter_count(recipe, scaling),

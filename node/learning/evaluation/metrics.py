@@ -64,21 +64,21 @@ def evaluate_classes(labels: Floats, probabilities: Floats) -> Evaluation:
         evaluate((labels == index).astype(np.float64), probabilities[:, index]).auc
         for index in range(probabilities.shape[1])
     ]
-    known = [auc for auc in class_aucs if auc is not None]
+    defined_aucs = [auc for auc in class_aucs if auc is not None]
     if not len(labels):
         return Evaluation(None, None, 0, None)
     predicted = probabilities.argmax(1)
-    is_right = predicted == labels
+    is_correct = predicted == labels
     classes, counts = np.unique(labels, return_counts=True)
     scores = [_f1(labels == index, predicted == index) for index in classes]
     return Evaluation(
-        float(np.mean(known)) if known else None,
-        float(np.mean(is_right)),
+        float(np.mean(defined_aucs)) if defined_aucs else None,
+        float(np.mean(is_correct)),
         len(labels),
         None,
         f1=float(np.mean([score for score in scores if score is not None])),
         log_loss=_log_loss(probabilities[np.arange(len(labels)), labels.astype(np.int64)]),
-        calibration_error=_calibration_error(is_right, probabilities.max(1)),
+        calibration_error=_calibration_error(is_correct, probabilities.max(1)),
         fewest=int(counts.min()),
     )
 

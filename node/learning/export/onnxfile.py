@@ -20,7 +20,7 @@ from node.learning.export.tracing import trace
 from node.learning.spec.modelfile import finite_parameters, open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Program
-from node.tables import DATABASE_GAPS, GAP_TEXTS, category_patterns, literal, padded
+from node.tables import DATABASE_NULLS, MISSING_MARKERS, category_patterns, literal, padded
 
 OPSET: Final = 20
 """The first opset with RegexFullMatch."""
@@ -40,13 +40,13 @@ def write_onnx(file: bytes, data: Path | None = None) -> bytes:
     preprocessing = read_preprocessing(preprocessing_json)
     graph = _Graph()
     columns = [part for column in preprocessing.recipe.columns for part in graph.column(preprocessing, column)]
-    features = graph.checked(graph.add("Concat", columns, axis=1)) if columns else None
+    features = graph.with_checks(graph.add("Concat", columns, axis=1)) if columns else None
     if isinstance(preprocessing.recipe.model, Program):
         outputs = graph.program(trace(preprocessing, parameters, data, OPSET), features)
     else:
         assert features is not None, "only a program can have no columns"
         outputs = graph.network(preprocessing, parameters, features)
-    output = graph.answer(preprocessing, outputs)
+    output = graph.prediction(preprocessing, outputs)
     model = helper.make_model(
         helper.make_graph(graph.nodes, "lepton", graph.inputs, [output], graph.constants),
         opset_imports=[helper.make_opsetid("", OPSET)],
@@ -81,7 +81,7 @@ class _Graph:
         self.constants.append(numpy_helper.from_array(np.asarray(value, kind), name))
         return name
 
-    def checked(self, features: str) -> str:
+    def with_checks(self, features: str) -> str:
         """The same features, made to depend on every check so that no runtime prunes one."""
         return self.add("Sum", [features, *self._checks])
 
@@ -144,8 +144,8 @@ class _Graph:
                 equals(_AMBIGUOUS),
                 f"Column {column.name}: a value such as NA, nan or ? is ambiguous. Pass '' for a missing value.",
             )
-        kept = [column.categories.index(category) for category in preprocessing.categories[column.name]]
-        return [self._float(equals(*kept))] if kept else [], self._float(equals(_MISSING))
+        feature_codes = [column.categories.index(category) for category in preprocessing.categories[column.name]]
+        return [self._float(equals(*feature_codes))] if feature_codes else [], self._float(equals(_MISSING))
 
     def _boolean(self, preprocessing: Preprocessing, column: Boolean) -> tuple[list[str], str]:
         zero, one = (self.add("Equal", [column.name, self.constant(number)]) for number in (0, 1))
@@ -189,7 +189,7 @@ class _Graph:
         self.constants += inner.initializer
         return self.add("Cast", [last.name], to=TensorProto.DOUBLE)
 
-    def answer(self, preprocessing: Preprocessing, outputs: str) -> Any:
+    def prediction(self, preprocessing: Preprocessing, outputs: str) -> Any:
         """Add the graph's output: a probability, class probabilities or a regression value."""
         recipe = preprocessing.recipe
         if recipe.classes:
@@ -217,20 +217,22 @@ class _Graph:
 
 def _patterns_of(column: Categorical) -> list[tuple[str, int]]:
     """(RE2 pattern, code) in the order in which `table.read_rows` tries them. The last one matches the rest."""
-    known = [*column.categories, *column.missing]
+    declared_values = [*column.categories, *column.missing]
     codes = [*range(len(column.categories)), *(_MISSING for _ in column.missing)]
-    declared = {text.casefold() for text in known}
-    certain, possible = (
+    declared = {text.casefold() for text in declared_values}
+    missing_patterns, ambiguous_patterns = (
         [literal(text) for text in sorted(texts) if text.casefold() not in declared]
-        for texts in (DATABASE_GAPS, GAP_TEXTS)
+        for texts in (DATABASE_NULLS, MISSING_MARKERS)
     )
     # pandas writes the category 12 as 12.0 in columns with missing values.
-    integers = [(text, code) for text, code in zip(known, codes, strict=True) if re.fullmatch("-?[0-9]+", text)]
+    integers = [
+        (text, code) for text, code in zip(declared_values, codes, strict=True) if re.fullmatch("-?[0-9]+", text)
+    ]
     return [
-        (padded("|".join(["", *certain])), _MISSING),
-        *zip(category_patterns(known), codes, strict=True),
+        (padded("|".join(["", *missing_patterns])), _MISSING),
+        *zip(category_patterns(declared_values), codes, strict=True),
         *((padded(rf"{text}\.0+"), code) for text, code in integers),
-        (padded("|".join(possible)), _AMBIGUOUS),
+        (padded("|".join(ambiguous_patterns)), _AMBIGUOUS),
         ("(?s:.*)", _UNKNOWN),
     ]
 

@@ -1,4 +1,4 @@
-"""Caches a program's module between rounds, and keeps it consistent with the model file.
+"""Caches a program's `nn.Module` between rounds, and keeps it consistent with the model file.
 
 A model file represents a fresh `build_model` plus the averaged tensors. Building may load gigabytes, so all rounds
 reuse one module. Any other state that training changes is stashed after each round, so that metrics never depend on it,
@@ -55,7 +55,7 @@ class Instance:
 
         `probe` loads the trained parameters and predicts a few rows.
         """
-        if overwritten := _differing(self._digests, self._built.digests()):
+        if overwritten := _changed_names(self._digests, self._built.digests()):
             if self._is_strict:
                 raise _unsaved_state_error(overwritten)
             # Version 1 jobs tolerate this, and continue with a rebuilt module.
@@ -114,7 +114,7 @@ def build_reproducibly(recipe: Recipe) -> nn.Module:
         del module
         unload_program()
         module = build(recipe)
-        if names := _differing(first, constants(module, variables_of(recipe))):
+        if names := _changed_names(first, constants(module, variables_of(recipe))):
             raise ProgramError(
                 f"The program produces different values for {format_names(names)} on each run, and the model file "
                 "does not store them. In build_model, use torch's random generator, seed yours with config['seed'], "
@@ -124,7 +124,7 @@ def build_reproducibly(recipe: Recipe) -> nn.Module:
     return module
 
 
-def _differing(before: dict[str, bytes], after: dict[str, bytes]) -> list[str]:
+def _changed_names(before: dict[str, bytes], after: dict[str, bytes]) -> list[str]:
     return [name for name, digest in before.items() if after.get(name) != digest]
 
 

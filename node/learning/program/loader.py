@@ -185,7 +185,9 @@ def read_examples(recipe: Recipe, data: Path) -> tuple[np.ndarray[Any, Any], Any
         raise ProgramError("The recipe has no columns, so the program must define load_data(path, config).")
     with wrap_program_errors("load_data"):
         loaded = function(str(data), config_of(recipe))
-        inputs, targets = _stacked(loaded) if isinstance(loaded, Dataset) else (_to_array(part) for part in loaded)
+        inputs, targets = (
+            _stack_dataset(loaded) if isinstance(loaded, Dataset) else (_to_array(part) for part in loaded)
+        )
     if len(inputs) != len(targets):
         raise ProgramError(f"load_data returned {len(inputs)} inputs and {len(targets)} targets.")
     if not len(inputs):
@@ -195,7 +197,7 @@ def read_examples(recipe: Recipe, data: Path) -> tuple[np.ndarray[Any, Any], Any
     return inputs, targets.astype(np.float64)
 
 
-def _stacked(dataset: Any) -> tuple[np.ndarray[Any, Any], np.ndarray[Any, Any]]:
+def _stack_dataset(dataset: Any) -> tuple[np.ndarray[Any, Any], np.ndarray[Any, Any]]:
     """Stack a `Dataset` of (input, target) pairs into two arrays."""
     examples = dataset if isinstance(dataset, IterableDataset) else (dataset[index] for index in range(len(dataset)))
     pairs = [(_to_array(example), float(target)) for example, target in examples]

@@ -92,7 +92,7 @@ def _reachable(module: nn.Module, variables: dict[str, Any]) -> Iterator[tuple[s
         if id(value) in seen:
             continue
         seen.add(id(value))
-        if type(value) is np.ndarray and _is_plain(value):
+        if type(value) is np.ndarray and _is_shareable(value):
             value = torch.from_numpy(value)
         if isinstance(value, torch.Tensor):
             if _is_dense(value) and value.untyped_storage().data_ptr() not in saved:
@@ -110,7 +110,7 @@ def _entries(name: str, container: Any) -> list[tuple[str, Any]]:
     if len(container) > ENTRIES_MAX:
         return []
     entries: Iterable[tuple[Any, Any]] = container.items() if isinstance(container, dict) else enumerate(container)
-    return [(_child(name, key), value) for key, value in entries if not _is_special(key)]
+    return [(_child(name, key), value) for key, value in entries if not _is_dunder(key)]
 
 
 def _child(name: str, key: Any) -> str:
@@ -118,12 +118,12 @@ def _child(name: str, key: Any) -> str:
     return name if isinstance(key, str) and key in _REGISTRIES else f"{name}.{key}".removeprefix(".")
 
 
-def _is_special(key: Any) -> bool:
+def _is_dunder(key: Any) -> bool:
     """Whether the key is a dunder name, such as `__builtins__`."""
     return isinstance(key, str) and key.startswith("__") and key.endswith("__")
 
 
-def _is_plain(array: np.ndarray[Any, Any]) -> bool:
+def _is_shareable(array: np.ndarray[Any, Any]) -> bool:
     """Whether torch can share the array's memory, and it is too small to be the data set."""
     shareable = array.dtype.char in "?bBhilqefd" and array.dtype.isnative and min(array.strides, default=0) >= 0
     return shareable and array.flags.carray and array.nbytes <= COPIED_BYTES_MAX
@@ -135,7 +135,7 @@ def _is_dense(value: torch.Tensor) -> bool:
 
 def _changed_keys(now: dict[Any, Any], before: dict[Any, Any]) -> list[Any]:
     keys = [key for key, value in now.items() if before.get(key, _ABSENT) is not value]
-    return [key for key in (*keys, *(key for key in before if key not in now)) if not _is_special(key)]
+    return [key for key in (*keys, *(key for key in before if key not in now)) if not _is_dunder(key)]
 
 
 def _is_same(now: Any, before: Any) -> bool:

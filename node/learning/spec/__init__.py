@@ -1,1 +1,1 @@
-"""What all participants of a job agree on: the recipe, the preprocessing and the model file format."""
+"""What all participants of a job agree on: the recipe (training config), preprocessing and model format."""

@@ -1,4 +1,4 @@
-"""The preprocessing that a job's participants share: the recipe, feature scaling and tensor layout.
+"""The preprocessing that a job's participants share: the recipe (training config), scaling and tensor layout.
 
 Every participant derives the same canonical JSON, byte for byte, and the model file stores it. `data.features` applies
 it to rows.
@@ -74,8 +74,8 @@ class Preprocessing(StrictModel):
         declared = all_categories(self.recipe)
         if set(self.categories) != set(declared):
             raise ValueError("categories: must match the recipe's categorical and boolean columns")
-        for name, kept in self.categories.items():
-            if kept != tuple(category for category in declared[name] if category in kept):
+        for name, selected in self.categories.items():
+            if selected != tuple(category for category in declared[name] if category in selected):
                 raise ValueError(f"categories.{name}: must be a subset of the recipe's categories, in the same order")
         if isinstance(self.recipe.model, Program):
             _check_tensors(self.recipe, self.tensors)

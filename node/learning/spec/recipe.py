@@ -278,6 +278,11 @@ class Recipe(StrictModel):
         return self.label.categories if isinstance(self.label, Categorical) else ()
 
     @property
+    def is_classification(self) -> bool:
+        """Whether the label is 0/1 or categorical."""
+        return not isinstance(self.label, Numeric)
+
+    @property
     def pools_statistics(self) -> bool:
         """Whether the members pool their BatchNorm statistics rather than average them."""
         return self.start is not None and self.start.version > 1
@@ -305,7 +310,7 @@ def parse_recipe(data: bytes) -> Recipe:
 
 
 def program_in(document: bytes) -> Program | None:
-    """Return the program in an encoded recipe or preprocessing, or None if it is absent or invalid."""
+    """Return the custom model program in an encoded recipe or preprocessing, or None if it is absent or invalid."""
     try:
         content = json.loads(document)
         model = content.get("recipe", content)["model"]

@@ -92,7 +92,7 @@ def write_blob(
     blob = Blob(
         version=2,
         numeric={
-            name: moments(values) if _differing(values) >= differing_min else _CONSTANT
+            name: moments(values) if _count_differing(values) >= differing_min else _CONSTANT
             for name, values in numeric.items()
             if len(values) >= values_min
         },
@@ -104,7 +104,7 @@ def write_blob(
     return canonical_json(blob.model_dump())
 
 
-def _differing(values: Sequence[float]) -> int:
+def _count_differing(values: Sequence[float]) -> int:
     """Count the values that differ from the median, which is also the mode if few differ."""
     middle = median_high(values)
     return sum(value != middle for value in values)

@@ -172,7 +172,7 @@ def _custom_loop(
     config = config_of(recipe) | {
         "round": _scheduled_round(recipe, training_round),
         "device": str(next(network.parameters()).device),
-        "learning_rate": _rate(recipe, training_round),
+        "learning_rate": _learning_rate(recipe, training_round),
     }
     with wrap_program_errors("train"):
         loss = custom(network, batches, config)
@@ -283,13 +283,13 @@ def _scheduled_round(recipe: Recipe, training_round: int) -> int:
     return training_round + (0 if recipe.start is None else recipe.start.rounds)
 
 
-def _rate(recipe: Recipe, training_round: int) -> float:
+def _learning_rate(recipe: Recipe, training_round: int) -> float:
     training = recipe.training
     return training.learning_rate * training.learning_rate_decay ** _scheduled_round(recipe, training_round)
 
 
 def _optimizer(recipe: Recipe, network: nn.Module, training_round: int) -> Optimizer:
-    training, rate = recipe.training, _rate(recipe, training_round)
+    training, rate = recipe.training, _learning_rate(recipe, training_round)
     parameters: list[tuple[torch.Tensor, float]] = [
         (value, training.weight_decay if name.endswith("weight") else 0.0)
         for name, value in network.named_parameters()

@@ -1,4 +1,4 @@
-"""Implements the `Learner` port with one long-lived worker process per job.
+"""Implements the `Learner` interface with one long-lived worker process per job.
 
 Workers start on demand, exchange frames with the daemon over pipes, and are replaced if they die. They run at low
 priority, so training never delays consensus. This module must not import torch or pyarrow.
@@ -25,7 +25,7 @@ from node.learning.spec import modelfile
 from node.learning.spec.preprocessing import pooled_layers
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, THREADS_VARIABLE, Program, program_in, start_in
 from node.learning.worker import messages
-from node.learning.worker.messages import Done
+from node.learning.worker.messages import FinalReply
 from node.programs.background import command as in_background
 from node.programs.framing import FrameError, cut_body
 from node.programs.process import GONE, ChildProcess
@@ -83,12 +83,12 @@ class ProcessLearner:
 
     async def statistics(self, job: Digest, recipe: bytes, data: Path) -> Statistics:
         request = {"do": "statistics", "split_key": self._split_key}
-        done, parts = await self.ask(job, request, [recipe], messages.StatisticsAnswer, data=data)
-        return Statistics(parts[0], done.rows, done.notes, done.reading, done.outside)
+        reply, parts = await self.call(job, request, [recipe], messages.StatisticsReply, data=data)
+        return Statistics(parts[0], reply.rows, reply.notes, reply.reading, reply.outside)
 
     async def start(self, job: Digest, recipe: bytes) -> bytes:
         """Build the recipe's program and return its start file."""
-        _, (file,) = await self.ask(job, {"do": "start"}, [recipe], messages.StartAnswer)
+        _, (file,) = await self.call(job, {"do": "start"}, [recipe], messages.StartReply)
         return file
 
     def start_of(self, recipe: bytes) -> tuple[Digest, int] | None:
@@ -100,15 +100,15 @@ class ProcessLearner:
     ) -> PreparedModel:
         orgs = sorted(blobs)
         parts = [recipe, start or b"", *(blobs[org] for org in orgs)]
-        done, answer = await self.ask(job, {"do": "prepare", "orgs": orgs}, parts, messages.PrepareAnswer)
-        return PreparedModel(answer[0], done.length, answer[1], done.notes)
+        reply, body = await self.call(job, {"do": "prepare", "orgs": orgs}, parts, messages.PrepareReply)
+        return PreparedModel(body[0], reply.length, body[1], reply.notes)
 
     async def load(self, job: Digest, preprocessing: bytes, data: Path) -> None:
         process = self._processes.get(job)
         if process is not None and process.has_loaded(preprocessing, data):
             return
-        await self.ask(
-            job, {"do": "load", "split_key": self._split_key}, [preprocessing], messages.LoadAnswer, data=data
+        await self.call(
+            job, {"do": "load", "split_key": self._split_key}, [preprocessing], messages.LoadReply, data=data
         )
 
     async def train(
@@ -126,13 +126,13 @@ class ProcessLearner:
             # Other participants see this line, so don't forward arbitrary text from a program.
             progress(line if _EPOCH.fullmatch(line) else "training")
 
-        done, parts = await self.ask(job, request, [preprocessing, base], messages.TrainAnswer, report, data)
-        return Trained(parts[0], done.loss, None if done.metrics is None else done.metrics.evaluation)
+        reply, parts = await self.call(job, request, [preprocessing, base], messages.TrainReply, report, data)
+        return Trained(parts[0], reply.loss, None if reply.metrics is None else reply.metrics.evaluation)
 
     async def judge(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
         request = {"do": "evaluate", "split_key": self._split_key}
-        done, _ = await self.ask(job, request, [preprocessing, parameters], messages.EvaluateAnswer, data=data)
-        return None if done.metrics is None else done.metrics.evaluation
+        reply, _ = await self.call(job, request, [preprocessing, parameters], messages.EvaluateReply, data=data)
+        return None if reply.metrics is None else reply.metrics.evaluation
 
     def model_file(self, preprocessing: bytes, parameters: bytes) -> bytes:
         return modelfile.write_model(preprocessing, parameters)
@@ -170,15 +170,15 @@ class ProcessLearner:
         process = self._processes.get(job)
         return None if process is None else process.process_id
 
-    async def ask(
+    async def call(
         self,
         job: Digest,
         request: Mapping[str, Any],
         parts: Sequence[bytes],
-        done: type[Done],
+        reply_type: type[FinalReply],
         progress: Callable[[str], None] = lambda _line: None,
         data: Path | None = None,
-    ) -> tuple[Done, list[bytes]]:
+    ) -> tuple[FinalReply, list[bytes]]:
         """Send a request to the job's worker, starting it if needed. `parts[0]` must be a recipe or preprocessing."""
         if job not in self._processes:
             await self._make_room()
@@ -189,7 +189,7 @@ class ProcessLearner:
         # Reinsert to keep the dict in LRU order.
         process = self._processes.pop(job)
         self._processes[job] = process
-        return await process.ask(request, parts, done, progress, data)
+        return await process.call(request, parts, reply_type, progress, data)
 
     async def _launch_for(self, document: bytes) -> "_Launch":
         """Determine how to launch the worker for an encoded recipe or preprocessing. Raises `LearnerError`."""
@@ -273,14 +273,14 @@ class _Process:
     def has_loaded(self, preprocessing: bytes, data: Path) -> bool:
         return self._running is not None and self._running.lives and self._loaded == (preprocessing, data)
 
-    async def ask(
+    async def call(
         self,
         request: Mapping[str, Any],
         parts: Sequence[bytes],
-        done: type[Done],
+        reply_type: type[FinalReply],
         progress: Callable[[str], None],
         data: Path | None = None,
-    ) -> tuple[Done, list[bytes]]:
+    ) -> tuple[FinalReply, list[bytes]]:
         """Send a request and return the reply with its parts. A job's requests run one at a time.
 
         `data` is the data file that the request needs.
@@ -291,11 +291,11 @@ class _Process:
             running = await self._start(data)
             if data is not None:
                 request = {**request, "data": self._data_inside}
-            answered = False
+            has_replied = False
             try:
-                answer, body = await _exchange(running, request, parts, done, progress)
-                answered = True
-                if isinstance(answer, messages.LoadAnswer):
+                reply, body = await _exchange(running, request, parts, reply_type, progress)
+                has_replied = True
+                if isinstance(reply, messages.LoadReply):
                     self._loaded = (parts[0], data)
             except FrameError as error:
                 raise LearnerError(
@@ -305,11 +305,11 @@ class _Process:
                 raise LearnerError(await running.why_it_ended()) from error
             finally:
                 # After a cancellation or error, a late reply would be mistaken for the next request's.
-                if not answered:
+                if not has_replied:
                     await self._kill()
-        if isinstance(answer, messages.FailedAnswer):
-            raise LearnerError(answer.reason)
-        return answer, body
+        if isinstance(reply, messages.ErrorReply):
+            raise LearnerError(reply.reason)
+        return reply, body
 
     async def close(self) -> None:
         """Close the worker's stdin so that it exits, and kill it if it doesn't."""
@@ -362,19 +362,19 @@ async def _exchange(
     running: ChildProcess,
     request: Mapping[str, Any],
     parts: Sequence[bytes],
-    done: type[Done],
+    reply_type: type[FinalReply],
     progress: Callable[[str], None],
-) -> tuple[messages.FailedAnswer | Done, list[bytes]]:
+) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
     """Send a request, forward progress and return the reply. Raises `FrameError`, or one of `GONE` if it died."""
     await running.send(request, parts)
     while True:
         header, body_length = await running.read_header()
-        answer = messages.read_answer(header, body_length, done)
+        reply = messages.read_reply(header, body_length, reply_type)
         # The last part of a `train` request is the base model.
-        if isinstance(answer, messages.TrainAnswer) and body_length != len(parts[-1]):
+        if isinstance(reply, messages.TrainReply) and body_length != len(parts[-1]):
             raise FrameError(f"the new model has {body_length} bytes, but the base model has {len(parts[-1])}")
-        if not isinstance(answer, messages.ProgressAnswer):
-            return answer, cut_body(answer.parts, await running.read_body(body_length))
-        progress(answer.line)
+        if not isinstance(reply, messages.ProgressReply):
+            return reply, cut_body(reply.parts, await running.read_body(body_length))
+        progress(reply.line)
         # Buffered reads don't yield, so a flood of progress messages could otherwise starve consensus.
         await asyncio.sleep(0)

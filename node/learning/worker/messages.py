@@ -22,7 +22,7 @@ ERROR_CHARACTERS_MAX: Final = 300
 """Validation errors quote field names, which an untrusted worker can make arbitrarily long."""
 
 
-class ProgressAnswer(StrictModel):
+class ProgressReply(StrictModel):
     """A progress report. Any number of these may precede the final reply."""
 
     kind: Literal["progress"]
@@ -30,7 +30,7 @@ class ProgressAnswer(StrictModel):
     line: str
 
 
-class FailedAnswer(StrictModel):
+class ErrorReply(StrictModel):
     """The request failed."""
 
     kind: Literal["error"]
@@ -38,7 +38,7 @@ class FailedAnswer(StrictModel):
     reason: str
 
 
-class StatisticsAnswer(StrictModel):
+class StatisticsReply(StrictModel):
     """Reply to `statistics`. The body is the encoded statistics."""
 
     kind: Literal["done"]
@@ -49,14 +49,14 @@ class StatisticsAnswer(StrictModel):
     outside: dict[str, str]
 
 
-class StartAnswer(StrictModel):
+class StartReply(StrictModel):
     """Reply to `start`. The body is the start file."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX + PREPROCESSING_BYTES_MAX)]]
 
 
-class PrepareAnswer(StrictModel):
+class PrepareReply(StrictModel):
     """Reply to `prepare`. The body is the preprocessing, followed by the initial parameters."""
 
     kind: Literal["done"]
@@ -95,7 +95,7 @@ class EvaluationMessage(StrictModel):
         return Evaluation(**self.model_dump())
 
 
-class TrainAnswer(StrictModel):
+class TrainReply(StrictModel):
     """Reply to `train`. The body is the new parameters, and `metrics` describes the base model."""
 
     kind: Literal["done"]
@@ -104,14 +104,14 @@ class TrainAnswer(StrictModel):
     metrics: EvaluationMessage | None = None
 
 
-class LoadAnswer(StrictModel):
+class LoadReply(StrictModel):
     """Reply to `load`."""
 
     kind: Literal["done"]
     parts: tuple[()]
 
 
-class EvaluateAnswer(StrictModel):
+class EvaluateReply(StrictModel):
     """Reply to `evaluate`."""
 
     kind: Literal["done"]
@@ -119,7 +119,7 @@ class EvaluateAnswer(StrictModel):
     metrics: EvaluationMessage | None
 
 
-class JsonAnswer(StrictModel):
+class JsonReply(StrictModel):
     """Reply to `try` or `predict`. The body is JSON."""
 
     kind: Literal["done"]
@@ -127,39 +127,41 @@ class JsonAnswer(StrictModel):
     notes: tuple[str, ...] = ()
 
 
-class ExportAnswer(StrictModel):
+class ExportReply(StrictModel):
     """Reply to `export`. The body is an ONNX file."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=BODY_BYTES_MAX)]]
 
 
-Done = TypeVar(
-    "Done",
-    ExportAnswer,
-    StatisticsAnswer,
-    StartAnswer,
-    PrepareAnswer,
-    LoadAnswer,
-    TrainAnswer,
-    EvaluateAnswer,
-    JsonAnswer,
+FinalReply = TypeVar(
+    "FinalReply",
+    ExportReply,
+    StatisticsReply,
+    StartReply,
+    PrepareReply,
+    LoadReply,
+    TrainReply,
+    EvaluateReply,
+    JsonReply,
 )
 
 
-def read_answer(header: bytes, body_length: int, done: type[Done]) -> ProgressAnswer | FailedAnswer | Done:
-    """Parse a reply header as progress, an error or the final reply type `done`. Raises `FrameError`."""
+def read_reply(
+    header: bytes, body_length: int, reply_type: type[FinalReply]
+) -> ProgressReply | ErrorReply | FinalReply:
+    """Parse a reply header as progress, an error or the final reply type `reply_type`. Raises `FrameError`."""
     try:
-        answer: ProgressAnswer | FailedAnswer | Done = _reader(done).validate_json(header)
+        reply: ProgressReply | ErrorReply | FinalReply = _reader(reply_type).validate_json(header)
     except ValidationError as error:
         raise FrameError(describe_errors(error)[:ERROR_CHARACTERS_MAX]) from error
-    parts: Sequence[int] = answer.parts
+    parts: Sequence[int] = reply.parts
     if sum(parts) != body_length:
         raise FrameError("the part sizes do not add up to the body length")
-    return answer
+    return reply
 
 
 @cache
-def _reader(done: type[StrictModel]) -> TypeAdapter[Any]:
-    shape: Any = Annotated[ProgressAnswer | FailedAnswer | done, Field(discriminator="kind")]
+def _reader(reply_type: type[StrictModel]) -> TypeAdapter[Any]:
+    shape: Any = Annotated[ProgressReply | ErrorReply | reply_type, Field(discriminator="kind")]
     return TypeAdapter(shape)

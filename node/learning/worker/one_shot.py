@@ -1,4 +1,4 @@
-"""Runs a single operation on a program in a temporary, sandboxed worker. Used by commands."""
+"""Runs one operation on a custom model program in a temporary, sandboxed subprocess. Used by commands."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
@@ -13,7 +13,7 @@ from node.base.types import Digest
 from node.learning.evaluation.dry_run import TRIAL, Trial
 from node.learning.spec.modelfile import open_model
 from node.learning.worker.learner import ProcessLearner
-from node.learning.worker.messages import ExportAnswer, JsonAnswer
+from node.learning.worker.messages import ExportReply, JsonReply
 
 _PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(list[float] | list[dict[str, float]])
 _JOB: Final = Digest(bytes(32))
@@ -32,9 +32,9 @@ def try_program(
 ) -> Trial:
     """Run `dry_run.try_job` in a worker."""
     request = {"do": "try", "rounds": rounds}
-    reply = learner.ask(_JOB, request, [recipe], JsonAnswer, lambda line: progress(int(line)), data)
+    reply = learner.call(_JOB, request, [recipe], JsonReply, lambda line: progress(int(line)), data)
     _, (body,) = _run(learner, reply)
-    return _checked(TRIAL, body)
+    return _validate(TRIAL, body)
 
 
 def predict(
@@ -49,16 +49,16 @@ def predict(
     """Run `predict.predict` in a worker."""
     preprocessing, _ = open_model(file)
     request = {"do": "predict", "accepted": list(accepted), "read_as": list(read_as)}
-    done, (body,) = _run(learner, learner.ask(_JOB, request, [preprocessing, file], JsonAnswer, data=data))
-    for line in done.notes:
+    reply, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data))
+    for line in reply.notes:
         note(line)
-    return _checked(_PREDICTIONS, body)
+    return _validate(_PREDICTIONS, body)
 
 
 def export(learner: ProcessLearner, file: bytes, data: Path | None) -> bytes:
     """Run `onnxfile.write_onnx` in a worker."""
     preprocessing, _ = open_model(file)
-    _, (body,) = _run(learner, learner.ask(_JOB, {"do": "export"}, [preprocessing, file], ExportAnswer, data=data))
+    _, (body,) = _run(learner, learner.call(_JOB, {"do": "export"}, [preprocessing, file], ExportReply, data=data))
     return body
 
 
@@ -72,7 +72,7 @@ def _run(learner: ProcessLearner, reply: Awaitable[T]) -> T:
     return asyncio.run(until_done())
 
 
-def _checked(adapter: TypeAdapter[T], body: bytes) -> T:
+def _validate(adapter: TypeAdapter[T], body: bytes) -> T:
     """Validate a reply body, which is untrusted because the program controls the worker."""
     try:
         return adapter.validate_json(body)

@@ -50,8 +50,8 @@ class _Dataset:
 class Worker:
     """Handles requests, and caches the training data between rounds."""
 
-    def __init__(self, answer: Answer) -> None:
-        self._answer = answer
+    def __init__(self, reply: Answer) -> None:
+        self._reply = reply
         self._dataset: _Dataset | None = None
         self._loaded: tuple[tuple[Recipe, _FileVersion], Rows] | None = None
         """The raw rows, cached from the job's approval until its first round."""
@@ -63,21 +63,21 @@ class Worker:
                 case "statistics":
                     data = Path(header["data"])
                     loaded = self._load(parse_recipe(parts[0]), data)
-                    self._answer(*summarize(parts[0], data, _split_key(header), loaded))
+                    self._reply(*summarize(parts[0], data, _split_key(header), loaded))
                 case "start":
-                    self._answer({"kind": "done"}, [build_start_file(parse_recipe(parts[0]))])
+                    self._reply({"kind": "done"}, [build_start_file(parse_recipe(parts[0]))])
                 case "prepare":
                     self._prepare(parts[0], parts[1], dict(zip(header["orgs"], parts[2:], strict=True)))
                 case "load":
-                    self._rows(parts[0], Path(header["data"]), _split_key(header))
-                    self._answer({"kind": "done"}, [])
+                    self._dataset_for(parts[0], Path(header["data"]), _split_key(header))
+                    self._reply({"kind": "done"}, [])
                 case "train":
                     self._train(header, parts[0], parts[1])
                 case "evaluate":
-                    dataset = self._rows(parts[0], Path(header["data"]), _split_key(header))
-                    self._answer({"kind": "done", "metrics": _evaluate(dataset, parts[1])}, [])
+                    dataset = self._dataset_for(parts[0], Path(header["data"]), _split_key(header))
+                    self._reply({"kind": "done", "metrics": _evaluate(dataset, parts[1])}, [])
                 case "try":
-                    self._try(header, parts[0])
+                    self._dry_run(header, parts[0])
                 case "predict":
                     self._predict(header, parts[1])
                 case "export":
@@ -85,14 +85,14 @@ class Worker:
                 case other:
                     raise FrameError(f"unknown request {other}")
         except LearnerError as error:
-            self._answer({"kind": "error", "reason": str(error)}, [])
+            self._reply({"kind": "error", "reason": str(error)}, [])
 
     def _prepare(self, recipe_json: bytes, start: bytes, blobs: dict[Any, bytes]) -> None:
         recipe = parse_recipe(recipe_json)
         scaling = combine(recipe, blobs)
         preprocessing, initial = prepare_from(recipe, scaling, start)
         parts = [write_preprocessing(preprocessing), initial]
-        self._answer(
+        self._reply(
             {
                 "kind": "done",
                 "length": preprocessing.length,
@@ -102,7 +102,7 @@ class Worker:
         )
 
     def _train(self, header: dict[str, Any], preprocessing_json: bytes, base: bytes) -> None:
-        dataset = self._rows(preprocessing_json, Path(header["data"]), _split_key(header))
+        dataset = self._dataset_for(preprocessing_json, Path(header["data"]), _split_key(header))
         metrics = _evaluate(dataset, base)
         parameters, loss = train(
             dataset.preprocessing,
@@ -112,31 +112,31 @@ class Worker:
             dataset.weights,
             training_round=header["training_round"],
             stream=header["org"],
-            progress=lambda line: self._answer({"kind": "progress", "line": line}, []),
+            progress=lambda line: self._reply({"kind": "progress", "line": line}, []),
         )
-        self._answer({"kind": "done", "loss": loss, "metrics": metrics}, [parameters])
+        self._reply({"kind": "done", "loss": loss, "metrics": metrics}, [parameters])
 
-    def _try(self, header: dict[str, Any], recipe: bytes) -> None:
+    def _dry_run(self, header: dict[str, Any], recipe: bytes) -> None:
         def progress(training_round: int) -> None:
-            self._answer({"kind": "progress", "line": str(training_round)}, [])
+            self._reply({"kind": "progress", "line": str(training_round)}, [])
 
         trial = try_job(recipe, Path(header["data"]), header["rounds"], progress)
-        self._answer({"kind": "done"}, [TRIAL.dump_json(trial)])
+        self._reply({"kind": "done"}, [TRIAL.dump_json(trial)])
 
     def _predict(self, header: dict[str, Any], model: bytes) -> None:
         notes: list[str] = []
         predictions = predict(
             model, Path(header["data"]), notes.append, accepted=header["accepted"], read_as=header["read_as"]
         )
-        self._answer({"kind": "done", "notes": notes}, [canonical_json(predictions)])
+        self._reply({"kind": "done", "notes": notes}, [canonical_json(predictions)])
 
     def _export(self, header: dict[str, Any], model: bytes) -> None:
         # Imported here, because onnx is an optional dependency.
         from node.learning.export.onnxfile import write_onnx
 
-        self._answer({"kind": "done"}, [write_onnx(model, Path(header["data"]) if "data" in header else None)])
+        self._reply({"kind": "done"}, [write_onnx(model, Path(header["data"]) if "data" in header else None)])
 
-    def _rows(self, preprocessing_json: bytes, data: Path, split_key: bytes) -> _Dataset:
+    def _dataset_for(self, preprocessing_json: bytes, data: Path, split_key: bytes) -> _Dataset:
         """Return the preprocessed data, reloading it only if the file or the preprocessing changed."""
         key = (preprocessing_json, _version_of(data))
         if self._dataset is None or self._dataset.key != key:
@@ -181,7 +181,7 @@ def main() -> None:
     if len(sys.argv) > 1:
         limit_memory(int(sys.argv[1]) << 20)
     torch.set_num_threads(1)
-    requests, answer = connect(REQUESTS_WAITING_MAX)
-    worker = Worker(answer)
+    requests, reply = connect(REQUESTS_WAITING_MAX)
+    worker = Worker(reply)
     for header, parts in requests:
         worker.serve(header, parts)

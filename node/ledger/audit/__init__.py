@@ -1,7 +1,7 @@
 """Audits: who had access to which data, when, why and under which agreement, provable with nothing but the genesis.
 
-`concern` selects the transactions, `proof` verifies an audit, `account` summarises it, and `claims` says whether it is
-complete.
+`selection` selects the transactions, `proof` verifies an audit, `account` summarises it, and `claims` checks that it
+is complete.
 """
 
 from node.ledger.audit.account import Row, Use, rows, uses

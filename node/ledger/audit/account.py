@@ -17,7 +17,7 @@ from node.ledger.contracts.training import JobEvent
 from node.ledger.inclusion import ProvenTransaction
 
 _DECIDED = ("granted", "refused")
-_BASES = ("access.request", "sharing.authorize")
+_GRANT_CALLS = ("access.request", "sharing.authorize")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +47,7 @@ class Row:
     version: int = 0
     rule_line: int = 0
     words: str = ""
+    """The message, reason or title that the transaction carries."""
     used: tuple["TrainingUse", ...] = ()
     """The data sets in an approval of a job."""
 
@@ -90,21 +91,21 @@ def rows(audit: Audit) -> list[Row]:
         for entry in block.entries:
             row = _row(block.certified.header, entry)
             audit_rows.append(_with_basis(row, bases.get(row.basis)))
-            if row.call in _BASES and row.accepted:
+            if row.call in _GRANT_CALLS and row.accepted:
                 bases[row.basis] = audit_rows[-1]
     return audit_rows
 
 
 def uses(audit: Audit, audit_rows: list[Row]) -> list[Use]:
     """The uses of data in these rows, in the order of their requests."""
-    known: dict[bytes, Use] = {}
+    uses_by_id: dict[bytes, Use] = {}
     for row in audit_rows:
         if row.accepted and row.call in _HANDLERS:
-            _HANDLERS[row.call](known, row)
+            _HANDLERS[row.call](uses_by_id, row)
     # By key, so that requests come before agreements.
-    for standing in sorted(audit.statuses, key=lambda standing: standing.key):
-        _apply_final_state(known, standing.key, standing.value, audit.head.header.time_ms)
-    return list(known.values())
+    for status in sorted(audit.statuses, key=lambda status: status.key):
+        _apply_final_state(uses_by_id, status.key, status.value, audit.head.header.time_ms)
+    return list(uses_by_id.values())
 
 
 def _row(header: Header, entry: ProvenTransaction) -> Row:
@@ -158,12 +159,12 @@ def _with_payload(row: Row, payload: Any) -> Row:
     """Complete a row from its payload, whose fields have the same names in all contracts."""
     if payload is None:
         return row
-    named = getattr(payload, "data", ())
-    data = named if isinstance(named, tuple) else (named,) if isinstance(named, str) else ()
+    data_field = getattr(payload, "data", ())
+    data = data_field if isinstance(data_field, tuple) else (data_field,) if isinstance(data_field, str) else ()
     used = tuple(TrainingUse(use.data, use.version, use.basis or b"") for use in getattr(payload, "used", ()))
     data = (*data, *own_data(row.org, payload), *(use.data for use in used))
     basis: bytes = getattr(payload, "basis", b"") or getattr(payload, "request", b"")
-    if row.call in _BASES:
+    if row.call in _GRANT_CALLS:
         basis = row.transaction
     agreement = row.transaction if row.call == "agreements.draft" else getattr(payload, "agreement", None) or b""
     operation = getattr(payload, "operation", None)
@@ -182,52 +183,52 @@ def _with_payload(row: Row, payload: Any) -> Row:
     )
 
 
-def _ask(known: dict[bytes, Use], row: Row) -> None:
+def _request(uses_by_id: dict[bytes, Use], row: Row) -> None:
     (data, *_) = row.data
     use = Use(row.basis, data, row.org, row.purpose, row.operation, row.agreement, row.words, asked=row)
     if any(name in _DECIDED for name in row.events):
         use.decided = row
-    known[row.basis] = use
+    uses_by_id[row.basis] = use
 
 
-def _authorize(known: dict[bytes, Use], row: Row) -> None:
-    known[row.basis] = Use(row.basis, row.data[0], row.recipient, asked=row, decided=row)
+def _authorize(uses_by_id: dict[bytes, Use], row: Row) -> None:
+    uses_by_id[row.basis] = Use(row.basis, row.data[0], row.recipient, asked=row, decided=row)
 
 
-def _use_of(known: dict[bytes, Use], row: Row) -> Use:
+def _use_of(uses_by_id: dict[bytes, Use], row: Row) -> Use:
     """The use that a row concerns. Its request may be earlier than the audit's time range."""
-    return known.setdefault(row.basis, Use(row.basis, row.data[0] if row.data else "", row.recipient))
+    return uses_by_id.setdefault(row.basis, Use(row.basis, row.data[0] if row.data else "", row.recipient))
 
 
-def _decide(known: dict[bytes, Use], row: Row) -> None:
-    _use_of(known, row).decided = row
+def _decide(uses_by_id: dict[bytes, Use], row: Row) -> None:
+    _use_of(uses_by_id, row).decided = row
 
 
-def _end(known: dict[bytes, Use], row: Row) -> None:
-    _use_of(known, row).ended = row
+def _end(uses_by_id: dict[bytes, Use], row: Row) -> None:
+    _use_of(uses_by_id, row).ended = row
 
 
-def _unauthorize(known: dict[bytes, Use], row: Row) -> None:
-    for use in known.values():
-        given = use.asked is not None and use.asked.call == "sharing.authorize"
-        if given and use.ended is None and (use.data, use.recipient) == (row.data[0], row.recipient):
+def _unauthorize(uses_by_id: dict[bytes, Use], row: Row) -> None:
+    for use in uses_by_id.values():
+        is_authorization = use.asked is not None and use.asked.call == "sharing.authorize"
+        if is_authorization and use.ended is None and (use.data, use.recipient) == (row.data[0], row.recipient):
             use.ended = row
 
 
-def _withdraw(known: dict[bytes, Use], row: Row) -> None:
-    for use in known.values():
+def _withdraw(uses_by_id: dict[bytes, Use], row: Row) -> None:
+    for use in uses_by_id.values():
         if use.agreement == row.agreement and use.ended is None:
             use.ended = row
 
 
-def _fetch(known: dict[bytes, Use], row: Row) -> None:
-    _use_of(known, row).fetched.append(row)
+def _fetch(uses_by_id: dict[bytes, Use], row: Row) -> None:
+    _use_of(uses_by_id, row).fetched.append(row)
 
 
-def _train(known: dict[bytes, Use], row: Row) -> None:
+def _train(uses_by_id: dict[bytes, Use], row: Row) -> None:
     for used in row.used:
         own = Use(b"", used.data, row.org, operation="train")
-        use = known.setdefault(
+        use = uses_by_id.setdefault(
             used.basis or used.data.encode(), Use(used.basis, used.data, row.org) if used.basis else own
         )
         use.trained.append(row)
@@ -237,27 +238,27 @@ _OPEN = ("", *(state.name.lower() for state in (access.State.WAITING, access.Sta
 """States of requests that end with their agreement."""
 
 
-def _apply_final_state(known: dict[bytes, Use], key: bytes, value: bytes | None, time_ms: int) -> None:
+def _apply_final_state(uses_by_id: dict[bytes, Use], key: bytes, value: bytes | None, time_ms: int) -> None:
     """Set the final state of uses from a proven entry. `time_ms` is the time of the audit's last block."""
     contract, _, rest = key.partition(b"/")
     kind, _, name = rest.partition(b"/")
     if value is None:
         return
     if (contract, kind) == (access.NAME.encode(), b"request"):
-        use = known.get(bytes.fromhex(name.decode()))
+        use = uses_by_id.get(bytes.fromhex(name.decode()))
         if use is not None and not use.now:
             use.now = decode(access.Request, value).state.name.lower()
     if (contract, kind) == (agreements.NAME.encode(), b"agreement"):
-        agreed = decode(agreements.Agreement, value)
-        over = "agreement expired" if time_ms >= agreed.terms.expires_ms else ""
-        if agreed.withdrawn is not None:
-            over = f"agreement withdrawn by {agreed.withdrawn.org}"
-        for use in known.values():
-            if over and use.agreement.hex() == name.decode() and use.now in _OPEN:
-                use.now = over
+        agreement = decode(agreements.Agreement, value)
+        end_reason = "agreement expired" if time_ms >= agreement.terms.expires_ms else ""
+        if agreement.withdrawn is not None:
+            end_reason = f"agreement withdrawn by {agreement.withdrawn.org}"
+        for use in uses_by_id.values():
+            if end_reason and use.agreement.hex() == name.decode() and use.now in _OPEN:
+                use.now = end_reason
     if (contract, kind) == (sharing.NAME.encode(), b"grant"):
         grant = decode(sharing.Grant, value)
-        for use in known.values():
+        for use in uses_by_id.values():
             if (use.data, use.recipient) == tuple(name.decode().rsplit("/", 1)) and _is_authorization(use):
                 in_force = grant.in_force and grant.transaction == use.basis
                 use.now = "authorised" if in_force else "withdrawn"
@@ -268,7 +269,7 @@ def _is_authorization(use: Use) -> bool:
 
 
 _HANDLERS = {
-    "access.request": _ask,
+    "access.request": _request,
     "access.grant": _decide,
     "access.refuse": _decide,
     "access.revoke": _end,

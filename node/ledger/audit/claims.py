@@ -60,30 +60,30 @@ def standing_keys(subject: Subject, rows: list[Row], orgs: Iterable[OrgId]) -> I
 def claims(audit: Audit, rows: list[Row]) -> list[Claim]:
     """Compare the ledger's numbers with the audit. Only possible for a data set, and for the whole time.
 
-    If proofs of final states are missing, the result contains a claim that is not whole.
+    If proofs of final states are missing, the result contains an incomplete claim.
     """
     data = audit.subject.data
-    standing = {standing.key.decode(errors="replace"): standing.value for standing in audit.statuses}
+    statuses = {statuses.key.decode(errors="replace"): statuses.value for statuses in audit.statuses}
     # Authorisations are not included here, because the members are only known from the state.
     needed = list(standing_keys(audit.subject, rows, ()))
-    here = sum(key.decode() in standing for key in needed)
-    result = [Claim("records of how things stand", len(needed), here)] if here < len(needed) else []
+    proven_count = sum(key.decode() in statuses for key in needed)
+    result = [Claim("records of how things stand", len(needed), proven_count)] if proven_count < len(needed) else []
     if not data or audit.is_windowed:
         return result
     total, newest = f"access/total/{data}", f"sharing/data/{data}"
-    if newest in standing:
-        value = standing[newest]
+    if newest in statuses:
+        value = statuses[newest]
         number = 0 if value is None else decode(DataSet, value).number
         result.append(Claim("versions", number, _count(rows, data, "registered")))
-    if total in standing:
-        value = standing[total]
+    if total in statuses:
+        value = statuses[total]
         counts = Counts() if value is None else decode(Counts, value)
         result.append(Claim("grants", counts.grants, _count(rows, data, "granted")))
         result.append(Claim("fetches", counts.fetches, _count(rows, data, "fetched")))
-    known = {row.transaction for row in rows}
-    given = [decode(Grant, value) for key, value in standing.items() if key.startswith("sharing/grant/") and value]
-    shown = sum(grant.transaction in known for grant in given)
-    return [*result, Claim("authorisations", len(given), shown)] if shown < len(given) else result
+    transaction_ids = {row.transaction for row in rows}
+    grants = [decode(Grant, value) for key, value in statuses.items() if key.startswith("sharing/grant/") and value]
+    shown = sum(grant.transaction in transaction_ids for grant in grants)
+    return [*result, Claim("authorisations", len(grants), shown)] if shown < len(grants) else result
 
 
 def _count(rows: list[Row], data: str, event: str) -> int:

@@ -83,11 +83,11 @@ def verify_audit(genesis: Genesis, audit: Audit, verify: Verifier = crypto.verif
         _check_block(audit, block, at, seen)
     if not audit.is_windowed:
         _check_concern(audit)
-    keys = [standing.key for standing in audit.statuses]
+    keys = [status.key for status in audit.statuses]
     if len(set(keys)) < len(keys):
         raise Untrusted("the audit has two state entries with the same key")
-    for standing in audit.statuses:
-        if not verify_key(trusted[-1].header.state_root, standing.key, standing.value, standing.proof):
+    for status in audit.statuses:
+        if not verify_key(trusted[-1].header.state_root, status.key, status.value, status.proof):
             raise Untrusted("a state entry does not match the state root of the audit's last block")
     if audit.subject.data:
         needed = {f"sharing/grant/{audit.subject.data}/{org}".encode() for org in trusted[-1].members.orgs}
@@ -104,7 +104,7 @@ def joined(parts: Sequence[Audit]) -> Audit:
         if not is_next or (after.subject, after.base, after.head) != (first.subject, first.base, first.head):
             raise Untrusted("the files are not consecutive parts of one audit")
     blocks = tuple(block for part in parts for block in part.blocks)
-    statuses = {standing.key: standing for part in parts for standing in part.statuses}
+    statuses = {status.key: status for part in parts for status in part.statuses}
     whole = replace(first, until_ms=parts[-1].until_ms, blocks=blocks, statuses=tuple(statuses.values()))
     if not whole.is_windowed:
         _check_concern(whole)

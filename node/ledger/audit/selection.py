@@ -99,11 +99,11 @@ def own_data(org: OrgId, payload: Any) -> set[str]:
 
 def payload_of(contract: str, method: str, payload: bytes) -> Any:
     """A call's decoded payload; None if its contract or method is unknown, or it cannot be decoded."""
-    called = CONTRACTS[contract].methods.get(method) if contract in CONTRACTS else None
-    if called is None:
+    definition = CONTRACTS[contract].methods.get(method) if contract in CONTRACTS else None
+    if definition is None:
         return None
     try:
-        return decode(called.payload, payload)
+        return decode(definition.payload, payload)
     except DecodeError:
         return None
 

@@ -151,8 +151,8 @@ def why_not_in_force(record: Agreement, *, time_ms: int) -> Refusal | None:
 
 
 def _draft(context: Context, terms: Terms) -> None:
-    for code, holds, reason in _conditions(context, terms):
-        if not holds:
+    for code, is_met, reason in _conditions(context, terms):
+        if not is_met:
             raise Rejected(code, reason)
     drafted = Agreement(terms, context.org, (Signed(context.org, context.time_ms),), None)
     context.store(_key(context.transaction), drafted)
@@ -161,7 +161,7 @@ def _draft(context: Context, terms: Terms) -> None:
 
 
 def _conditions(context: Context, terms: Terms) -> list[tuple[str, bool, str]]:
-    purposes_fit = all(purpose and is_text(purpose, PURPOSE_CHARACTERS_MAX) for purpose in terms.purposes)
+    are_purposes_valid = all(purpose and is_text(purpose, PURPOSE_CHARACTERS_MAX) for purpose in terms.purposes)
     owners = {data_owner(data) for data in terms.data}
     return [
         (
@@ -177,7 +177,7 @@ def _conditions(context: Context, terms: Terms) -> list[tuple[str, bool, str]]:
         ("bad-terms", _is_sorted_set(terms.data, 1, DATA_MAX), f"Name 1 to {DATA_MAX} data sets once, in order."),
         (
             "bad-terms",
-            _is_sorted_set(terms.purposes, 1, PURPOSES_MAX) and purposes_fit,
+            _is_sorted_set(terms.purposes, 1, PURPOSES_MAX) and are_purposes_valid,
             f"Name 1 to {PURPOSES_MAX} purposes of at most {PURPOSE_CHARACTERS_MAX} characters, each once, in order.",
         ),
         (

@@ -58,8 +58,8 @@ def _key(statement: Statement) -> str:
 
 def _report(context: Context, call: Report) -> None:
     first, second = call.first, call.second
-    place = (first.org, first.kind, first.height, first.round)
-    if place != (second.org, second.kind, second.height, second.round) or first.round < 0:
+    slot = (first.org, first.kind, first.height, first.round)
+    if slot != (second.org, second.kind, second.height, second.round) or first.round < 0:
         raise Rejected("not-comparable", "Both statements must be of one member, kind, height and round.")
     if is_reported(context, first):
         raise Rejected("already-reported", "This fault stands on the ledger already.")

@@ -43,7 +43,7 @@ ASKED_MAX = 256
 
 @dataclass(frozen=True, slots=True)
 class Replicate:
-    """`replicate`: the caller asks another member to keep a copy of a version of its data set."""
+    """`replicate`: the caller asks another member to hold a replica of a version of its data set."""
 
     data: str
     """`owner/name`."""
@@ -53,7 +53,7 @@ class Replicate:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """`release`: the owner tells a holder to delete its copy."""
+    """`release`: the owner tells a holder to delete its replica."""
 
     data: str
     version: int
@@ -62,7 +62,7 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """`hold`: the caller has stored the complete copy."""
+    """`hold`: the caller has stored the complete replica."""
 
     data: str
     version: int
@@ -70,7 +70,7 @@ class Hold:
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """`drop`: the caller declines to keep a copy, or has deleted it."""
+    """`drop`: the caller declines to hold a replica, or has deleted it."""
 
     data: str
     version: int
@@ -88,7 +88,7 @@ class DataCopy:
 
 @dataclass(frozen=True, slots=True)
 class Dropped:
-    """Why a member declined or deleted a copy."""
+    """Why a member declined or deleted a replica."""
 
     why: str
     time_ms: int
@@ -105,12 +105,12 @@ class Change:
 
 
 def replica(replicas: View, data: str, version: int, holder: OrgId) -> DataCopy | None:
-    """The copy at this holder."""
+    """The replica at this holder."""
     return replicas.load(DataCopy, _key(data, version, holder))
 
 
 def copies(replicas: View, data: str, version: int) -> Iterator[tuple[OrgId, DataCopy]]:
-    """The copies of a version, by holder."""
+    """The replicas of a version, by holder."""
     for key, value in replicas.scan(f"copy/{data}/{version:08}/"):
         yield OrgId(key.rpartition("/")[2]), decode(DataCopy, value)
 

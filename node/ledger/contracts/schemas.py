@@ -32,7 +32,7 @@ RANGED = ("integer", "number")
 COLUMNS_MAX = 512
 CATEGORIES_MAX = 1_024
 """Maximum number of categories per column."""
-WORDS_MAX = 500
+TEXT_CHARACTERS_MAX = 500
 """Maximum length of a description."""
 NAME_CHARACTERS_MAX = 128
 """Maximum length of a column's name, unit or category."""
@@ -136,28 +136,28 @@ def fault(name: str, about: str, columns: tuple[SchemaColumn, ...]) -> str | Non
     """Why this is not a valid schema; None if it is. Commands call this before they publish a schema."""
     if not is_data_name(name):
         return "A schema's name is 1 to 63 of a-z, 0-9, '.', '-' and '_'."
-    if not is_text(about, WORDS_MAX):
-        return f"What a schema is about is said in one line of at most {WORDS_MAX} characters."
+    if not is_text(about, TEXT_CHARACTERS_MAX):
+        return f"What a schema is about is said in one line of at most {TEXT_CHARACTERS_MAX} characters."
     if not 0 < len(columns) <= COLUMNS_MAX or len({column.name for column in columns}) < len(columns):
         return f"A schema has 1 to {COLUMNS_MAX} columns, each of another name."
-    faults = (_column_fault(column) for column in columns)
-    return next((f"Column {at}: {reason}" for at, reason in enumerate(faults, start=1) if reason), None)
+    errors = (_column_error(column) for column in columns)
+    return next((f"Column {at}: {reason}" for at, reason in enumerate(errors, start=1) if reason), None)
 
 
-def _column_fault(column: SchemaColumn) -> str | None:
+def _column_error(column: SchemaColumn) -> str | None:
     named = (column.name, *column.categories)
     if not all(text and is_text(text, NAME_CHARACTERS_MAX) for text in named):
         return f"names and categories are one line of 1 to {NAME_CHARACTERS_MAX} characters."
     if not is_text(column.unit, NAME_CHARACTERS_MAX):
         return f"a unit is one line of at most {NAME_CHARACTERS_MAX} characters."
-    if not is_text(column.meaning, WORDS_MAX):
-        return f"a meaning is one line of at most {WORDS_MAX} characters."
+    if not is_text(column.meaning, TEXT_CHARACTERS_MAX):
+        return f"a meaning is one line of at most {TEXT_CHARACTERS_MAX} characters."
     if column.type not in TYPES:
         return f"a type is one of {', '.join(TYPES)}."
-    return _range_fault(column) or _categories_fault(column)
+    return _range_error(column) or _categories_error(column)
 
 
-def _range_fault(column: SchemaColumn) -> str | None:
+def _range_error(column: SchemaColumn) -> str | None:
     bounds = [bound for bound in (column.least, column.most) if bound is not None]
     if bounds and column.type not in RANGED:
         return f"a range belongs to the types {' and '.join(RANGED)} only."
@@ -169,7 +169,7 @@ def _range_fault(column: SchemaColumn) -> str | None:
     return None
 
 
-def _categories_fault(column: SchemaColumn) -> str | None:
+def _categories_error(column: SchemaColumn) -> str | None:
     if column.categories and column.type not in ("text", "integer"):
         return "categories belong to the types text and integer only."
     if len(column.categories) > CATEGORIES_MAX or len(set(column.categories)) < len(column.categories):

@@ -32,7 +32,7 @@ from node.ledger.contracts.contract import Call, Context, Contract, Examples, Me
 NAME = "sharing"
 
 KINDS = frozenset({"csv", "parquet", "jsonl", "npz", "images"})
-WORDS_MAX = 500
+TEXT_CHARACTERS_MAX = 500
 """Maximum length of a label or purpose."""
 COLUMNS_MAX = 512
 COLUMN_CHARACTERS_MAX = 200
@@ -214,16 +214,16 @@ def _register(context: Context, call: Register) -> None:
 
 
 def _check_description(description: Description) -> None:
-    fits = (
+    is_valid = (
         description.kind in KINDS
-        and is_text(description.label, WORDS_MAX, lines=True)
-        and is_text(description.purpose, WORDS_MAX, lines=True)
+        and is_text(description.label, TEXT_CHARACTERS_MAX, lines=True)
+        and is_text(description.purpose, TEXT_CHARACTERS_MAX, lines=True)
         and 0 <= description.plain_bytes < SIZE_MAX
         and 0 < description.chunks < SIZE_MAX
         and len(description.columns) <= COLUMNS_MAX
         and all(is_text(column.name + column.type, COLUMN_CHARACTERS_MAX, lines=True) for column in description.columns)
     )
-    if not fits:
+    if not is_valid:
         raise Rejected(
             "bad-description", "The description is of no known kind, or a part of it too long or unsafe to show."
         )

@@ -34,7 +34,7 @@ from node.ledger.contracts.contract import ORGANISATION_STEPS_MAX, Context, Cont
 from node.ledger.contracts.rules import Deploy, Line, Otherwise, Outcome, RuleSet
 from node.ledger.contracts.sharing import Authorize, Register, data_set
 from node.ledger.contracts.training import Approve, Commit, Have, JobTerms, Prepared, Reduced, Used
-from node.ledger.contracts.training.data_rights import COST_OF_LOOKING
+from node.ledger.contracts.training.data_rights import PERMISSION_CHECK_STEPS
 from node.ledger.contracts.training.types import USED_MAX
 from node.ledger.errors import InvalidBlock, Unacceptable
 from node.ledger.overlay import Overlay
@@ -294,7 +294,7 @@ def test_approvals_pay_for_the_data_sets_that_they_name() -> None:
     )
 
     assert {receipt.code for receipt in built.receipts} == {"not-usable"}
-    assert len(built.receipts) == ORGANISATION_STEPS_MAX // (USED_MAX * COST_OF_LOOKING) < 40
+    assert len(built.receipts) == ORGANISATION_STEPS_MAX // (USED_MAX * PERMISSION_CHECK_STEPS) < 40
 
 
 def test_training_rounds_pay_for_the_rights_that_they_look_at() -> None:
@@ -328,7 +328,7 @@ def test_training_rounds_pay_for_the_rights_that_they_look_at() -> None:
     )
 
     closed = sum(transaction.body.method == "have" for transaction in built.block.transactions)
-    assert closed == ORGANISATION_STEPS_MAX // (USED_MAX * COST_OF_LOOKING) < 40
+    assert closed == ORGANISATION_STEPS_MAX // (USED_MAX * PERMISSION_CHECK_STEPS) < 40
     assert execute(chain, built.block) == built
 
 

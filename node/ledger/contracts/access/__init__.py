@@ -1,6 +1,6 @@
 """Access to data: requests, the owner's decisions, and fetches.
 
-Every use of data needs a permission, called its *basis*: a granted request, or a `sharing.authorize` transaction.
+Every use of data needs a grant, called its *basis*: a granted request, or a `sharing.authorize` transaction.
 A basis is valid until it is revoked, or the agreement that it names ends. All of this is public to the members.
 
 Only `download`, `train` and `authorize` release the data set and its key. From protocol version 2 on, the contract

@@ -24,7 +24,7 @@ from node.ledger.contracts.rules import Outcome
 
 
 def request(context: Context, call: Ask) -> None:
-    """Request access to a data set. The owner's contract decides immediately; without one, the request is pending."""
+    """Request access to a data set. The owner's access rules decide it; without rules, it awaits manual approval."""
     _validate_request(context, call)
     decision = ruling(context, call)
     if decision is not None and decision.outcome is Outcome.ERROR:
@@ -97,8 +97,8 @@ _EVENTS = {
 def _settle(context: Context, id_: Digest, record: Request, state: State, why: str = "", rule_line: int = 0) -> None:
     """Store the request's new state.
 
-    After a grant that releases rows, the owner's daemon has to encrypt the newest version's key. After any decision
-    other than a grant, entries of keys that are due or unfetched are deleted.
+    After a grant that allows copying the data, the owner's daemon has to encrypt the newest version's key. After
+    any decision other than a grant, entries of keys that are due or unfetched are deleted.
     """
     settled = replace(record, state=state, changed_ms=context.time_ms, why=why, rule_line=rule_line)
     context.store(store.request_key(id_), settled)

@@ -24,17 +24,17 @@ ROW_OPERATIONS = (Operation.DOWNLOAD, Operation.TRAIN)
 
 
 def releases_rows(permission: Basis) -> bool:
-    """Whether the basis lets its recipient have the data set and its key, as long as it is valid."""
+    """Whether the grant, while valid, lets its recipient download the data set and its key."""
     return permission.operation is None or permission.operation in ROW_OPERATIONS
 
 
 def basis_of(id_: Digest, record: Request) -> Basis:
-    """The request as a basis, whatever its state."""
+    """The request as a `Basis`, whatever its state."""
     return Basis(id_, record.data, record.requester, record.operation, record.purpose, record.agreement)
 
 
 def basis(ledger: Readable, id_: Digest) -> Basis | None:
-    """The basis with this id, whether it is valid or not."""
+    """The grant with this id, whether it is valid or not."""
     record = store.request(View(ledger, store.NAME), id_)
     if record is not None:
         return basis_of(id_, record)
@@ -43,7 +43,7 @@ def basis(ledger: Readable, id_: Digest) -> Basis | None:
 
 
 def refusal_of_basis(ledger: Readable, id_: Digest, *, time_ms: int) -> Refusal | None:
-    """Why the basis is not valid at this time; None if it is."""
+    """Why the grant is not valid at this time; None if it is."""
     record = store.request(View(ledger, store.NAME), id_)
     if record is None:
         return _refusal_of_authorization(View(ledger, sharing.NAME), id_)
@@ -53,7 +53,7 @@ def refusal_of_basis(ledger: Readable, id_: Digest, *, time_ms: int) -> Refusal 
 
 
 def refusal_of_release(ledger: Readable, permission: Basis, *, time_ms: int) -> Refusal | None:
-    """Why the recipient may not have the key or chunks on this basis now; None if it may.
+    """Why the recipient may not have the key or chunks under this grant now; None if it may.
 
     Daemons apply this at every protocol version: at version 1 the contract records fetches for any operation.
     """
@@ -75,8 +75,8 @@ def refusal_of_agreement(ledger: Readable, id_: Digest | None, *, time_ms: int) 
     agreement = agreements.agreement(View(ledger, agreements.NAME), id_)
     if agreement is None:
         return Refusal("unknown-agreement", "No agreement has this id; list the agreements to see theirs.")
-    if (why := agreements.why_not_in_force(agreement, time_ms=time_ms)) is not None:
-        return Refusal(f"agreement-{why.code}", why.reason)
+    if (refusal := agreements.why_not_in_force(agreement, time_ms=time_ms)) is not None:
+        return Refusal(f"agreement-{refusal.code}", refusal.reason)
     return None
 
 

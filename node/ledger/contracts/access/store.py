@@ -23,29 +23,29 @@ def open_requests(access: View, scope: str) -> Iterator[Digest]:
 
 
 def sealed(access: View, basis: Digest, version: int) -> Sealed | None:
-    """The record of a version's encrypted key for a basis."""
+    """The record of a version's encrypted key for a grant."""
     return access.load(Sealed, sealed_key(basis, version))
 
 
 def sealed_versions(access: View, basis: Digest) -> list[int]:
-    """The versions whose keys were encrypted for a basis, ascending."""
+    """The versions whose keys were encrypted for a grant, ascending."""
     return [int(key.rpartition("/")[2]) for key, _ in access.scan(f"sealed/{basis.hex()}/")]
 
 
 def sealed_bases(access: View) -> list[Digest]:
-    """The bases for which a key was ever encrypted, sorted."""
+    """The grants for which a key was ever encrypted, sorted."""
     return sorted({Digest(bytes.fromhex(key.split("/")[1])) for key, _ in access.scan("sealed/")})
 
 
 def due(access: View, owner: OrgId) -> Iterator[tuple[Digest, int]]:
-    """Bases and versions for which the owner still has to encrypt keys, sorted. Some bases may no longer be valid."""
+    """Grants and versions for which the owner still has to encrypt keys, sorted. Some grants may no longer be valid."""
     for key, _ in access.scan(f"due/{owner}/"):
         _, _, basis, version = key.split("/")
         yield Digest(bytes.fromhex(basis)), int(version)
 
 
 def unfetched(access: View, recipient: OrgId) -> Iterator[tuple[Digest, int]]:
-    """Bases and versions whose keys the recipient has not fetched yet, sorted. Some bases may no longer be valid."""
+    """Grants and versions whose keys the recipient has not fetched yet, sorted. Some grants may no longer be valid."""
     for key, _ in access.scan(f"unfetched/{recipient}/"):
         _, _, basis, version = key.split("/")
         yield Digest(bytes.fromhex(basis)), int(version)
@@ -57,7 +57,7 @@ def fetch(access: View, id_: Digest) -> Fetched | None:
 
 
 def fetches(access: View, basis: Digest) -> int:
-    """The number of fetches on a basis."""
+    """The number of fetches under a grant."""
     return (access.load(Counts, _fetches_key(basis)) or Counts()).fetches
 
 
@@ -84,7 +84,7 @@ def add_counts(context: Context, data: str, org: OrgId, *, grants: int = 0, fetc
 
 
 def count_fetch(context: Context, basis: Basis) -> None:
-    """Count a fetch for the member, for all members, and for the basis."""
+    """Count a fetch for the member, for all members, and for the grant."""
     add_counts(context, basis.data, basis.recipient, fetches=1)
     context.store(_fetches_key(basis.id), Counts(fetches=fetches(context, basis.id) + 1))
 

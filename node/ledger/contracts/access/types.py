@@ -37,14 +37,14 @@ class Ask:
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """`grant`: the owner grants a waiting request."""
+    """`grant`: the owner grants a pending request."""
 
     request: Digest
 
 
 @dataclass(frozen=True, slots=True)
 class Refuse:
-    """`refuse`: the owner refuses a waiting request."""
+    """`refuse`: the owner refuses a pending request."""
 
     request: Digest
     why: str
@@ -60,7 +60,7 @@ class Revoke:
 
 @dataclass(frozen=True, slots=True)
 class Cancel:
-    """`cancel`: the requester cancels its request, waiting or granted."""
+    """`cancel`: the requester cancels its request, pending or granted."""
 
     request: Digest
 
@@ -105,7 +105,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Sealed:
-    """Records that a version's key was encrypted for the recipient of a basis."""
+    """Records that a version's key was encrypted for the recipient of a grant."""
 
     envelope: Digest
     time_ms: int
@@ -113,7 +113,7 @@ class Sealed:
 
 @dataclass(frozen=True, slots=True)
 class Fetched:
-    """A recorded fetch, which entitles the recipient to the chunks while its basis is valid."""
+    """A recorded fetch, which entitles the recipient to the chunks while its grant is valid."""
 
     basis: Digest
     version: int
@@ -132,7 +132,7 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class Basis:
-    """The permission for a use of data: a request, or a `sharing.authorize` transaction."""
+    """A grant of access to data: a request, or a `sharing.authorize` transaction."""
 
     id: Digest
     data: str

@@ -1,4 +1,4 @@
-"""Checks and accepts organisations' cards, which change their keys, certificates and addresses."""
+"""Validates and applies member cards: signed updates of an organisation's keys, certificate and addresses."""
 
 from node.base.types import Card, CardBody, Height, OrgId, endorsement_signing_bytes
 from node.ledger.cards import card_fault
@@ -16,7 +16,7 @@ DAY_MS = 24 * 3_600_000
 ROTATION_MS = 30 * DAY_MS
 ROTATIONS_AT_ONCE = 12
 """Burst size of the rate limit on node key rotations, which refills by one every `ROTATION_MS`. Each rotation adds a
-step to all later trust paths, which could otherwise reach `light.STEPS_MAX` in a day."""
+step to all later trust paths, which could otherwise reach `light_client.STEPS_MAX` in a day."""
 
 
 def present(context: Context, call: Present) -> None:

@@ -18,10 +18,10 @@ def ready(context: Context, call: Ready) -> None:
     if any(queued.change.org == context.org for _, queued in store.queue(context)):
         # Both its join and its departure are queued. Joining again takes a new vote.
         raise Rejected("already-leaving", "You are leaving already; a motion must admit you again.")
-    known = system.root_at(context.ledger, call.height)
-    if known is None:
+    expected_root = system.root_at(context.ledger, call.height)
+    if expected_root is None:
         raise Rejected("old-height", f"Show the state of one of the last {system.ROOTS_MAX} blocks; catch up first.")
-    if known != call.state_root:
+    if expected_root != call.state_root:
         raise Rejected("wrong-root", "This is not the state after that block; verify your chain: lepton chain verify.")
     card = store.card_of(context, context.org)
     assert card is not None, "a candidate has a card"
@@ -33,10 +33,10 @@ def ready(context: Context, call: Ready) -> None:
 
 def leave(context: Context, call: Leave) -> None:
     """Remove the caller from the network, unless it is the last member."""
-    coming = coming_members(context, context.frame.next_members).keys
-    if context.org in coming and len(coming) == 1:
+    upcoming_keys = coming_members(context, context.frame.next_members).keys
+    if context.org in upcoming_keys and len(upcoming_keys) == 1:
         raise Rejected("last-member", "You are the last member; admit another before you leave.")
-    if context.org in context.members.keys and context.org not in coming:
+    if context.org in context.members.keys and context.org not in upcoming_keys:
         raise Rejected("already-leaving", "You are leaving already.")
     part(context, context.org)
     context.emit("leaves", context.org.encode())

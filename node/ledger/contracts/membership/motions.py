@@ -238,9 +238,9 @@ def _upcoming_keys(context: Context) -> dict[OrgId, PublicKey]:
 
 
 def _departure_refusal(context: Context, org: OrgId) -> tuple[str, str] | None:
-    coming = _upcoming_keys(context)
-    if org not in coming:
+    upcoming_keys = _upcoming_keys(context)
+    if org not in upcoming_keys:
         return "not-a-member", "The organisation is no member, or is leaving already."
-    if len(coming) == 1:
+    if len(upcoming_keys) == 1:
         return "last-member", "It is the last member; admit another before it goes."
     return None

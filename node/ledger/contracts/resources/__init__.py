@@ -107,13 +107,13 @@ def why_not_lent(resources: View, provider: OrgId, wanted: Lease, time_ms: int) 
 
 def _offer(context: Context, call: Offer) -> None:
     _require_member(context)
-    total, most = call.total, call.most
+    total, lease_max = call.total, call.most
     if total == Amount():
         context.delete(f"offer/{context.org}")
         context.emit("offered", encode(call))
         return
     hours = (call.from_minute, call.until_minute)
-    if not _in_bounds(total) or not _in_bounds(most) or total.lacking(most):
+    if not _in_bounds(total) or not _in_bounds(lease_max) or total.lacking(lease_max):
         raise Rejected("bad-offer", "Offer whole numbers, and for one lease no more than in total.")
     if not 0 < call.length_ms_max <= LENGTH_MS_MAX or not all(0 <= minute < MINUTES_OF_DAY for minute in hours):
         raise Rejected("bad-offer", "A lease lasts up to a year, and hours are minutes of the day.")
@@ -146,7 +146,7 @@ def _lend(context: Context, call: Lend) -> None:
         raise Rejected("too-many", f"Name 1 to {APPLICATIONS_MAX} applications.")
     if sum(1 for _ in context.scan(f"lent/{context.org}/")) >= LEASES_MAX:
         raise Rejected("too-many", f"You have lent to {LEASES_MAX} already; wait until one ends.")
-    fitting = [
+    eligible = [
         Waiting(id_, record.holder, record.asked_ms)
         for id_ in call.applications
         if (record := lease(context, id_)) is not None
@@ -154,9 +154,9 @@ def _lend(context: Context, call: Lend) -> None:
         and record.until_ms > context.time_ms
         and why_not_lent(context, context.org, record, context.time_ms) is None
     ]
-    if not fitting:
+    if not eligible:
         raise Rejected("nothing-fits", "None of these applications waits any longer, or fits what you offer.")
-    chosen = choose(context, fitting)
+    chosen = choose(context, eligible)
     record = lease(context, chosen.id)
     assert record is not None, "it was chosen from those that exist"
     now = context.time_ms

@@ -28,7 +28,7 @@ LINES_MAX = 64
 DATES_MAX = 16
 DATA_MAX = 64
 """Maximum number of data sets per contract."""
-WORDS_MAX = 200
+TEXT_CHARACTERS_MAX = 200
 """Maximum length of a line's message, which becomes part of receipts."""
 SOURCE_CHARACTERS_MAX = 8_192
 """Maximum total length of a contract's conditions."""
@@ -116,10 +116,10 @@ def compile_rules(rules: RuleSet) -> Compiled:
 
 def ready(digest: Digest, load: Callable[[], RuleSet]) -> Compiled:
     """The compiled contract with this digest, from the cache or from `load`. Raises `BrokenRules`."""
-    cached = _KEPT.pop(digest, None) or _compiled_or_broken(load())
-    _KEPT[digest] = cached
-    if len(_KEPT) > CACHED_MAX:
-        del _KEPT[next(iter(_KEPT))]
+    cached = _CACHE.pop(digest, None) or _compiled_or_broken(load())
+    _CACHE[digest] = cached
+    if len(_CACHE) > CACHED_MAX:
+        del _CACHE[next(iter(_CACHE))]
     if isinstance(cached, BrokenRules):
         # Raise a copy, because an exception that was raised keeps its stack frames in memory.
         raise BrokenRules(cached.code, cached.reason, cached.line)
@@ -133,7 +133,7 @@ def _compiled_or_broken(rules: RuleSet) -> Compiled | BrokenRules:
         return BrokenRules(broken.code, broken.reason, broken.line)
 
 
-_KEPT: dict[Digest, Compiled | BrokenRules] = {}
+_CACHE: dict[Digest, Compiled | BrokenRules] = {}
 """The cache, least recently used first. Broken contracts are cached too, so that they are not compiled again."""
 
 
@@ -153,8 +153,8 @@ def _check_shape(rules: RuleSet) -> None:
             )
     if len(rules.lines) > LINES_MAX:
         raise BrokenRules("too-many-lines", f"A contract has at most {LINES_MAX} lines.")
-    if not all(is_text(text, WORDS_MAX) for text in messages):
-        raise BrokenRules("bad-words", f"A line's words are one line of at most {WORDS_MAX} characters.")
+    if not all(is_text(text, TEXT_CHARACTERS_MAX) for text in messages):
+        raise BrokenRules("bad-words", f"A line's words are one line of at most {TEXT_CHARACTERS_MAX} characters.")
     if _source_characters(rules) > SOURCE_CHARACTERS_MAX:
         reason = f"The conditions have at most {SOURCE_CHARACTERS_MAX} characters together."
         raise BrokenRules(f"rule-{Reason.TOO_LONG.value}", reason)

@@ -34,35 +34,35 @@ variable                   kind       what it is
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from node.base.expressions import Kind, Number, Text, Texts, Truth, Value
+from node.base.expressions import Boolean, Kind, Number, Text, Texts, Value
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.agreements import PARTIES_MAX, PURPOSES_MAX
 
 _NAME_BYTES_MAX = 64
 """Maximum length of an organisation's or a data set's name."""
-WORDS_BYTES_MAX = 2_000
+TEXT_BYTES_MAX = 2_000
 """Maximum length of a purpose or a title: 500 characters of up to four bytes."""
 OPERATIONS_MAX = 8
 
 VARIABLES: Mapping[str, Kind] = {
     "requester": Text(_NAME_BYTES_MAX),
-    "purpose": Text(WORDS_BYTES_MAX),
+    "purpose": Text(TEXT_BYTES_MAX),
     "operation": Text(_NAME_BYTES_MAX),
     "now_ms": Number(),
     "data.name": Text(_NAME_BYTES_MAX),
     "data.owner": Text(_NAME_BYTES_MAX),
     "data.kind": Text(_NAME_BYTES_MAX),
-    "data.label": Text(WORDS_BYTES_MAX),
-    "data.purpose": Text(WORDS_BYTES_MAX),
+    "data.label": Text(TEXT_BYTES_MAX),
+    "data.purpose": Text(TEXT_BYTES_MAX),
     "data.schema": Text(4 * _NAME_BYTES_MAX),
     "data.version": Number(),
-    "agreement.present": Truth(),
+    "agreement.present": Boolean(),
     "agreement.id": Text(_NAME_BYTES_MAX),
-    "agreement.title": Text(WORDS_BYTES_MAX),
+    "agreement.title": Text(TEXT_BYTES_MAX),
     "agreement.parties": Texts(PARTIES_MAX, _NAME_BYTES_MAX),
-    "agreement.purposes": Texts(PURPOSES_MAX, WORDS_BYTES_MAX),
+    "agreement.purposes": Texts(PURPOSES_MAX, TEXT_BYTES_MAX),
     "agreement.operations": Texts(OPERATIONS_MAX, _NAME_BYTES_MAX),
-    "agreement.in_force": Truth(),
+    "agreement.in_force": Boolean(),
     "agreement.expires_ms": Number(),
     "counts.granted": Number(),
     "counts.fetched": Number(),

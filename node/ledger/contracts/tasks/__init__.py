@@ -107,8 +107,8 @@ def why_not_used(ledger: Readable, record: Task, source: Source, *, time_ms: int
 
 
 def _propose(context: Context, terms: Propose) -> None:
-    for code, holds, reason in _conditions(context, terms):
-        if not holds:
+    for code, is_met, reason in _conditions(context, terms):
+        if not is_met:
             raise Rejected(code, reason)
     record = Task(context.org, terms, context.time_ms)
     context.frame.budget.spend(context.org, PERMISSION_CHECK_STEPS * len(terms.sources))
@@ -211,7 +211,7 @@ def _judge(context: Context, call: Judge) -> None:
     record = _load_as_owner(context, call.task)
     if len(call.judgements) > REPORTS_MAX:
         raise Rejected("too-many", f"Judge at most {REPORTS_MAX} ranges at once.")
-    judged = 0
+    verdict_count = 0
     for verdict in call.judgements:
         if not 0 <= verdict.item_ms <= PRICE_MS_MAX or len(verdict.again) > AGAIN_MAX:
             raise Rejected("bad-price", "An item takes up to a year, and some hundred ranges are run again at most.")
@@ -227,12 +227,12 @@ def _judge(context: Context, call: Judge) -> None:
         run = None if reported is None else next((run for run in reported.runs if run.org == verdict.runner), None)
         if reported is None or run is None or run.result is None:
             continue
-        judged += 1
+        verdict_count += 1
         if verdict.fault:
             ranges.refuse(context, call.task, record, verdict)
         else:
             ranges.accept(context, range_id, record, reported, run, verdict.item_ms)
-    if not judged:
+    if not verdict_count:
         raise Rejected("nothing-reported", "None of these ranges waits for your judgement.")
 
 
@@ -267,12 +267,12 @@ def _require_active(context: Context, id_: Digest) -> None:
 
 
 def _examples() -> Examples:
-    nothing, amount = Digest(bytes(32)), resources.Amount(1, 1)
-    task = yield Call("ada", "propose", Propose("a", nothing, nothing, 9, (), "", amount, 3_600_000, 3_600_000))
+    zero_digest, amount = Digest(bytes(32)), resources.Amount(1, 1)
+    task = yield Call("ada", "propose", Propose("a", zero_digest, zero_digest, 9, (), "", amount, 3_600_000, 3_600_000))
     for org in ("bob", "cid"):
         yield Call(org, "take", Take((), (task,), 9))
-    yield Call("bob", "take", Take((Report(task, 0, nothing),), (task,), 9))
-    yield Call("cid", "take", Take((Report(task, 1, nothing),), (), 0))
+    yield Call("bob", "take", Take((Report(task, 0, zero_digest),), (task,), 9))
+    yield Call("cid", "take", Take((Report(task, 1, zero_digest),), (), 0))
     yield Call("ada", "judge", Judge(task, (Verdict(0, OrgId("bob"), 5, ""),)))
     yield Call("dot", "decline", Decline(task, "no"))
 

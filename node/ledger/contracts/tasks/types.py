@@ -97,7 +97,7 @@ class Verdict:
     fault: str
     """What is wrong with the result; empty to accept it."""
     again: tuple[tuple[int, int], ...] = ()
-    """With a fault: the runner's earlier accepted ranges that others must run again, as (start, count)."""
+    """With a `fault`: the runner's earlier accepted ranges that others must run again, as (start, count)."""
 
 
 @dataclass(frozen=True, slots=True)

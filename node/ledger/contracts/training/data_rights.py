@@ -3,7 +3,7 @@
 A granted request permits training only in jobs whose purpose is exactly that of the request. An `authorize` permits any
 purpose. Members may always use their own data.
 
-An expired or revoked permission never becomes valid again, so exclusion from a job is permanent.
+An expired or revoked grant never becomes valid again, so exclusion from a job is permanent.
 """
 
 from dataclasses import replace
@@ -15,10 +15,10 @@ from node.ledger.contracts.contract import Context, Readable, Refusal, Rejected
 from node.ledger.contracts.training.store import emit
 from node.ledger.contracts.training.types import USED_MAX, Job, LeftOut, Used
 
-COST_OF_LOOKING = 1_000
+PERMISSION_CHECK_STEPS = 1_000
 """Steps charged for checking one data set, which takes a tenth of a millisecond."""
 CHARGED_MAX = 256
-"""The most data sets charged for when a round opens. The charge must fit in a block, or the job would stall."""
+"""Limit on the data sets charged for when a round opens. The charge must fit in a block, or the job would stall."""
 
 
 def why_not_used(ledger: Readable, used: tuple[Used, ...], org: OrgId, purpose: str, *, time_ms: int) -> Refusal | None:
@@ -26,9 +26,9 @@ def why_not_used(ledger: Readable, used: tuple[Used, ...], org: OrgId, purpose: 
     for dataset in used:
         if dataset.basis is None:
             continue
-        why = access.why_not_usable(ledger, dataset.basis, org, dataset.data, Operation.TRAIN, time_ms=time_ms)
-        if why is not None:
-            return Refusal("not-usable", f"{dataset.data}: {why}")
+        reason = access.why_not_usable(ledger, dataset.basis, org, dataset.data, Operation.TRAIN, time_ms=time_ms)
+        if reason is not None:
+            return Refusal("not-usable", f"{dataset.data}: {reason}")
         basis = access.basis(ledger, dataset.basis)
         if basis is not None and basis.purpose not in ("", purpose):
             return Refusal(
@@ -45,7 +45,7 @@ def check_used(context: Context, used: tuple[Used, ...], purpose: str) -> None:
     if len(used) > USED_MAX or names != sorted(set(names)):
         raise Rejected("bad-used", f"name at most {USED_MAX} data sets, each once, in ascending order")
     # Each check may have to read a long agreement.
-    context.frame.budget.spend(context.org, COST_OF_LOOKING * len(used))
+    context.frame.budget.spend(context.org, PERMISSION_CHECK_STEPS * len(used))
     for dataset in used:
         if sharing.version(context.other(sharing.NAME), dataset.data, dataset.version) is None:
             raise Rejected("unknown-data", "no such version of this data set is registered; list the data sets")
@@ -60,7 +60,7 @@ def leave_out(context: Context, id_: Digest, job: Job, purpose: str) -> Job:
     excluded = {left.org for left in job.left_out}
     # Charge for this, because one member alone can open hundreds of training rounds in a block.
     checked = sum(dataset.basis is not None for approval in job.approvals for dataset in approval.used)
-    context.frame.budget.spend(context.org, COST_OF_LOOKING * min(checked, CHARGED_MAX))
+    context.frame.budget.spend(context.org, PERMISSION_CHECK_STEPS * min(checked, CHARGED_MAX))
     for approval in job.approvals:
         if approval.org in excluded:
             continue

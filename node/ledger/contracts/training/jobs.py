@@ -48,8 +48,8 @@ def propose(context: Context, terms: JobTerms) -> None:
     if context.org not in context.members.keys:
         raise Rejected("not-member", "only a member proposes a job")
     terms = replace(terms, participants=terms.participants or context.members.orgs)
-    for code, holds, reason in _conditions(context, terms):
-        if not holds:
+    for code, is_met, reason in _conditions(context, terms):
+        if not is_met:
             raise Rejected(code, reason)
     id_ = context.transaction
     context.store(proposed_key(id_), Proposed(terms, context.org, context.height, context.time_ms))
@@ -81,15 +81,15 @@ def propose_with_leaves(context: Context, call: LeafTerms) -> None:
 
 def _conditions(context: Context, terms: JobTerms) -> list[tuple[str, bool, str]]:
     orgs = terms.participants
-    name_fits = bool(terms.name) and is_text(terms.name, NAME_CHARACTERS_MAX)
-    purpose_fits = bool(terms.purpose) and is_text(terms.purpose, PURPOSE_CHARACTERS_MAX)
-    known = all(org in context.members.keys for org in orgs)
+    is_name_valid = bool(terms.name) and is_text(terms.name, NAME_CHARACTERS_MAX)
+    is_purpose_valid = bool(terms.purpose) and is_text(terms.purpose, PURPOSE_CHARACTERS_MAX)
+    are_members = all(org in context.members.keys for org in orgs)
     return [
-        ("bad-name", name_fits, f"name the job in 1 to {NAME_CHARACTERS_MAX} printable characters"),
-        ("bad-purpose", purpose_fits, f"say what the model is for in 1 to {PURPOSE_CHARACTERS_MAX} characters"),
+        ("bad-name", is_name_valid, f"name the job in 1 to {NAME_CHARACTERS_MAX} printable characters"),
+        ("bad-purpose", is_purpose_valid, f"say what the model is for in 1 to {PURPOSE_CHARACTERS_MAX} characters"),
         ("bad-participants", orgs == tuple(sorted(set(orgs))), "list each participant once, in ascending order"),
         ("bad-participants", 0 < len(orgs) <= PARTICIPANTS_MAX, f"a job has 1 to {PARTICIPANTS_MAX} participants"),
-        ("not-member", known, "every participant must be a member of the network"),
+        ("not-member", are_members, "every participant must be a member of the network"),
         ("bad-rounds", 1 <= terms.rounds <= ROUNDS_MAX, f"ask for 1 to {ROUNDS_MAX} training rounds"),
         ("bad-minimum", 1 <= terms.minimum <= len(orgs), "the minimum is between 1 and the number of participants"),
         ("bad-recipe", len(terms.recipe) <= RECIPE_BYTES_MAX, f"a recipe has at most {RECIPE_BYTES_MAX} bytes"),

@@ -98,8 +98,8 @@ def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponen
     Participants that may no longer use their data are left out from now on.
     """
     job = leave_out(context, id_, job, terms.purpose)
-    gone = {*job.absent, *(left.org for left in job.left_out)}
-    cohort = tuple(org for org in terms.participants if org not in gone and org in context.members.keys)
+    excluded = {*job.absent, *(left.org for left in job.left_out)}
+    cohort = tuple(org for org in terms.participants if org not in excluded and org in context.members.keys)
     if len(cohort) < terms.minimum:
         if job.training_round > terms.rounds:
             context.store(job_key(id_), _done(context, id_, job, terms.rounds))
@@ -148,8 +148,8 @@ def next_round(job: JobView, model: Digest) -> TrainingRound | None:
         return None
     if closing.training_round == job.terms.rounds and job.best is None:
         return None
-    gone = {*job.absent, *(left.org for left in job.left_out)}
-    cohort = tuple(org for org in job.terms.participants if org not in gone)
+    excluded = {*job.absent, *(left.org for left in job.left_out)}
+    cohort = tuple(org for org in job.terms.participants if org not in excluded)
     return _opened(closing.training_round + 1, cohort, exponent_after(closing), model, closing.opened_ms)
 
 
@@ -161,15 +161,15 @@ def add_commitment(open_: OpenRound, org: OrgId, call: Commit) -> None:
 
 def _take_early_commits(context: Context, id_: Digest) -> None:
     """Apply the early commitments to the round that has just opened, if any."""
-    kept = context.load(EarlyCommits, early_key(id_))
-    if kept is None:
+    early_commits = context.load(EarlyCommits, early_key(id_))
+    if early_commits is None:
         return
     context.delete(early_key(id_))
     job = context.load(Job, job_key(id_))
     if job is None or job.state is not JobState.TRAINING:
         return
     open_ = load_open(context, id_)
-    for early in kept.made:
+    for early in early_commits.made:
         if early.asked.base == open_.round.base and early.org in open_.round.cohort:
             if early.asked.figure is not None:
                 record_metric(context, id_, open_.round.training_round - 1, early.org, early.asked.figure)
@@ -337,8 +337,8 @@ def exponent_after(round_: TrainingRound) -> int:
     peaks = sorted(commitment.peak_exponent for commitment in round_.commitments if commitment.org in round_.candidates)
     trusted = peaks[-more_than_third(len(peaks))]
     wanted = min(peaks[-1], trusted + PEAK_ABOVE_MAX) + 1
-    near = min(max(wanted, round_.exponent - EXPONENT_STEP_MAX), round_.exponent + EXPONENT_STEP_MAX)
-    return min(max(near, EXPONENT_MIN), EXPONENT_MAX)
+    clamped = min(max(wanted, round_.exponent - EXPONENT_STEP_MAX), round_.exponent + EXPONENT_STEP_MAX)
+    return min(max(clamped, EXPONENT_MIN), EXPONENT_MAX)
 
 
 def close_round(open_: OpenRound, model: Digest, next_exponent: int) -> None:

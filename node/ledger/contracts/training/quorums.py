@@ -28,8 +28,10 @@ def decisive_reports(record: TrainingRound, needed: int) -> list[tuple[OrgId, Re
 
     This happens only after an upgrade lowers the quorum. Resubmitting one of them makes them take effect.
     """
-    lates = Counter(late.member for late in record.lates if late.member in awaited_in(record))
-    reports: list[tuple[OrgId, Report]] = [(late.by, late) for late in record.lates if lates[late.member] >= needed]
+    late_counts = Counter(late.member for late in record.lates if late.member in awaited_in(record))
+    reports: list[tuple[OrgId, Report]] = [
+        (late.by, late) for late in record.lates if late_counts[late.member] >= needed
+    ]
     if record.phase is Phase.PREPARING:
         results = Counter(report.result for report in record.prepared)
         reports += [(report.org, report) for report in record.prepared if results[report.result] >= needed]

@@ -116,9 +116,9 @@ def _commit_early(open_: OpenRound, call: CommitFrom) -> None:
         raise Rejected("not-in-cohort", "commit to the next training round when it has opened")
     _check_commitment(open_, call.commit)
     check_metric(call.figure or 0)
-    kept = context.load(EarlyCommits, early_key(open_.id)) or EarlyCommits(())
+    early_commits = context.load(EarlyCommits, early_key(open_.id)) or EarlyCommits(())
     # An early commitment can be replaced until its round opens, because the base model may be recomputed.
-    others = tuple(early for early in kept.made if early.org != context.org)
+    others = tuple(early for early in early_commits.made if early.org != context.org)
     context.store(early_key(open_.id), EarlyCommits((*others, EarlyCommit(context.org, call))))
     if HaveBy(context.org, call.base) not in (*open_.round.haves, *open_.round.conflicts):
         have(context, Have(open_.id, number, call.base))
@@ -177,10 +177,10 @@ def leave(context: Context, call: Leave) -> None:
         open_.fail(f"{context.org} left and the job asks for {open_.terms.minimum}")
     elif context.org in open_.round.cohort:
         remove_from_cohort(open_, context.org)
-    why = f"it left: {call.why}" if call.why else "it left"
+    reason = f"it left: {call.why}" if call.why else "it left"
     absent = tuple(org for org in open_.job.absent if org != context.org)
-    open_.job = replace(open_.job, absent=absent, left_out=(*open_.job.left_out, LeftOut(context.org, why)))
-    emit(context, "left-out", call.job, open_.round.training_round, f"{context.org}: {why}")
+    open_.job = replace(open_.job, absent=absent, left_out=(*open_.job.left_out, LeftOut(context.org, reason)))
+    emit(context, "left-out", call.job, open_.round.training_round, f"{context.org}: {reason}")
     open_.save()
 
 
@@ -303,8 +303,8 @@ def companions(view: View, call: Commit | EvaluatedCommit | CommitFrom | Prepare
     if isinstance(call, CommitFrom):
         closing = training_round(view, call.commit.job, call.commit.training_round - 1)
         if closing is not None and closing.phase is Phase.CLOSING:
-            kept = view.load(EarlyCommits, early_key(call.commit.job)) or EarlyCommits(())
-            return frozenset(closing.cohort) - {early.org for early in kept.made}
+            early_commits = view.load(EarlyCommits, early_key(call.commit.job)) or EarlyCommits(())
+            return frozenset(closing.cohort) - {early.org for early in early_commits.made}
     if isinstance(call, EvaluatedCommit | CommitFrom):
         call = call.commit
     number = 0 if isinstance(call, Prepared) else call.training_round

@@ -142,8 +142,8 @@ def _listed(view: View, name: str, count: int | None) -> list[JobView]:
 
 def changed_jobs(writes: Writes) -> frozenset[Digest]:
     """The jobs that a block changes."""
-    places = (key.split(b"/") for key, _ in writes.state if key.startswith(_CHANGING))
-    return frozenset(Digest(bytes.fromhex(place[2].decode())) for place in places)
+    split_keys = (key.split(b"/") for key, _ in writes.state if key.startswith(_CHANGING))
+    return frozenset(Digest(bytes.fromhex(segments[2].decode())) for segments in split_keys)
 
 
 def training_round(view: View, id_: Digest, number: int) -> TrainingRound | None:
@@ -192,13 +192,13 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
 
 
 def leaf_values_max(view: View, id_: Digest) -> int:
-    """The most values in one leaf of a job's updates."""
+    """Maximum number of values in one leaf of a job's updates."""
     size = view.load(LeafSize, leaves_key(id_))
     return LEAF_VALUES if size is None else size.values_max
 
 
 def proposed_key(id_: Digest) -> str:
-    """The key of a job's terms."""
+    """The key of a job's `Proposed` record, which never changes."""
     return f"proposed/{id_.hex()}"
 
 
@@ -249,16 +249,21 @@ def patience_key(id_: Digest) -> str:
 
 def awaited(record: TrainingRound) -> tuple[OrgId, ...]:
     """The members that the round is waiting for. Never empty while it is open."""
-    owing = {part.reducer for part in record.ranges if part.root is None}
+    pending_reducers = {part.reducer for part in record.ranges if part.root is None}
     match record.phase:
         case Phase.COMMITTING:
             done = {commitment.org for commitment in record.commitments}
         case Phase.PREPARING:
             done = {prepared.org for prepared in record.prepared}
         case Phase.REDUCING:
-            return tuple(sorted(owing | {complaint.member for complaint in record.missing if complaint.by in owing}))
-        case Phase.CLOSING if owing:
-            return tuple(sorted(owing))
+            return tuple(
+                sorted(
+                    pending_reducers
+                    | {complaint.member for complaint in record.missing if complaint.by in pending_reducers}
+                )
+            )
+        case Phase.CLOSING if pending_reducers:
+            return tuple(sorted(pending_reducers))
         case Phase.CLOSING:
             done = {have.org for have in record.haves}
         case Phase.CLOSED:

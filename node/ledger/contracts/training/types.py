@@ -24,7 +24,7 @@ PEAK_ABOVE_MAX = 6
 LEAF_VALUES = 256
 """Values in a leaf of a small model: 1 KiB as int32. Very small models don't fill their leaves: see `leaf_width`."""
 LEAF_VALUES_MAX = 1 << 14
-"""Values in a leaf of a large model, unless the job's terms say less."""
+"""Values in a leaf of a large model, unless the job sets a lower limit."""
 LEAVES_EACH_MIN = 64
 """The leaf size doubles until each participant sums at most this many leaves, or the size limit is reached."""
 MODEL_VALUES_MAX = 1 << 28
@@ -65,7 +65,7 @@ class JobTerms:
     minimum: int
     """The minimum number of contributors per round; with fewer, the job fails."""
     recipe: bytes
-    """Instructions for the learner, which the ledger does not interpret."""
+    """The training config (columns, model and hyperparameters), which the ledger does not interpret."""
     exponent: int = 2
     """Updates of training round 1 are in [-2^e, 2^e). Later exponents follow the sizes that members declare."""
     progress_deadline_ms: int = 5_000
@@ -89,7 +89,7 @@ class LeafTerms:
 
     terms: JobTerms
     leaf_values_max: int
-    """The most values in one leaf, a power of two. Smaller models have smaller leaves: see `leaf_values`."""
+    """Maximum number of values in one leaf, a power of two. Smaller models have smaller leaves: see `leaf_values`."""
     patience: int | None
     holds_out: bool = False
     """Whether members hold out rows. If so, they evaluate the final model, even if none may publish its metric."""
@@ -103,7 +103,7 @@ class Used:
     """`owner/name`."""
     version: int
     basis: Digest | None
-    """The permission: a granted request, or an `authorize` of sharing. None for the participant's own data."""
+    """The grant's id: a granted request or a `sharing.authorize`. None for the participant's own data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +112,7 @@ class Approve:
 
     job: Digest
     data: Digest
-    """The salted digest of the data file, or the fingerprint of a registered data set."""
+    """The salted digest of the data file, or the Merkle root of a registered data set."""
     rows: int
     used: tuple[Used, ...] = ()
     """The registered data sets, sorted by name and version; empty if the rows are from a file."""
@@ -266,7 +266,7 @@ class Proposed:
     """The immutable part of a job."""
 
     terms: JobTerms
-    """The terms, with the participants filled in."""
+    """The job's settings, with the participants filled in."""
     proposer: OrgId
     height: Height
     time_ms: int
@@ -443,7 +443,7 @@ class Patience:
 
 @dataclass(frozen=True, slots=True)
 class LeafSize:
-    """The most values in one leaf of a job's updates."""
+    """Maximum number of values in one leaf of a job's updates."""
 
     values_max: int
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.base.expressions import ExpressionError, Language, Number, Reason, Text, Texts, Truth
+from node.base.expressions import Boolean, ExpressionError, Language, Number, Reason, Text, Texts
 from node.base.expressions.errors import Place
 
 LANGUAGE = Language(
@@ -11,7 +11,7 @@ LANGUAGE = Language(
         "purpose": Text(2_000),
         "now_ms": Number(),
         "data.name": Text(64),
-        "agreement.present": Truth(),
+        "agreement.present": Boolean(),
         "agreement.parties": Texts(64, 64),
     }
 )

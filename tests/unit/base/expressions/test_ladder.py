@@ -5,6 +5,7 @@ from collections.abc import Mapping
 import pytest
 
 from node.base.expressions import (
+    Boolean,
     ConditionList,
     EvaluationFailed,
     Hit,
@@ -13,11 +14,10 @@ from node.base.expressions import (
     Number,
     Text,
     Texts,
-    Truth,
     Value,
 )
 
-LANGUAGE = Language({"who": Text(10), "n": Number(), "items": Texts(3, 5), "on": Truth()})
+LANGUAGE = Language({"who": Text(10), "n": Number(), "items": Texts(3, 5), "on": Boolean()})
 VALUES: Mapping[str, Value] = {"who": "ada", "n": 7, "items": ("a", "b"), "on": True}
 
 

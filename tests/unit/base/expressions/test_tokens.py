@@ -2,10 +2,10 @@
 
 import pytest
 
-from node.base.expressions import EXPRESSION_CHARACTERS_MAX, ExpressionError, Language, Place, Reason, Text, Truth
-from node.base.expressions.tokens import first_stray
+from node.base.expressions import EXPRESSION_CHARACTERS_MAX, Boolean, ExpressionError, Language, Place, Reason, Text
+from node.base.expressions.tokens import first_invalid_character
 
-LANGUAGE = Language({"b": Truth(), "s": Text(100)})
+LANGUAGE = Language({"b": Boolean(), "s": Text(100)})
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ LANGUAGE = Language({"b": Truth(), "s": Text(100)})
 )
 def test_what_the_library_takes_has_no_stray(text):
     assert LANGUAGE.compile(text).text == text
-    assert first_stray(text) is None
+    assert first_invalid_character(text) is None
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ def test_what_the_library_takes_has_no_stray(text):
     ],
 )
 def test_the_first_stray_is_found(text, at):
-    assert first_stray(text) == at
+    assert first_invalid_character(text) == at
 
 
 @pytest.mark.parametrize("sign", ["@", "😀", "'\n", "&|"])

@@ -11,25 +11,25 @@ from node.base.metrics import Evaluation
 from node.learning.spec.recipe import PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.learning.worker.messages import (
-    EvaluateAnswer,
-    FailedAnswer,
-    PrepareAnswer,
-    ProgressAnswer,
-    StatisticsAnswer,
-    TrainAnswer,
-    read_answer,
+    ErrorReply,
+    EvaluateReply,
+    PrepareReply,
+    ProgressReply,
+    StatisticsReply,
+    TrainReply,
+    read_reply,
 )
 from node.programs.framing import FrameError
 
 GOOD = [
-    ({"kind": "progress", "parts": [], "line": "epoch 1 of 2"}, TrainAnswer),
-    ({"kind": "error", "parts": [], "reason": "column age has no numbers"}, PrepareAnswer),
+    ({"kind": "progress", "parts": [], "line": "epoch 1 of 2"}, TrainReply),
+    ({"kind": "error", "parts": [], "reason": "column age has no numbers"}, PrepareReply),
     (
         {"kind": "done", "parts": [2], "rows": 30, "notes": ["age is empty"], "reading": [], "outside": {}},
-        StatisticsAnswer,
+        StatisticsReply,
     ),
-    ({"kind": "done", "parts": [5, 8], "length": 2, "notes": []}, PrepareAnswer),
-    ({"kind": "done", "parts": [8], "loss": 0.5, "metrics": None}, TrainAnswer),
+    ({"kind": "done", "parts": [5, 8], "length": 2, "notes": []}, PrepareReply),
+    ({"kind": "done", "parts": [8], "loss": 0.5, "metrics": None}, TrainReply),
 ]
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=5),
@@ -40,9 +40,9 @@ VALUES = st.recursive(
 
 @pytest.mark.parametrize(("said", "done"), GOOD)
 def test_an_answer_is_taken_as_it_is_declared(said, done):
-    answer = read_answer(json.dumps(said).encode(), sum(said["parts"]), done)
+    answer = read_reply(json.dumps(said).encode(), sum(said["parts"]), done)
 
-    assert isinstance(answer, {"progress": ProgressAnswer, "error": FailedAnswer, "done": done}[said["kind"]])
+    assert isinstance(answer, {"progress": ProgressReply, "error": ErrorReply, "done": done}[said["kind"]])
     assert answer.model_dump(mode="json") == said
 
 
@@ -58,7 +58,7 @@ def test_an_answer_with_any_field_missing_replaced_or_added_is_refused_or_has_it
     header = json.dumps(changed).encode()
 
     try:
-        answer = read_answer(header, sum(said["parts"]), done)
+        answer = read_reply(header, sum(said["parts"]), done)
     except FrameError:
         pass
     else:
@@ -70,44 +70,44 @@ def test_an_answer_with_any_field_missing_replaced_or_added_is_refused_or_has_it
 @pytest.mark.parametrize(
     ("header", "body_length", "done"),
     [
-        (b"", 0, TrainAnswer),
-        (b"\xff", 0, TrainAnswer),
-        (b"[]", 0, TrainAnswer),
-        (b"[" * 100_000, 0, TrainAnswer),
-        (b'{"kind": "other", "parts": []}', 0, TrainAnswer),
-        (b'{"kind": "done", "parts": [4], "loss": NaN}', 4, TrainAnswer),
-        (b'{"kind": "done", "parts": [4], "loss": 1e999}', 4, TrainAnswer),
-        (b'{"kind": "done", "parts": [4], "loss": 0.5}', 8, TrainAnswer),
-        (b'{"kind": "done", "parts": [4], "loss": 0.5, "metrics": {"auc": 2}}', 4, TrainAnswer),
-        (b'{"kind": "done", "parts": [4, 4], "loss": 0.5}', 8, TrainAnswer),
+        (b"", 0, TrainReply),
+        (b"\xff", 0, TrainReply),
+        (b"[]", 0, TrainReply),
+        (b"[" * 100_000, 0, TrainReply),
+        (b'{"kind": "other", "parts": []}', 0, TrainReply),
+        (b'{"kind": "done", "parts": [4], "loss": NaN}', 4, TrainReply),
+        (b'{"kind": "done", "parts": [4], "loss": 1e999}', 4, TrainReply),
+        (b'{"kind": "done", "parts": [4], "loss": 0.5}', 8, TrainReply),
+        (b'{"kind": "done", "parts": [4], "loss": 0.5, "metrics": {"auc": 2}}', 4, TrainReply),
+        (b'{"kind": "done", "parts": [4, 4], "loss": 0.5}', 8, TrainReply),
         (
             b'{"kind": "done", "parts": [%d], "loss": 0.5}' % (4 * PARAMETERS_MAX + 4),
             4 * PARAMETERS_MAX + 4,
-            TrainAnswer,
+            TrainReply,
         ),
-        (b'{"kind": "done", "parts": [5, 8], "length": 3, "notes": []}', 13, PrepareAnswer),
-        (b'{"kind": "done", "parts": [2], "rows": -1, "notes": [], "outside": {}}', 2, StatisticsAnswer),
+        (b'{"kind": "done", "parts": [5, 8], "length": 3, "notes": []}', 13, PrepareReply),
+        (b'{"kind": "done", "parts": [2], "rows": -1, "notes": [], "outside": {}}', 2, StatisticsReply),
         (
             b'{"kind": "done", "parts": [2], "rows": %s, "notes": [], "outside": {}}' % (b"9" * 5000),
             2,
-            StatisticsAnswer,
+            StatisticsReply,
         ),
         (
             b'{"kind": "done", "parts": [%d], "rows": 1, "notes": [], "outside": {}}' % (BLOB_BYTES_MAX + 1),
             BLOB_BYTES_MAX + 1,
-            StatisticsAnswer,
+            StatisticsReply,
         ),
-        (b'{"kind": "progress", "parts": [9], "line": ""}', 9, TrainAnswer),
-        (b'{"kind": "error", "parts": [], "reason": "\\ud800"}', 0, TrainAnswer),
+        (b'{"kind": "progress", "parts": [9], "line": ""}', 9, TrainReply),
+        (b'{"kind": "error", "parts": [], "reason": "\\ud800"}', 0, TrainReply),
     ],
 )
 def test_an_answer_of_another_form_or_size_is_refused(header, body_length, done):
     with pytest.raises(FrameError):
-        read_answer(header, body_length, done)
+        read_reply(header, body_length, done)
 
 
 @pytest.mark.parametrize("found", [Evaluation(0.5, 1.0, 3, 4, fewest=3), Evaluation(None, None, 9, None, -3.5, 2.0)])
 def test_figures_come_as_they_were_computed(found):
     header = json.dumps({"kind": "done", "parts": [], "metrics": asdict(found)}).encode()
 
-    assert read_answer(header, 0, EvaluateAnswer).metrics.evaluation == found
+    assert read_reply(header, 0, EvaluateReply).metrics.evaluation == found

@@ -32,9 +32,9 @@ def test_decisions_are_the_same_under_any_hash_seed() -> None:
 
 def test_decisions_do_not_depend_on_what_was_compiled_before() -> None:
     first = ruled_chain()
-    kept = len(compiled._KEPT)
+    kept = len(compiled._CACHE)
     again = ruled_chain()
-    compiled._KEPT.clear()
+    compiled._CACHE.clear()
     cold = ruled_chain()
 
     assert kept > 10
