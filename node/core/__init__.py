@@ -2,5 +2,6 @@
 
 `consensus` agrees on the next block, `mempool` holds pending transactions, `gossip` spreads them and fetches missing
 blocks, `sync` fetches snapshots, `scheduling` chooses the training job, `averaging` runs a training round, `transfer`
-downloads a data set. They do not import each other; `node.engine` connects them.
+downloads a dataset, and `tasks` schedules and verifies tasks. They do not import each other; `node.engine` connects
+them.
 """

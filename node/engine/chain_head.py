@@ -118,10 +118,10 @@ class ChainHead:
 
     def execute(self, block: Block) -> Executed:
         """Execute a block, or return the earlier result. Raises `InvalidBlock`."""
-        known = self._executed.get(block.digest)
+        cached = self._executed.get(block.digest)
         # The digest covers the transactions by their root, so one digest is one block.
-        if known is not None and known.block == block:
-            return known
+        if cached is not None and cached.block == block:
+            return cached
         if block.header.height != self.height + 1:
             raise InvalidBlock(f"height {block.header.height} does not follow {self.height}")
         position = self._position(block.header.time_ms, block.header.author)

@@ -1,7 +1,8 @@
 """Submits the transactions that a member sends automatically.
 
 Two are retried until the ledger records them: that a candidate has caught up, and that the operator recovered a member
-after its vote log was lost. Evidence of other members' faults, and their newer cards, are submitted once.
+after its vote log was lost. Evidence of other members' faults, and their newer member cards (keys and addresses),
+are submitted once.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from node.ledger.contracts.membership import Ready, Recovered, State
 from node.ledger.system import quorums
 
 WAITING_MAX = 64
-LOOK_S = 2.0
+POLL_S = 2.0
 """The polling interval. Peers' tips can change without a new block."""
 
 
@@ -52,7 +53,7 @@ class Duties(Capability):
         self._org = org
         self._membership = view(state, membership.NAME)
         self._state = state
-        self._tell = tell
+        self._submit = tell
         self._silence = silence
         self._head = head
         self._is_behind = is_behind
@@ -73,11 +74,11 @@ class Duties(Capability):
         while True:
             self._changed.clear()
             while self._waiting:
-                await self._tell(*self._waiting.popleft())
+                await self._submit(*self._waiting.popleft())
             await self._report_recovery()
             await self._report_ready()
             with suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_S):
+                async with asyncio.timeout(POLL_S):
                     await self._changed.wait()
 
     async def _report_recovery(self) -> None:
@@ -85,12 +86,12 @@ class Duties(Capability):
         if silence is None or silence.recovered_at is None:
             return
         if self._membership.get(f"recovered/{self._org}/{silence.recovered_at:020d}") is None:
-            await self._tell(membership.NAME, "recovered", encode(Recovered(silence.recovered_at)))
+            await self._submit(membership.NAME, "recovered", encode(Recovered(silence.recovered_at)))
 
     async def _report_ready(self) -> None:
         admitted = candidate_since(self._state, self._org)
         if admitted is not None and not self._is_behind():
-            await self._tell(membership.NAME, "ready", encode(Ready(*self._head())), about=admitted)
+            await self._submit(membership.NAME, "ready", encode(Ready(*self._head())), about=admitted)
 
 
 def candidate_since(state: StateReader, org: OrgId) -> Height | None:

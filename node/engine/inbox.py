@@ -26,7 +26,7 @@ class _FairQueue:
 
     def __init__(self) -> None:
         self._order: deque[Input] = deque()
-        self._inside: dict[OrgId, int] = {}
+        self._queued_counts: dict[OrgId, int] = {}
         self._behind: dict[OrgId, deque[PeerSent]] = {}
 
     def __bool__(self) -> bool:
@@ -34,9 +34,9 @@ class _FairQueue:
 
     def put(self, sent: PeerSent) -> None:
         peer = sent.peer
-        inside = self._inside.get(peer, 0)
-        if inside < WINDOW:
-            self._inside[peer] = inside + 1
+        queued = self._queued_counts.get(peer, 0)
+        if queued < WINDOW:
+            self._queued_counts[peer] = queued + 1
             self._order.append(sent)
         else:
             self._behind.setdefault(peer, deque()).append(sent)
@@ -52,12 +52,12 @@ class _FairQueue:
             if behind:
                 self._order.append(behind.popleft())
             else:
-                self._inside[peer] -= 1
+                self._queued_counts[peer] -= 1
         return item
 
     def drop(self, peer: OrgId) -> None:
         self._order = deque(item for item in self._order if not (isinstance(item, PeerSent) and item.peer == peer))
-        self._inside.pop(peer, None)
+        self._queued_counts.pop(peer, None)
         self._behind.pop(peer, None)
 
 

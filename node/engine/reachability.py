@@ -1,7 +1,7 @@
 """Checks whether peers can connect to this member, which it cannot test from inside its own network.
 
-The member asks a peer to dial back. The peer dials only the addresses on the requester's card, and reports only those
-that authenticated as the requester.
+The member asks a peer to dial back. The peer dials only the addresses on the requester's member card (its signed
+keys and addresses), and reports only those that authenticated as the requester.
 """
 
 import asyncio

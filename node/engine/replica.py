@@ -74,7 +74,7 @@ class Replica(ReplicaMessages):
             self._permit.wake_at,
             self._evidence.wake_at,
         ]
-        if not (self._work_told or self.is_halted):
+        if not (self._work_announced or self.is_halted):
             moments += (self._heartbeat_at_ms, self._mempool.due_at)
         if self._held is not None:
             moments.append(self._listen_until_ms)
@@ -108,7 +108,7 @@ class Replica(ReplicaMessages):
             case Pruned():
                 # Announce it now, or members that are behind would ask for deleted blocks.
                 self._head.reload_base()
-                self._tell_head()
+                self._announce_head()
             case Tick():
                 self._tick()
             case HaltAt(height):
@@ -124,8 +124,8 @@ class Replica(ReplicaMessages):
             self._effects.append(SyncBlocks())
             self._begin_height()
             self._drain()
-        if self._committing is None and not self._work_told and not self.is_halted and self._has_work():
-            self._work_told = True
+        if self._committing is None and not self._work_announced and not self.is_halted and self._has_work():
+            self._work_announced = True
             self._tell_consensus(consensus.WorkAvailable())
             self._drain()
         return merge_vote_writes(self._effects)
@@ -144,7 +144,7 @@ class Replica(ReplicaMessages):
         assert last is not None, "a chain has the block of its own height"
         self._head.advance(last)
         self._hold_against_log(last)
-        self._work_told = False
+        self._work_announced = False
         self._held = None
         self._assembly.drop()
         self._tell_gossip(gossip.BodiesWanted((), ()))
@@ -161,7 +161,7 @@ class Replica(ReplicaMessages):
         too, so the log is treated as lost.
         """
         for certificate in (certified.block.last_certificate, certified.certificate):
-            if certificate is None or self._permit.knows(certificate.height):
+            if certificate is None or self._permit.accounts_for(certificate.height):
                 continue
             if all(signed.org != self._org for signed in certificate.signatures):
                 continue
@@ -189,10 +189,10 @@ class Replica(ReplicaMessages):
         else:
             # The last block may have been fetched: the consensus must neither decide nor sign at its height.
             self._tell_consensus(consensus.DecidedElsewhere())
-        self._tell_head()
+        self._announce_head()
         self._search(consensus.HeightReached(head.height))
 
-    def _tell_head(self) -> None:
+    def _announce_head(self) -> None:
         head = self._head
         self._tell_gossip(gossip.HeadChanged(head.height, head.digest, head.base, head.audience))
 
@@ -210,9 +210,9 @@ class Replica(ReplicaMessages):
         was_halted = self.is_halted
         self._permit.halt_at = height
         if was_halted and not self.is_halted:
-            self._work_told = False
+            self._work_announced = False
             # Apply blocks that were fetched during the halt before signing anything.
-            self._tell_head()
+            self._announce_head()
             self._drain()
             if self._committing is None:
                 self._begin_height()
@@ -231,7 +231,7 @@ class Replica(ReplicaMessages):
         # This includes organisations that may no longer sign: their pending transactions are invalid.
         rekeyed = frozenset(org for org in {*before, *after} if before.get(org) != after.get(org))
         self._heartbeat_at_ms = self._now.mono_ms + self._head.parameters.heartbeat_ms
-        self._work_told = False
+        self._work_announced = False
         self._held = None
         self._assembly.drop()
         self._report()
@@ -242,7 +242,7 @@ class Replica(ReplicaMessages):
         else:
             self._unsynced = True
             self._tell_consensus(consensus.DecidedElsewhere())
-            self._tell_head()
+            self._announce_head()
 
     def _tick(self) -> None:
         now_ms = self._now.mono_ms

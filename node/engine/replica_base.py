@@ -111,7 +111,7 @@ class ReplicaBase(ABC):
         self._held: consensus.BuildBlock | None = None
         """A request for a block that is delayed because transactions may be on their way."""
         self._listen_until_ms = 0
-        self._work_told = False
+        self._work_announced = False
         self._queue: deque[Callable[[], None]] = deque()
         """Steps of the three cores that are still to be taken in this step of the replica."""
         self._admitted: list[Transaction] = []
@@ -189,7 +189,7 @@ class ReplicaBase(ABC):
 
     @property
     def silence(self) -> Silence | None:
-        """Up to which height this member must not sign, after it lost its vote log; None while that is not known."""
+        """The heights at which this member must not sign after losing its vote log; None while they are unknown."""
         return self._permit.silence
 
     @property

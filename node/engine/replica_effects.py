@@ -21,7 +21,7 @@ class ReplicaEffects(ReplicaBlocks):
         self._build_held()
         while self._queue or self._admitted:
             if not self._queue:
-                self._pass_on()
+                self._forward_admitted()
             self._queue.popleft()()
 
     def _step_consensus(self, item: consensus.Input) -> None:
@@ -40,7 +40,7 @@ class ReplicaEffects(ReplicaBlocks):
         match effect:
             case consensus.PersistVotes(messages):
                 entries = tuple(self._encode(message) for message in messages)
-                self._permit.signs(self._consensus.height)
+                self._permit.record_signature(self._consensus.height)
                 self._effects.append(AppendVotes(self._consensus.height, entries))
             case consensus.Broadcast(message):
                 data = self._encode(message)
@@ -87,7 +87,7 @@ class ReplicaEffects(ReplicaBlocks):
             case _:
                 assert_never(effect)
 
-    def _pass_on(self) -> None:
+    def _forward_admitted(self) -> None:
         """Send newly pending transactions to the peers, and add them to a proposal that lacks them."""
         admitted, self._admitted = tuple(self._admitted), []
         self._effects.extend(

@@ -1,4 +1,4 @@
-"""Decodes messages of peers, passes them to the cores, and answers requests."""
+"""Decodes messages of peers, passes them to the cores, and serves requests."""
 
 from typing import assert_never
 
@@ -34,7 +34,7 @@ from node.engine.replica_effects import ReplicaEffects
 from node.engine.replica_io import KeepSilent, ProgressReceived
 
 ANSWER_BYTES_MAX = 1 << 20
-"""Blocks or bodies in one answer; a single block may be larger."""
+"""Blocks or bodies in one response; a single block may be larger."""
 TRANSACTION_BYTES_MIN = 128
 """Every transaction is longer than this."""
 
@@ -123,8 +123,8 @@ class ReplicaMessages(ReplicaEffects):
 
     def _serve_blocks(self, peer: OrgId, request: BlocksRequest) -> None:
         now_ms = self._now.mono_ms
-        if not self._quota.has(peer, now_ms):
-            # An empty answer is no fault. The peer asks another member.
+        if not self._quota.has_quota(peer, now_ms):
+            # An empty response is no fault. The peer asks another member.
             self._send(peer, BlocksResponse(request.start, ()))
             return
         blocks: list[CertifiedBlock] = []
@@ -145,8 +145,8 @@ class ReplicaMessages(ReplicaEffects):
 
     def _serve_bodies(self, peer: OrgId, request: BodiesRequest) -> None:
         now_ms = self._now.mono_ms
-        if not self._quota.has(peer, now_ms):
-            # Without an answer the peer soon asks another member.
+        if not self._quota.has_quota(peer, now_ms):
+            # Without a response the peer soon asks another member.
             return
         bodies: list[Transaction] = []
         size = 0
@@ -180,7 +180,7 @@ class ReplicaMessages(ReplicaEffects):
         self._permit.fall_silent(silence)
         # This must be on disk before this member signs again.
         self._effects.append(KeepSilent(silence))
-        self._work_told = False
+        self._work_announced = False
         self._tell_consensus(consensus.SignFrom(silence.until))
 
 

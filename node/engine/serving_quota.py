@@ -22,7 +22,7 @@ class ServingQuota:
     def __init__(self) -> None:
         self._used_until_ms: dict[OrgId, int] = {}
 
-    def has(self, peer: OrgId, now_ms: int) -> bool:
+    def has_quota(self, peer: OrgId, now_ms: int) -> bool:
         """Whether the peer has quota left."""
         return self._used_until_ms.get(peer, now_ms) - now_ms < AHEAD_MS_MAX
 
@@ -30,5 +30,5 @@ class ServingQuota:
         """Count `count` blocks and transactions of `size` bytes together."""
         work = count + size // BYTES_PER_WORK
         self._used_until_ms = {org: until for org, until in self._used_until_ms.items() if until > now_ms}
-        # Round up, so that small answers count, too.
+        # Round up, so that small responses count, too.
         self._used_until_ms[peer] = self._used_until_ms.get(peer, now_ms) - (-work * 1_000 // WORK_PER_S)

@@ -13,7 +13,7 @@ class VerifiedSignatures:
 
     def __init__(self, verify: Verifier) -> None:
         self._verify = verify
-        self._good: dict[bytes, None] = {}
+        self._valid: dict[bytes, None] = {}
 
     def __call__(self, public_key: bytes, message: bytes, signature: bytes) -> bool:
         """Whether the signature is valid."""
@@ -21,7 +21,7 @@ class VerifiedSignatures:
         if len(public_key) != 32 or len(signature) != 64:
             return False
         mark = signature_mark(public_key, message, signature)
-        if mark in self._good:
+        if mark in self._valid:
             return True
         if not self._verify(public_key, message, signature):
             return False
@@ -33,9 +33,9 @@ class VerifiedSignatures:
         self._remember(signature_mark(public_key, message, signature))
 
     def _remember(self, mark: bytes) -> None:
-        if len(self._good) >= REMEMBERED_MAX and mark not in self._good:
-            del self._good[next(iter(self._good))]
-        self._good[mark] = None
+        if len(self._valid) >= REMEMBERED_MAX and mark not in self._valid:
+            del self._valid[next(iter(self._valid))]
+        self._valid[mark] = None
 
 
 class OwnSignatures:

@@ -14,7 +14,7 @@ from node.ledger.protocol import LATEST
 
 
 class SigningPermit:
-    """The reasons for which this member does not sign. The replica updates them."""
+    """Tracks the conditions that forbid this member to sign. The replica updates them."""
 
     def __init__(
         self,
@@ -70,11 +70,11 @@ class SigningPermit:
         """Continue the search for the first height at which this member may sign, if there is one."""
         return [] if self._recovery is None else self._recovery.step(input, now=now)
 
-    def signs(self, height: Height) -> None:
+    def record_signature(self, height: Height) -> None:
         """Note that this member signs at this height."""
         self._signed = height
 
-    def knows(self, height: Height) -> bool:
+    def accounts_for(self, height: Height) -> bool:
         """Whether a signature of this member at this height is explained by its vote log or its loss."""
         return self.silence is None or height <= max(self.silence.until, self._signed)
 

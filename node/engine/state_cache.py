@@ -76,14 +76,14 @@ class StateCache:
 
     def scan(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Keys with this prefix and their values, ascending by key."""
-        known = self._scans.get(prefix)
-        if known is not None:
-            return iter(known)
-        found = self._state.scan(prefix)
-        first = tuple(islice(found, PAIRS_KEPT_MAX + 1))
+        cached = self._scans.get(prefix)
+        if cached is not None:
+            return iter(cached)
+        pairs = self._state.scan(prefix)
+        first = tuple(islice(pairs, PAIRS_KEPT_MAX + 1))
         is_short = len(first) <= PAIRS_KEPT_MAX and all(len(value) <= VALUE_BYTES_KEPT_MAX for _, value in first)
         if not is_short or not prefix.endswith(_SEPARATOR):
-            return chain(first, found)
+            return chain(first, pairs)
         if len(self._scans) >= SCANS_KEPT_MAX:
             self._scans.clear()
         self._scans[prefix] = first

@@ -1,7 +1,7 @@
 """Keeps a bug in one capability from stopping consensus.
 
 Capabilities act on ledger state that other members wrote. If an unexpected error ended the daemon, one transaction
-could stop it, and stop it again after every restart. Capabilities contain the errors of single jobs, tasks and
+could stop it, and stop it again after every restart. Capabilities isolate the errors of single jobs, tasks and
 transfers themselves; this is the backstop for the rest.
 """
 

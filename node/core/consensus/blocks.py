@@ -97,7 +97,7 @@ class Blocks(Rounds):
             return
         if block.last_certificate is not None:
             # Execution has verified this certificate.
-            self._prove(*self._equivocations.hear_final(block.last_certificate))
+            self._prove(*self._equivocations.check_final_votes(block.last_certificate))
         state.keep_executed(block)
         self._advance()
         if not state.decided:

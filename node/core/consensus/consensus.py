@@ -90,7 +90,7 @@ class Consensus(Messages):
                 if self._height_state is not None:  # None: started halted, and no height has begun
                     self._height_state.end()
             case StatementForwarded(_, statement):
-                self._prove(self._equivocations.hear_of(statement))
+                self._prove(self._equivocations.check_forwarded(statement))
             case SignFrom(height):
                 self._sign_from = height
                 self._rejoin()

@@ -22,7 +22,7 @@ class Broadcast:
 
 @dataclass(frozen=True, slots=True)
 class BuildBlock:
-    """Build a block from pending transactions and answer with `BlockBuilt`."""
+    """Build a block from pending transactions and respond with `BlockBuilt`."""
 
     height: Height
     round: int

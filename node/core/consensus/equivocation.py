@@ -45,7 +45,9 @@ class EquivocationDetector:
         self._heights: dict[Height, _HeightVotes] = {}
 
     def __len__(self) -> int:
-        return sum(len(rounds) for heard in self._heights.values() for rounds in heard.statements.values())
+        return sum(
+            len(rounds) for height_votes in self._heights.values() for rounds in height_votes.statements.values()
+        )
 
     def begin(self, height: Height, members: MemberSet) -> None:
         """Start a height. Votes of the previous one are kept, older ones dropped."""
@@ -53,31 +55,31 @@ class EquivocationDetector:
         for old in [known for known in self._heights if known <= height - HEIGHTS_KEPT]:
             del self._heights[old]
 
-    def hear(self, statement: Statement) -> Proof | None:
+    def record_vote(self, statement: Statement) -> Proof | None:
         """Keep a vote. If the member signed a different one before, return both as proof."""
-        heard = self._heights.get(statement.height)
-        if heard is None or statement.org == self._org or statement.org not in heard.members.keys:
+        height_votes = self._heights.get(statement.height)
+        if height_votes is None or statement.org == self._org or statement.org not in height_votes.members.keys:
             return None
         if not _is_well_formed(statement):
             return None
-        rounds = heard.statements.setdefault((statement.org, statement.kind), {})
+        rounds = height_votes.statements.setdefault((statement.org, statement.kind), {})
         known = rounds.get(statement.round)
         if known is None:
             rounds[statement.round] = statement
             if len(rounds) > ROUNDS_KEPT_MAX:
                 del rounds[min(rounds)]
             return None
-        return self._compare(heard, known, statement)
+        return self._compare(height_votes, known, statement)
 
-    def hear_of(self, statement: Statement) -> Proof | None:
+    def check_forwarded(self, statement: Statement) -> Proof | None:
         """Compare a forwarded vote with the known one. It isn't kept, or forwarders could displace a member's votes."""
-        heard = self._heights.get(statement.height)
-        known = None if heard is None else heard.statements.get((statement.org, statement.kind), {})
-        if heard is None or known is None or statement.round not in known or not _is_well_formed(statement):
+        height_votes = self._heights.get(statement.height)
+        known = None if height_votes is None else height_votes.statements.get((statement.org, statement.kind), {})
+        if height_votes is None or known is None or statement.round not in known or not _is_well_formed(statement):
             return None
-        return self._compare(heard, known[statement.round], statement)
+        return self._compare(height_votes, known[statement.round], statement)
 
-    def hear_certificate(self, kind: VoteKind, certificate: Certificate) -> list[Proof]:
+    def check_certificate_votes(self, kind: VoteKind, certificate: Certificate) -> list[Proof]:
         """Compare the votes of a certificate. Its signatures must be verified."""
         votes = (
             Statement(
@@ -85,24 +87,24 @@ class EquivocationDetector:
             )
             for signed in certificate.signatures
         )
-        return [proof for vote in votes if (proof := self.hear(vote)) is not None]
+        return [proof for vote in votes if (proof := self.record_vote(vote)) is not None]
 
-    def hear_final(self, certificate: Certificate) -> list[Proof]:
+    def check_final_votes(self, certificate: Certificate) -> list[Proof]:
         """Compare the votes of a final block's certificate: a quorum's commits, or all members' prepares."""
         kind, round_ = final_votes(certificate)
-        return self.hear_certificate(kind, replace(certificate, round=round_))
+        return self.check_certificate_votes(kind, replace(certificate, round=round_))
 
-    def _compare(self, heard: _HeightVotes, known: Statement, other: Statement) -> Proof | None:
+    def _compare(self, height_votes: _HeightVotes, known: Statement, other: Statement) -> Proof | None:
         known_bytes, other_bytes = (statement_signing_bytes(self._chain, vote) for vote in (known, other))
-        if known_bytes == other_bytes or known.org in heard.proven:
+        if known_bytes == other_bytes or known.org in height_votes.proven:
             return None
-        key = heard.members.keys[known.org]
+        key = height_votes.members.keys[known.org]
         if not self._verify(key, other_bytes, other.signature):
             return None
         if not self._verify(key, known_bytes, known.signature):
-            heard.statements[known.org, known.kind][known.round] = other
+            height_votes.statements[known.org, known.kind][known.round] = other
             return None
-        heard.proven.add(known.org)
+        height_votes.proven.add(known.org)
         return known, other
 
 

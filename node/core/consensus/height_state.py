@@ -22,7 +22,7 @@ class Uncommitted:
 
 
 class HeightState:
-    """Replaced by a new one at each height. Its size is bounded, whatever the peers send."""
+    """The consensus state of one height. Its size is bounded, whatever the peers send."""
 
     def __init__(self, context: HeightContext, signer: VoteSigner) -> None:
         self.context = context

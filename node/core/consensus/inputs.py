@@ -79,7 +79,7 @@ class WorkAvailable:
 
 @dataclass(frozen=True, slots=True)
 class BlockBuilt:
-    """Answers `BuildBlock` with a new block, which this member has executed."""
+    """The response to `BuildBlock`: a new block, which this member has executed."""
 
     round: int
     block: Block

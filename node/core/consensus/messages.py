@@ -41,7 +41,7 @@ class Messages(Blocks):
             self._fault(peer, f"sent a message for invalid round {round_}")
             return
         if not isinstance(message, PreparedBlock):
-            self._prove(self._equivocations.hear(statement_of(message)))
+            self._prove(self._equivocations.record_vote(statement_of(message)))
         if isinstance(message, Vote) and message.kind is VoteKind.COMMIT:
             self._answer_commit(message)
         if height < self.height or self._height_state.decided or peer not in self._members.keys:
@@ -89,17 +89,17 @@ class Messages(Blocks):
             # A block that is proposed again keeps its old time, so only new blocks are checked against the clock.
             ahead_ms = proposal.header.time_ms - self._now.wall_ms
             # If the parent's time is ahead of all clocks, one millisecond later is the best that a proposer can do.
-            is_least = proposal.header.time_ms == state.context.parent_time_ms + 1
-            distance_ms = 0 if ahead_ms > 0 and is_least else abs(ahead_ms)
+            is_earliest_allowed = proposal.header.time_ms == state.context.parent_time_ms + 1
+            distance_ms = 0 if ahead_ms > 0 and is_earliest_allowed else abs(ahead_ms)
             if distance_ms > self._parameters.time_tolerance_ms:
                 reason = f"is {distance_ms} ms off this member's clock"
         if reason is not None:
             self._fault(proposal.org, f"its proposal for round {proposal.round} {reason}")
             return
         for change in proposal.round_changes:
-            self._prove(self._equivocations.hear(statement_of(change)))
+            self._prove(self._equivocations.record_vote(statement_of(change)))
         if proposal.prepared is not None:
-            self._prove(*self._equivocations.hear_certificate(VoteKind.PREPARE, proposal.prepared))
+            self._prove(*self._equivocations.check_certificate_votes(VoteKind.PREPARE, proposal.prepared))
         if proposal.round > state.round:
             self._enter(proposal.round)
         for change in proposal.round_changes:
@@ -108,7 +108,7 @@ class Messages(Blocks):
         state.proposal, state.proposed = proposal, digest
         if self._is_first(proposal.prepare):
             state.prepares.add(proposal.prepare)
-        self._heard(proposal.org, proposal.round)
+        self._note_active(proposal.org, proposal.round)
         for vote in state.prepares.of_round(state.round):
             self._expose_conflict(vote)
         if digest in state.executed:
@@ -126,7 +126,7 @@ class Messages(Blocks):
         if vote.kind is VoteKind.PREPARE and state.is_locked_by(vote.round, vote.block):
             # A quorum's prepares are verified already. One more changes nothing, so its signature is not verified.
             state.seconded.add(vote.org)
-            self._heard(vote.org, vote.round)
+            self._note_active(vote.org, vote.round)
             return
         if not self._is_first(vote):
             return
@@ -135,7 +135,7 @@ class Messages(Blocks):
             self._fault(vote.org, f"its {vote.kind.name.lower()} in round {vote.round} has an invalid signature")
             return
         state.votes(vote.kind).add(vote)
-        self._heard(vote.org, vote.round)
+        self._note_active(vote.org, vote.round)
         self._expose_conflict(vote)
         self._advance()
 
@@ -168,7 +168,7 @@ class Messages(Blocks):
             self._fault(message.org, f"its round change {reason}")
             return
         state.round_changes.add(message)
-        self._heard(message.org, message.round)
+        self._note_active(message.org, message.round)
         target = state.round_changes.supported_above(state.round, self._members.faults_max + 1)
         if target is not None and self._is_voter:
             self._change_round(target)
@@ -178,13 +178,13 @@ class Messages(Blocks):
         state = self._state
         known = state.evidence.get(message.claim)
         if known is not None:
-            # Keep it for this member, too: the one that sent it first may replace it by another.
+            # Record the block for this peer too, because its first sender may replace it with another.
             state.keep_evidence(peer, known)
             return
         reason = check_prepared_block(state.context, message)
         if reason is not None:
             self._fault(peer, f"its prepared block {reason}")
             return
-        self._prove(*self._equivocations.hear_certificate(VoteKind.PREPARE, message.certificate))
+        self._prove(*self._equivocations.check_certificate_votes(VoteKind.PREPARE, message.certificate))
         state.keep_evidence(peer, message)
         self._try_propose()

@@ -6,8 +6,8 @@ heights. Any quorum - 1 of them contain a correct member that signed block h - 1
 least h - 2, and nothing was signed from T + 3 on.
 
 A response counts if it carries this run's nonce, its certificate is valid, and this member's own chain has
-reached its height. Members that lost their own vote log do not answer. If the member set changes just above T, there
-must be enough answers for both sets.
+reached its height. Members that lost their own vote log do not respond. If the member set changes just above T, there
+must be enough responses for both sets.
 """
 
 from collections.abc import Callable
@@ -33,7 +33,7 @@ from node.ledger.certificates import verify_final
 ABOVE_TIP = 3
 """Nothing was signed from T + 3 on, because T >= h - 2."""
 ASK_AGAIN_MS = 1_000
-"""Members that have not answered are asked again after this long."""
+"""Members that have not responded are asked again after this long."""
 
 MembersAt = Callable[[Height], MemberSet | None]
 """The member set of a height; None if this member's chain does not determine it yet."""
@@ -41,7 +41,7 @@ MembersAt = Callable[[Height], MemberSet | None]
 
 @dataclass(frozen=True, slots=True)
 class TipAnswered:
-    """A peer answered the request for its tip."""
+    """A peer responded to the request for its tip."""
 
     peer: OrgId
     tip: CertifiedTip
@@ -68,10 +68,10 @@ RecoveryEffect = SendTo | SafeHeightFound | PeerFault
 
 
 class Recovery:
-    """One search for a safe height. It keeps one answer for each linked peer."""
+    """One search for a safe height. It keeps one response for each linked peer."""
 
     def __init__(self, org: OrgId, chain: Digest, nonce: Digest, members_at: MembersAt, verify: Verifier) -> None:
-        """`nonce` must be unpredictable and new at every start, so that old answers do not count."""
+        """`nonce` must be unpredictable and new at every start, so that old responses do not count."""
         self._org = org
         self._chain = chain
         self._request = TipRequest(nonce)
@@ -81,7 +81,7 @@ class Recovery:
         self._links: set[OrgId] = set()
         self._answers: dict[OrgId, CertifiedTip] = {}
         self._verified: dict[OrgId, Height] = {}
-        """Heights of the answers that count."""
+        """Heights of the responses that count."""
         self._ask_at_ms: int | None = None
         self._is_over = False
 
@@ -92,7 +92,7 @@ class Recovery:
 
     @property
     def answered(self) -> int:
-        """How many answers count so far."""
+        """How many responses count so far."""
         return len(self._verified)
 
     def step(self, input: RecoveryInput, *, now: Instant) -> list[RecoveryEffect]:
@@ -129,7 +129,7 @@ class Recovery:
             self._answers.setdefault(peer, tip)
 
     def _verify_answers(self) -> list[RecoveryEffect]:
-        """Check each answer once this member's chain has reached its height."""
+        """Check each response once this member's chain has reached its height."""
         effects: list[RecoveryEffect] = []
         for peer, tip in self._answers.items():
             if peer in self._verified or tip.height > self._height:
@@ -141,7 +141,7 @@ class Recovery:
                 effects.append(PeerFault(peer, f"its tip at height {tip.height} {reason}"))
         for fault in effects:
             assert isinstance(fault, PeerFault), "nothing else was added"
-            # It is asked again, and may then send a valid answer.
+            # It is asked again, and may then send a valid response.
             del self._answers[fault.peer]
         return effects
 
@@ -159,7 +159,7 @@ class Recovery:
 
     def _conclude(self) -> list[RecoveryEffect]:
         if not self._verified:
-            # Without any answer only the operator can decide (`lepton recover`).
+            # Without any response only the operator can decide (`lepton recover`).
             return []
         highest = Height(max(self._verified.values()))
         sets = [self._members_at(Height(highest + above)) for above in (1, 2)]

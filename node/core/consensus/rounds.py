@@ -55,7 +55,7 @@ class Rounds(ConsensusBase):
         state.joined = True
         state.deadline_ms = self._now.mono_ms + self._timeout_ms(state.round)
 
-    def _heard(self, org: OrgId, round_: int) -> None:
+    def _note_active(self, org: OrgId, round_: int) -> None:
         state = self._state
         state.active.add(org)
         state.note_round(org, round_)

@@ -3,7 +3,7 @@
 from node.base.types import BodiesRequest, Digest, OrgId
 
 ANSWER_MS_MAX = 300
-"""A peer that has not answered after this long is replaced by the next one."""
+"""A peer that has not responded after this long is replaced by the next one."""
 GRACE_MS = 50
 """Wait this long before the first request: usually the transactions are already on their way."""
 IDS_PER_REQUEST_MAX = 2_000

@@ -15,9 +15,9 @@ BLOCKS_PER_REQUEST_MAX = 256
 took 10% longer. Responses with large blocks contain fewer."""
 ANSWERS_HELD_MAX = 2
 ANSWER_MS_MAX = 3_000
-"""A peer that has not answered after this long is not asked for `SHUN_MS`."""
+"""A peer that has not responded after this long is not asked for `SHUN_MS`."""
 SLOW_MS = 300
-"""A peer whose last answer took longer is asked only if no other has the blocks: a malicious peer could answer each
+"""A peer whose last response took longer is asked only if no other has the blocks: a malicious peer could answer each
 request at the last moment, with a single block."""
 SHUN_MS = 10_000
 GRACE_MS = 300
@@ -116,7 +116,7 @@ class CatchUp:
             if not self._answers[0].blocks:
                 self._answers.popleft()
         if self._asked is not None:
-            # Answers are not read while blocks are applied, so the peer gets its whole time again.
+            # Responses are not read while blocks are applied, so the peer gets its whole time again.
             self._asked = _Request(self._asked.peer, self._asked.request, now_ms)
         self._behind_since_ms = None
         self._note_behind(now_ms)

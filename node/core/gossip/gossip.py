@@ -61,7 +61,7 @@ class TipReceived:
 
 @dataclass(frozen=True, slots=True)
 class BlocksReceived:
-    """A peer answered a request for blocks."""
+    """A peer responded to a request for blocks."""
 
     peer: OrgId
     response: BlocksResponse
@@ -116,7 +116,7 @@ class SendPending:
 
 @dataclass(frozen=True, slots=True)
 class ApplyBlock:
-    """Check and commit the next block; answered by `HeadChanged` or `BlockRefused`."""
+    """Check and commit the next block; the result is `HeadChanged` or `BlockRefused`."""
 
     peer: OrgId
     certified: CertifiedBlock
@@ -219,7 +219,7 @@ class Gossip:
         silent = self._catch_up.give_up(now.mono_ms)
         if silent is not None:
             effects.append(PeerFault(silent, "did not answer a request for blocks"))
-        # The next request goes out before the last answer is applied.
+        # The next request goes out before the last response is applied.
         request = self._catch_up.next_request(now.mono_ms)
         if request is not None:
             effects.append(SendTo(*request))

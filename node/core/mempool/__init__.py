@@ -1,6 +1,6 @@
 """The mempool: valid transactions that are not in a block yet.
 
-`mempool` stores them; `gathering` delays those that several members submit together, so that they share a block.
+`mempool` stores them; `batching` delays those that several members submit together, so that they share a block.
 """
 
 from node.base.types import PeerFault

@@ -38,7 +38,7 @@ class _Gathering:
         latest = self.since_ms + GATHER_MS
         return latest if self.complete_ms is None else min(latest, self.complete_ms + ALONE_MS)
 
-    def look(self, companions: frozenset[OrgId], now: Instant) -> None:
+    def refresh(self, companions: frozenset[OrgId], now: Instant) -> None:
         """Note whether all expected calls have arrived. If none are expected, these came too late to share a block."""
         if not companions or not companions <= self.by_org.keys():
             self.complete_ms = None
@@ -70,7 +70,7 @@ class DelayedCalls:
             gathering = self._by_method.setdefault((body.contract, body.method), _Gathering(now.mono_ms))
             gathering.by_id[transaction.id] = transaction
             gathering.by_org[body.org] += 1
-            gathering.look(companions, now)
+            gathering.refresh(companions, now)
 
     def remove(self, transaction: Transaction) -> None:
         """The transaction left the mempool."""
@@ -81,10 +81,10 @@ class DelayedCalls:
             if not gathering.by_id:
                 del self._by_method[body.contract, body.method]
 
-    def look(self, now: Instant) -> None:
+    def refresh(self, now: Instant) -> None:
         """Recompute which calls are expected, after a block was committed."""
         for gathering in self._by_method.values():
             gathering.complete_ms = None
             # The latest call stands for all. If some belong to another job, their block may come early.
             latest = next(reversed(gathering.by_id.values()))
-            gathering.look(self._companions(latest) or frozenset(), now)
+            gathering.refresh(self._companions(latest) or frozenset(), now)

@@ -125,7 +125,7 @@ class Mempool:
         self._limits = limits or Limits()
         self._queues: dict[OrgId, _Queue] = {}
         self._by_id: dict[Digest, Transaction] = {}
-        self._forms: set[bytes] = set()
+        self._encodings: set[bytes] = set()
         self._bytes = 0
         # Keys cover the signature, so that a copy with a bad signature does not block the valid transaction.
         self._bad: dict[bytes, Unacceptable] = {}
@@ -151,7 +151,7 @@ class Mempool:
 
     def holds(self, form: bytes) -> bool:
         """Whether the transaction with exactly these bytes is pending. This saves decoding duplicates."""
-        return form in self._forms
+        return form in self._encodings
 
     def candidates(self, turn: int = 0) -> Iterator[Transaction]:
         """All pending transactions, in fair-queueing order for a block.
@@ -163,15 +163,15 @@ class Mempool:
         start = turn % len(orgs) if orgs else 0
         orgs = orgs[start:] + orgs[:start]
         nonces = [iter(self._queues[org].nonces) for org in orgs]
-        room = [(0, place) for place in range(len(orgs))]
+        room = [(0, position) for position in range(len(orgs))]
         while room:
-            taken, place = room[0]
-            nonce = next(nonces[place], None)
+            taken, position = room[0]
+            nonce = next(nonces[position], None)
             if nonce is None:
                 heappop(room)
                 continue
-            transaction = self._queues[orgs[place]].by_nonce[nonce]
-            heapreplace(room, (taken + max(PLACE_BYTES, len(transaction.encoded)), place))
+            transaction = self._queues[orgs[position]].by_nonce[nonce]
+            heapreplace(room, (taken + max(PLACE_BYTES, len(transaction.encoded)), position))
             yield transaction
 
     def step(self, input: Input, *, now: Instant) -> list[Effect]:
@@ -296,7 +296,7 @@ class Mempool:
             effects.extend(self._rekey(org, now))
         if not committed.transactions:
             effects.extend(self._drop_invalid(now))
-        self._gatherings.look(now)
+        self._gatherings.refresh(now)
         early, self._early = self._early, {}
         for received in early.values():
             effects.extend(self._received(received.peer, received.transaction, now))
@@ -371,7 +371,7 @@ class Mempool:
         queue.bytes += len(transaction.encoded)
         self._bytes += len(transaction.encoded)
         self._by_id[transaction.id] = transaction
-        self._forms.add(transaction.encoded)
+        self._encodings.add(transaction.encoded)
         self._gatherings.add(transaction, now)
 
     def _remove(self, transaction: Transaction) -> None:
@@ -382,7 +382,7 @@ class Mempool:
         queue.bytes -= len(transaction.encoded)
         self._bytes -= len(transaction.encoded)
         del self._by_id[transaction.id]
-        self._forms.discard(transaction.encoded)
+        self._encodings.discard(transaction.encoded)
         if not queue.nonces:
             del self._queues[body.org]
         self._gatherings.remove(transaction)

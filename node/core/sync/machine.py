@@ -48,7 +48,7 @@ class TipsChanged:
 
 @dataclass(frozen=True, slots=True)
 class OffersReceived:
-    """The answer to `AskOffers`."""
+    """The response to `AskOffers`."""
 
     peer: OrgId
     offers: tuple[SnapshotOffer, ...]
@@ -56,7 +56,7 @@ class OffersReceived:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotOpened:
-    """The answer to `OpenSnapshot`: the head is valid and on disk. `missing` lists the missing chunks, ascending."""
+    """The response to `OpenSnapshot`: the head is valid and on disk. `missing` lists the missing chunks, ascending."""
 
     peer: OrgId
     offer: SnapshotOffer
@@ -65,7 +65,7 @@ class SnapshotOpened:
 
 @dataclass(frozen=True, slots=True)
 class ChunkStored:
-    """The answer to `FetchChunk`: the chunk is valid and on disk."""
+    """The response to `FetchChunk`: the chunk is valid and on disk."""
 
     peer: OrgId
     index: int
@@ -84,7 +84,7 @@ class RequestFailed:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotInstalled:
-    """The answer to `InstallSnapshot`: None if the snapshot is installed, else the reason why not."""
+    """The response to `InstallSnapshot`: None if the snapshot is installed, else the reason why not."""
 
     reason: str | None
 
@@ -94,14 +94,14 @@ Input = TipsChanged | OffersReceived | SnapshotOpened | ChunkStored | RequestFai
 
 @dataclass(frozen=True, slots=True)
 class AskOffers:
-    """Ask the peer which snapshots it has; answered by `OffersReceived` or `RequestFailed`."""
+    """Ask the peer which snapshots it has; the result is `OffersReceived` or `RequestFailed`."""
 
     peer: OrgId
 
 
 @dataclass(frozen=True, slots=True)
 class OpenSnapshot:
-    """Fetch and check the head; answered by `SnapshotOpened` or `RequestFailed`."""
+    """Fetch and check the head; the result is `SnapshotOpened` or `RequestFailed`."""
 
     peer: OrgId
     offer: SnapshotOffer
@@ -109,7 +109,7 @@ class OpenSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class FetchChunk:
-    """Fetch and check a chunk and keep it; answered by `ChunkStored` or `RequestFailed`."""
+    """Fetch and check a chunk and keep it; the result is `ChunkStored` or `RequestFailed`."""
 
     peer: OrgId
     offer: SnapshotOffer
@@ -118,7 +118,7 @@ class FetchChunk:
 
 @dataclass(frozen=True, slots=True)
 class InstallSnapshot:
-    """Replace this member's state by the complete snapshot; answered by `SnapshotInstalled`."""
+    """Replace this member's state by the complete snapshot; the result is `SnapshotInstalled`."""
 
     offer: SnapshotOffer
 
@@ -256,7 +256,7 @@ class SnapshotFetch:
 
     def _open(self, peer: OrgId, offer: SnapshotOffer, missing: tuple[int, ...], now_ms: int) -> None:
         run = self._run
-        # Ignore answers to an earlier request: the peer may have been asked for another head since.
+        # Ignore responses to an earlier request: the peer may have been asked for another head since.
         if run is None or (run.opening, run.offer) != (peer, offer) or run.missing is not None:
             return
         run.opening = None
@@ -331,9 +331,9 @@ class SnapshotFetch:
         return [AskOffers(peer) for peer in peers]
 
     def _choose(self, now_ms: int) -> list[Effect]:
-        """Ask for offers. When all have answered, start with the best one."""
+        """Ask for offers. When all have responded, start with the best one."""
         if asked := self._ask_all(now_ms):
-            # Otherwise many blocks would be fetched, for nothing, before the first answer arrives.
+            # Otherwise many blocks would be fetched, for nothing, before the first response arrives.
             if self._held_since_ms is None:
                 self._held_since_ms = now_ms
             return [HoldBlocks(True), *asked]

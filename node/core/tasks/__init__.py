@@ -2,6 +2,8 @@
 
 A member has three roles: `Worker` runs items, `Owner` verifies the results of its own tasks, and `Lender` grants leases
 on its machines. Each reads the ledger and returns effects for the caller to perform.
+
+A task is a list of items. Members claim them in ranges: runs of consecutive items.
 """
 
 from node.core.tasks.lender import Lender

@@ -22,13 +22,13 @@ class Lender:
     _used_ms: dict[Digest, int] = field(default_factory=dict)
     """When each lease last ran an item."""
 
-    def look(self, ledger: Readable, busy: Collection[Digest], *, time_ms: int) -> list[Submission]:
+    def poll(self, ledger: Readable, busy: Collection[Digest], *, time_ms: int) -> list[Submission]:
         """Return the transactions to submit. `busy` lists the leases that have running items."""
         book = view(ledger, resources.NAME)
         calls = []
-        lent = dict(resources.lent(book, self.org))
-        self._used_ms = {id_: time_ms if id_ in busy else self._used_ms.get(id_, time_ms) for id_ in lent}
-        for id_, lease in lent.items():
+        leases = dict(resources.lent(book, self.org))
+        self._used_ms = {id_: time_ms if id_ in busy else self._used_ms.get(id_, time_ms) for id_ in leases}
+        for id_, lease in leases.items():
             reason = self._why_over(id_, lease, time_ms)
             if reason is not None and id_ not in busy:
                 calls.append(Submission("release", Release(id_, reason), resources.NAME))
@@ -48,9 +48,9 @@ class Lender:
 
     def _why_over(self, id_: Digest, lease: Lease, time_ms: int) -> str | None:
         if lease.why:
-            return f"its holder ended it: {lease.why}"[:300]
+            return f"the holder ended the lease: {lease.why}"[:300]
         if lease.until_ms <= time_ms:
-            return "its time is over"
+            return "the lease expired"
         if lease.amount.cpu and self._used_ms[id_] + IDLE_MS <= time_ms:
-            return "it was not used"
+            return f"the lease was idle for {IDLE_MS // 60_000} minutes"
         return None

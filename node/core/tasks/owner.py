@@ -19,9 +19,9 @@ from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX, REPORTS_MAX
 
 COLLECTED_MAX = 64
 """The maximum number of results being fetched or verified at once."""
-FAILURES = 3
+FAILURES_MAX = 3
 """A task is stopped once this many items have failed locally and none has succeeded."""
-CHECKS_PART = 4
+CHECK_SLOTS_DIVISOR = 4
 """Optional checks use at most 1/N of the owner's slots."""
 
 
@@ -51,7 +51,7 @@ class Owner:
     _checked: set[tuple[Digest, OrgId]] = field(default_factory=set)
     """(task, runner) pairs that have had their first check."""
     _absent: set[OrgId] = field(default_factory=set)
-    """Runners that did not deliver the last result requested from them."""
+    """Runners that failed to deliver the last result requested from them."""
     _aborted: dict[Digest, str] = field(default_factory=dict)
 
     def abort(self, id_: Digest, why: str) -> None:
@@ -68,14 +68,14 @@ class Owner:
             self._absent.discard(due.runner)
             self._verdicts[due] = verdict
 
-    def tried(self, id_: Digest, failure: str | None) -> None:
+    def record_item(self, id_: Digest, failure: str | None) -> None:
         """Record the outcome of an item that ran locally: its failure message, or None on success."""
         if failure is None:
             self._succeeded.add(id_)
         else:
-            self._failures[id_] = [*self._failures.get(id_, []), failure][-FAILURES:]
+            self._failures[id_] = [*self._failures.get(id_, []), failure][-FAILURES_MAX:]
 
-    def look(self, ledger: Readable, own: Pool, *, time_ms: int) -> list[Collect | Submission]:
+    def poll(self, ledger: Readable, own: Pool, *, time_ms: int) -> list[Collect | Submission]:
         """Return the effects to perform. Call it again once the submissions have completed."""
         book = view(ledger, tasks.NAME)
         due = list(tasks.due(book, self.org))
@@ -115,7 +115,7 @@ class Owner:
             is_serial = is_new or entry.runner in self._absent
             if is_serial and any(other.runner == entry.runner for other in self._collecting):
                 continue
-            has_room = Counter(self._collecting.values())[True] < -(-slots // CHECKS_PART)
+            has_room = Counter(self._collecting.values())[True] < -(-slots // CHECK_SLOTS_DIVISOR)
             self._collecting[entry] = is_new or has_room
             effects.append(Collect(entry, result, item_range.count, is_new or has_room))
         return effects
@@ -123,16 +123,16 @@ class Owner:
     def _stops(self, book: View, time_ms: int) -> list[Submission]:
         stops = []
         for id_ in tasks.active(book, self.org):
-            why = self._aborted.get(id_) or self._why_broken(book, id_) or _why_over(book, id_, time_ms)
+            why = self._aborted.get(id_) or self._why_failing(book, id_) or _why_over(book, id_, time_ms)
             if why is not None:
                 stops.append(Submission("stop", Stop(id_, as_reason(why))))
         return stops
 
-    def _why_broken(self, book: View, id_: Digest) -> str | None:
+    def _why_failing(self, book: View, id_: Digest) -> str | None:
         """The reason to stop a task whose items all fail, or None."""
         task, failures = tasks.task(book, id_), self._failures.get(id_, [])
         assert task is not None, "it is active"
-        is_broken = id_ not in self._succeeded and len(failures) >= min(FAILURES, task.terms.items)
+        is_broken = id_ not in self._succeeded and len(failures) >= min(FAILURES_MAX, task.terms.items)
         # The ledger is permanent, so omit the details. The full message is in the results.
         return without_details(failures[-1]) if is_broken and not task.terms.sources else None
 
@@ -143,7 +143,7 @@ def _why_over(book: View, id_: Digest, time_ms: int) -> str | None:
     why = tasks.why_over(task, progress, time_ms)
     has_waited = time_ms >= task.proposed_ms + task.terms.start_within_ms
     if why is None and task.terms.sources and has_waited and progress.accepted == progress.given:
-        why = "not everybody who has the data began within the time (start_within)"
+        why = "not all data owners started the task before the start_within deadline"
     if why is None:
         return None
     return "; ".join([why, *(f"{org}: {reason}" for org, reason in refusals(book, id_))])

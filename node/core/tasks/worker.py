@@ -18,7 +18,7 @@ from node.ledger.contracts.tasks.ranges import AHEAD_MS
 from node.ledger.contracts.tasks.types import ITEMS_MAX, REPORTS_MAX, WILLING_MAX
 
 MINUTE_MS = 60_000
-REPEATS_PART = 3
+DUPLICATE_PREFETCH_DIVISOR = 3
 TAKES_MAX = 8
 """The maximum per block. The first ranges have one item each, so a large machine needs several."""
 
@@ -30,7 +30,7 @@ WhyNot = Callable[[Digest, Task], str | None]
 class RunRange:
     """Run a range of items in a pool."""
 
-    place: RangeId
+    range_id: RangeId
     count: int
     task: Task
     pool: Pool
@@ -40,7 +40,7 @@ class RunRange:
 class EndRange:
     """Stop a range and delete its results."""
 
-    place: RangeId
+    range_id: RangeId
 
 
 class Submission(NamedTuple):
@@ -55,12 +55,12 @@ Effect = RunRange | EndRange | Submission
 
 
 @dataclass(slots=True)
-class _Work:
+class _RangeState:
     """A range that this member runs or has run."""
 
     task: Task
     leased: bool
-    left: int
+    remaining: int
     """The number of unfinished items."""
     result: Digest | None = None
     is_over: bool = False
@@ -81,31 +81,31 @@ class _Timing:
 
 @dataclass(slots=True)
 class Worker:
-    """A member in its role as a runner. Call `look` again only once its submissions have completed."""
+    """A member in its role as a runner. Call `poll` again only once its submissions have completed."""
 
     org: OrgId
-    _works: dict[RangeId, _Work] = field(default_factory=dict)
+    _ranges: dict[RangeId, _RangeState] = field(default_factory=dict)
     _timings: dict[Digest, _Timing] = field(default_factory=dict)
     _declined: dict[Digest, str] = field(default_factory=dict)
 
-    def item_ended(self, place: RangeId, spent_ms: int) -> None:
+    def item_ended(self, range_id: RangeId, spent_ms: int) -> None:
         """Record the running time of a finished item."""
-        if (work := self._works.get(place)) is not None:
-            work.left -= 1
-            timing = self._timings.setdefault(place.task, _Timing())
+        if (work := self._ranges.get(range_id)) is not None:
+            work.remaining -= 1
+            timing = self._timings.setdefault(range_id.task, _Timing())
             timing.items, timing.spent_ms = timing.items + 1, timing.spent_ms + spent_ms
 
-    def range_ended(self, place: RangeId, result: Digest) -> None:
+    def range_ended(self, range_id: RangeId, result: Digest) -> None:
         """Record the result of a finished range."""
-        if (work := self._works.get(place)) is not None:
-            work.left, work.result = 0, result
+        if (work := self._ranges.get(range_id)) is not None:
+            work.remaining, work.result = 0, result
 
-    def range_lost(self, place: RangeId) -> None:
+    def range_lost(self, range_id: RangeId) -> None:
         """A range has ended without a result, so its items no longer occupy this member."""
-        if (work := self._works.get(place)) is not None:
-            work.left = 0
+        if (work := self._ranges.get(range_id)) is not None:
+            work.remaining = 0
 
-    def look(self, ledger: Readable, pools: Sequence[Pool], why_not: WhyNot, *, time_ms: int) -> list[Effect]:
+    def poll(self, ledger: Readable, pools: Sequence[Pool], why_not: WhyNot, *, time_ms: int) -> list[Effect]:
         """Return the effects to perform."""
         book = view(ledger, tasks.NAME)
         effects = self._reconcile(book, pools)
@@ -127,23 +127,23 @@ class Worker:
     def _reconcile(self, book: View, pools: Sequence[Pool]) -> list[Effect]:
         """Start the ranges assigned to this member, including those from before a restart, and end unassigned ones."""
         held = set(tasks.held(book, self.org))
-        effects: list[Effect] = [EndRange(place) for place in self._works if place not in held]
-        self._works = {place: work for place, work in self._works.items() if place in held}
-        for place in sorted(held - self._works.keys()):
-            item_range, task = tasks.item_range(book, place), tasks.task(book, place.task)
+        effects: list[Effect] = [EndRange(range_id) for range_id in self._ranges if range_id not in held]
+        self._ranges = {range_id: work for range_id, work in self._ranges.items() if range_id in held}
+        for range_id in sorted(held - self._ranges.keys()):
+            item_range, task = tasks.item_range(book, range_id), tasks.task(book, range_id.task)
             assert item_range is not None, "a member holds ranges that are not done"
             assert task is not None, "a range belongs to a task"
             (leased,) = (run.leased for run in item_range.runs if run.org == self.org)
-            work = self._works[place] = _Work(task, leased, item_range.count)
+            work = self._ranges[range_id] = _RangeState(task, leased, item_range.count)
             # If the offer has ended meanwhile, other members' items continue in the member's own pool.
             pool = next((pool for pool in pools if self._is_in(pool, work)), pools[0])
             if not leased or pool.lease is not None:
-                effects.append(RunRange(place, item_range.count, task, pool))
-        for place, work in self._works.items():
+                effects.append(RunRange(range_id, item_range.count, task, pool))
+        for range_id, work in self._ranges.items():
             if work.leased and not work.is_over and not any(self._is_in(pool, work) for pool in pools):
-                work.left, work.is_over = 0, True
-                effects.append(EndRange(place))
-        running = {place.task for place in self._works}
+                work.remaining, work.is_over = 0, True
+                effects.append(EndRange(range_id))
+        running = {range_id.task for range_id in self._ranges}
         self._timings = {
             id_: timing for id_, timing in self._timings.items() if id_ in running or tasks.is_active(book, id_)
         }
@@ -153,14 +153,14 @@ class Worker:
     def _reports(self, book: View) -> list[Report]:
         """Reports for the finished ranges whose results are not on the ledger yet."""
         reports = []
-        for place, work in self._works.items():
+        for range_id, work in self._ranges.items():
             if work.result is None or work.is_over:
                 continue
-            on_ledger = tasks.item_range(book, place)
+            on_ledger = tasks.item_range(book, range_id)
             assert on_ledger is not None, "a member holds ranges that are not done"
             work.is_over = any(run.org == self.org and run.result is not None for run in on_ledger.runs)
             if not work.is_over:
-                reports.append(Report(place.task, place.start, work.result))
+                reports.append(Report(range_id.task, range_id.start, work.result))
         return reports[:REPORTS_MAX]
 
     def _waiting(self, book: View, pools: Sequence[Pool], time_ms: int) -> dict[Digest, Task]:
@@ -186,7 +186,10 @@ class Worker:
         return effects
 
     def _why_unpayable(self, ledger: Readable, id_: Digest, task: Task, time_ms: int) -> str | None:
-        """A price that overflows an account fails the whole `take`, with this member's reports for other tasks."""
+        """The reason to decline a task whose price would overflow its owner's account, or None.
+
+        The overflow would fail the whole `take`, including this member's reports for other tasks.
+        """
         item_ms = tasks.progress(view(ledger, tasks.NAME), id_).item_ms or MINUTE_MS
         price = resources.core_ms(task.terms.needs, task.terms.items * item_ms)
         used = resources.account(view(ledger, resources.NAME), task.owner, time_ms).used
@@ -210,16 +213,16 @@ class Worker:
         ]
         terms = waiting[willing[0]].terms
         slots, timing = pool.slots(terms.needs), self._timings.get(willing[0], _Timing())
-        left = sum(work.left for work in self._works.values() if self._is_in(pool, work))
+        remaining = sum(work.remaining for work in self._ranges.values() if self._is_in(pool, work))
         prefetch = _prefetch_count(slots, timing.item_ms)
         if all(tasks.progress(view(ledger, tasks.NAME), id_).given == waiting[id_].terms.items for id_ in willing):
             # Only duplicates of others' ranges are left, and most will finish before a slot is free here.
-            prefetch //= REPEATS_PART
-        if left >= slots + prefetch:
+            prefetch //= DUPLICATE_PREFETCH_DIVISOR
+        if remaining >= slots + prefetch:
             return []
         items_max = min(ITEMS_MAX, max(1, slots * MINUTE_MS // max(1, timing.item_ms)))
         accepted = tasks.runner(view(ledger, tasks.NAME), willing[0], self.org).accepted
-        count = min(TAKES_MAX, max(1, (slots - left) // max(1, 2 * accepted)))
+        count = min(TAKES_MAX, max(1, (slots - remaining) // max(1, 2 * accepted)))
         return [Take((), willing, items_max, pool.lease)] * count
 
     def _is_for(self, pool: Pool, task: Task) -> bool:
@@ -227,7 +230,7 @@ class Worker:
             return pool.holder == self.org
         return pool.holder != self.org and pool.is_for(task.owner)
 
-    def _is_in(self, pool: Pool, work: _Work) -> bool:
+    def _is_in(self, pool: Pool, work: _RangeState) -> bool:
         return self._is_for(pool, work.task) and (work.leased == (pool.lease is not None))
 
 

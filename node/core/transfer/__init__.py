@@ -4,7 +4,7 @@
 """
 
 from node.core.transfer.machine import (
-    ASKS_PER_SOURCE_MAX,
+    REQUESTS_PER_SOURCE_MAX,
     RUN_CHUNKS_MAX,
     AllReceived,
     AskChunks,
@@ -21,8 +21,8 @@ from node.core.transfer.machine import (
 from node.core.transfer.progress import PROGRESS_BYTES, Speeds, TransferProgress
 
 __all__ = [
-    "ASKS_PER_SOURCE_MAX",
     "PROGRESS_BYTES",
+    "REQUESTS_PER_SOURCE_MAX",
     "RUN_CHUNKS_MAX",
     "AllReceived",
     "AskChunks",

@@ -18,12 +18,12 @@ from node.base.types import Instant, OrgId, Tick
 
 RUN_CHUNKS_MAX = 8
 """The maximum number of chunks in one request."""
-ASKS_PER_SOURCE_MAX = 4
+REQUESTS_PER_SOURCE_MAX = 4
 """The maximum number of open requests per source. Pipelining keeps its link busy between responses."""
-REST_FIRST_MS = 200
-REST_MAX_MS = 10_000
+BACKOFF_FIRST_MS = 200
+BACKOFF_MAX_MS = 10_000
 """The backoff after an interrupted response. It doubles each time that the source delivers nothing."""
-REST_IN_TURN_MAX_MS = 500
+SERIAL_BACKOFF_MAX_MS = 500
 """The maximum backoff with `one_by_one`. Such data is often still being computed, and other members are waiting."""
 
 
@@ -57,7 +57,7 @@ class RequestEnded:
 
     ask: int
     fault: str = ""
-    is_lie: bool = False
+    is_corrupt: bool = False
     """Whether the source sent corrupt data."""
 
 
@@ -121,7 +121,7 @@ class Transfer:
         self._missing = deque(_runs(missing))
         self._sources: tuple[ChunkSource, ...] = ()
         self._open: dict[int, _OpenRequest] = {}
-        self._last_ask = 0
+        self._last_request_id = 0
         self._backoffs: dict[ChunkSource, _Backoff] = {}
         self._malicious: set[OrgId] = set()
         self._is_finished = False
@@ -144,7 +144,7 @@ class Transfer:
         return all(source in self._backoffs or source.org in self._malicious for source in self._sources)
 
     @property
-    def liars(self) -> frozenset[OrgId]:
+    def corrupt_sources(self) -> frozenset[OrgId]:
         """The members that sent corrupt data."""
         return frozenset(self._malicious)
 
@@ -156,8 +156,8 @@ class Transfer:
                 effects += self._set_sources(sources)
             case ChunkReceived(ask, index):
                 self._on_chunk(ask, index)
-            case RequestEnded(ask, fault, is_lie):
-                effects += self._on_request_ended(ask, fault, is_lie, now)
+            case RequestEnded(ask, fault, is_corrupt):
+                effects += self._on_request_ended(ask, fault, is_corrupt, now)
             case Tick():
                 pass
             case _:
@@ -190,22 +190,22 @@ class Transfer:
         request.next += 1
         request.has_delivered = True
 
-    def _on_request_ended(self, ask: int, fault: str, is_lie: bool, now: Instant) -> list[Effect]:
+    def _on_request_ended(self, ask: int, fault: str, is_corrupt: bool, now: Instant) -> list[Effect]:
         request = self._open.pop(ask, None)
         if request is None:
             return []
         self._requeue(request)
         source = request.source
         # Corrupt data that came through a relay doesn't prove that the source is at fault.
-        if is_lie and source.via is None:
+        if is_corrupt and source.via is None:
             self._malicious.add(source.org)
-            others = [other for other, known in self._open.items() if known.source.org == source.org]
+            others = [other for other, pending in self._open.items() if pending.source.org == source.org]
             for other in others:
                 self._requeue(self._open.pop(other))
             return [DropSource(source, fault), *(StopRequest(other) for other in others)]
-        if fault or is_lie or request.next < request.stop:
-            known, max_ms = self._backoffs.get(source), REST_IN_TURN_MAX_MS if self._one_by_one else REST_MAX_MS
-            ms = REST_FIRST_MS if request.has_delivered or known is None else min(2 * known.ms, max_ms)
+        if fault or is_corrupt or request.next < request.stop:
+            previous, max_ms = self._backoffs.get(source), SERIAL_BACKOFF_MAX_MS if self._one_by_one else BACKOFF_MAX_MS
+            ms = BACKOFF_FIRST_MS if request.has_delivered or previous is None else min(2 * previous.ms, max_ms)
             self._backoffs[source] = _Backoff(now.mono_ms + ms, ms)
         else:
             self._backoffs.pop(source, None)
@@ -227,7 +227,7 @@ class Transfer:
             free.sort(key=lambda source: self._backoffs[source].until_ms if source in self._backoffs else 0)
             return [self._ask(free[0])] if free and self._missing and not self._open else []
         # Every source gets one request before any gets a second.
-        for count in range(ASKS_PER_SOURCE_MAX):
+        for count in range(REQUESTS_PER_SOURCE_MAX):
             for source in self._sources:
                 if self._missing and self._is_free(source, count, now):
                     effects.append(self._ask(source))
@@ -248,9 +248,9 @@ class Transfer:
         if stop - start > size and not self._one_by_one:
             self._missing.appendleft((start + size, stop))
             stop = start + size
-        self._last_ask += 1
-        self._open[self._last_ask] = _OpenRequest(source, start, stop)
-        return AskChunks(self._last_ask, source, start, stop)
+        self._last_request_id += 1
+        self._open[self._last_request_id] = _OpenRequest(source, start, stop)
+        return AskChunks(self._last_request_id, source, start, stop)
 
 
 def _runs(missing: Iterable[int]) -> list[tuple[int, int]]:

@@ -6,7 +6,7 @@ from math import inf
 from node.base.types import OrgId
 
 PROGRESS_BYTES = 64 << 10
-"""The minimum that must arrive within each deadline."""
+"""The minimum that must arrive within each timeout."""
 SLOWER_MAX = 10
 """A source may be this many times slower than the median of the others."""
 OTHERS_MIN = 2
@@ -16,38 +16,38 @@ OTHERS_MIN = 2
 class TransferProgress:
     """The progress of one response. All times are in seconds."""
 
-    def __init__(self, deadline_s: float, now_s: float, most_others: Callable[[], float] = lambda: inf) -> None:
-        """`most_others()` returns the median seconds per byte of the other sources, or infinity if unknown."""
+    def __init__(self, timeout_s: float, now_s: float, median_of_others: Callable[[], float] = lambda: inf) -> None:
+        """`median_of_others()` returns the median seconds per byte of the other sources, or infinity if unknown."""
         self.size = 0
         """The bytes received so far."""
-        self._deadline_s = deadline_s
-        self._most_others = most_others
-        self._began_s = now_s
-        self._mark_s = now_s
+        self._timeout_s = timeout_s
+        self._median_of_others = median_of_others
+        self._started_at = now_s
+        self._checkpoint_at = now_s
         """When the last full `PROGRESS_BYTES` had arrived."""
-        self._since_mark = 0
+        self._bytes_since_checkpoint = 0
 
     def arrived(self, size: int, now_s: float) -> None:
         """Record the arrival of `size` bytes."""
         self.size += size
-        self._since_mark += size
-        if self._since_mark >= PROGRESS_BYTES:
-            self._mark_s, self._since_mark = now_s, 0
+        self._bytes_since_checkpoint += size
+        if self._bytes_since_checkpoint >= PROGRESS_BYTES:
+            self._checkpoint_at, self._bytes_since_checkpoint = now_s, 0
 
     def pause(self, duration_s: float) -> None:
         """Exclude time during which the receiver itself was busy."""
-        self._began_s += duration_s
-        self._mark_s += duration_s
+        self._started_at += duration_s
+        self._checkpoint_at += duration_s
 
     @property
-    def ends_s(self) -> float:
+    def expires_at(self) -> float:
         """The time at which to abandon the transfer unless more data arrives."""
-        too_slow_s = max(self._deadline_s, SLOWER_MAX * self._most_others() * (self.size + PROGRESS_BYTES))
-        return min(self._mark_s + self._deadline_s, self._began_s + too_slow_s)
+        too_slow_s = max(self._timeout_s, SLOWER_MAX * self._median_of_others() * (self.size + PROGRESS_BYTES))
+        return min(self._checkpoint_at + self._timeout_s, self._started_at + too_slow_s)
 
-    def took_s(self, now_s: float) -> float:
+    def elapsed_s(self, now_s: float) -> float:
         """How long the source has taken so far."""
-        return now_s - self._began_s
+        return now_s - self._started_at
 
 
 class Speeds:
@@ -64,9 +64,9 @@ class Speeds:
     def measure(self, source: OrgId, progress: TransferProgress, now_s: float) -> None:
         """Record a complete response. Short ones are ignored, because they measure only latency."""
         if progress.size >= PROGRESS_BYTES:
-            self._measured[source] = (now_s, progress.took_s(now_s) / progress.size)
+            self._measured[source] = (now_s, progress.elapsed_s(now_s) / progress.size)
 
-    def most_others(self, source: OrgId, since_s: float) -> float:
+    def median_of_others(self, source: OrgId, since_s: float) -> float:
         """The upper median of the other sources' seconds per byte, measured since `since_s`.
 
         Earlier measurements count as infinitely slow, because this member's own link may have slowed down.

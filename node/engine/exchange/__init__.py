@@ -1,4 +1,4 @@
-"""Bulk data exchange between members: typed requests with streamed, access-controlled responses.
+"""Exchange of large data between members: typed requests with streamed, access-controlled responses.
 
 A capability declares the requests that it serves, each with a wire tag and an access check::
 

@@ -31,19 +31,19 @@ from node.core.transfer import (
     TransferProgress,
 )
 from node.core.transfer import Effect as TransferEffect
-from node.engine.exchange.reading import TooSlow, arriving
+from node.engine.exchange.reading import TooSlow, read_with_timeout
 from node.engine.exchange.requests import EARLY_WAIT_MS, PIECE_BYTES, Ask, ask_for, relay_info
 
 IDLE_MS = 10_000
 """A request is abandoned if less than 64 KiB arrive in this time."""
-LOOK_S = 1.0
+POLL_S = 1.0
 """How often the list of available sources is updated."""
 DETOUR_MS = 30_000
 """A linked member that delivered nothing is also asked through relays for this long."""
 RELAYS_MAX = 2
 """The number of relays to try for each member without a direct link."""
 EARLY_PER_PEER_MAX = 2
-"""The maximum per peer; another one cancels the oldest, so that unused ones don't fill a link's few slots."""
+"""The maximum number of early requests per peer. A new one cancels the oldest, to free the link's request slots."""
 REPORTS_PER_DEADLINE = 4
 
 OnFault = Callable[[OrgId, str], None]
@@ -136,8 +136,8 @@ class Fetcher:
         waiting = [early for (asked, _, _), early in self._early.items() if asked == peer]
         if len(waiting) >= EARLY_PER_PEER_MAX:
             waiting[0].give_up()
-        answer = cast("Messages", self._transport.fetch(peer, encode(ask)))
-        self._early[key] = _EarlyRequest(answer, partial(self._early.pop, key, None))
+        response = cast("Messages", self._transport.fetch(peer, encode(ask)))
+        self._early[key] = _EarlyRequest(response, partial(self._early.pop, key, None))
 
     async def ask(self, source: ChunkSource, request: Any, bytes_max: int) -> bytes:
         """Fetch a short response in full. Raises `LinkError`, `BadChunk`."""
@@ -163,11 +163,11 @@ class Fetcher:
         while source := next((source for source in self.sources(holders) if source not in tried), None):
             tried.add(source)
             try:
-                answer = await self.ask(source, request, bytes_max)
+                response = await self.ask(source, request, bytes_max)
             except (LinkError, BadChunk) as error:
                 self._avoid(source, error)
             else:
-                yield source, answer
+                yield source, response
 
     def sources(self, holders: Sequence[OrgId]) -> tuple[ChunkSource, ...]:
         """The available sources, best first: linked members directly, and the others through relays."""
@@ -217,9 +217,9 @@ class Fetcher:
 
     async def _next_inputs(self, run: "_Run") -> list[Input]:
         machine = run.machine
-        wait_s = LOOK_S
+        wait_s = POLL_S
         if machine.wake_at is not None:
-            wait_s = min(LOOK_S, max(0, machine.wake_at - self._clock.now().mono_ms) / 1_000)
+            wait_s = min(POLL_S, max(0, machine.wake_at - self._clock.now().mono_ms) / 1_000)
         for ask in [ask for ask, task in run.tasks.items() if task.done()]:
             if not (task := run.tasks.pop(ask)).cancelled():
                 # Only a failed disk ends the transfer here; these tasks raise nothing else.
@@ -233,14 +233,14 @@ class Fetcher:
             return [input]
         return [input, SourcesChanged(self.sources(run.search.holders()))]
 
-    def _check_unobtainable(self, run: "_Run", has_answer_ended: bool) -> None:
+    def _check_unobtainable(self, run: "_Run", has_response_ended: bool) -> None:
         """Report the piece as unobtainable, once, if nothing has arrived for too long. Raises `CorruptSources`."""
         search = run.search
         holders = [holder for holder in search.holders() if holder != self._org]
-        if holders and run.machine.liars.issuperset(holders):
+        if holders and run.machine.corrupt_sources.issuperset(holders):
             raise CorruptSources(f"all sources sent corrupt data: {search.fault}")
         # Refusals take time too, so with several sources there may never be a moment without an open request.
-        is_refused = not run.machine.sources or (has_answer_ended and run.machine.have_all_failed)
+        is_refused = not run.machine.sources or (has_response_ended and run.machine.have_all_failed)
         refused_ms = search.deadline_ms if search.refused_ms is None else search.refused_ms
         # The direct attempt alone may take a whole deadline, so allow another one for the other sources.
         wait_ms = refused_ms if is_refused else 2 * search.deadline_ms
@@ -267,8 +267,8 @@ class Fetcher:
     async def _request_chunks(self, ask: AskChunks, run: "_Run") -> None:
         """Send one request and store its chunks. Raises `OSError` if the disk fails."""
         piece, source, next_chunk = run.search.piece, ask.source, ask.start
-        fault, is_lie, quiet_since_ms = "", False, run.quiet_since_ms
-        progress = run.progress[source.org] = self._begin(source, run.search.deadline_ms, run.began_s)
+        fault, is_corrupt, quiet_since_ms = "", False, run.quiet_since_ms
+        progress = run.progress[source.org] = self._begin(source, run.search.deadline_ms, run.started_at)
         try:
             async with aclosing(self._messages(source, piece.request(ask.start, ask.stop), progress)) as messages:
                 while next_chunk < ask.stop and (message := await anext(messages, None)) is not None:
@@ -285,15 +285,15 @@ class Fetcher:
             if next_chunk == ask.start or isinstance(error, TooSlow):
                 self._avoid(source, error)
         except BadChunk as error:
-            fault, is_lie = f"chunk {next_chunk} from {source.org}: {error}", True
+            fault, is_corrupt = f"chunk {next_chunk} from {source.org}: {error}", True
         run.search.fault = fault or run.search.fault
-        run.inbox.put_nowait(RequestEnded(ask.ask, fault, is_lie))
+        run.inbox.put_nowait(RequestEnded(ask.ask, fault, is_corrupt))
 
     def _begin(self, source: ChunkSource, deadline_ms: int, since_s: float) -> TransferProgress:
         asked = source.via or source.org
         self._speeds.begin(asked)
-        most_others = partial(self._speeds.most_others, asked, since_s)
-        return TransferProgress(deadline_ms / 1000, asyncio.get_running_loop().time(), most_others)
+        median_of_others = partial(self._speeds.median_of_others, asked, since_s)
+        return TransferProgress(deadline_ms / 1000, asyncio.get_running_loop().time(), median_of_others)
 
     def _measure(self, source: ChunkSource, progress: TransferProgress) -> None:
         if source.via is None:
@@ -301,10 +301,10 @@ class Fetcher:
 
     async def _messages(self, source: ChunkSource, request: Any, progress: TransferProgress) -> Messages:
         ask = ask_for(request)
-        answer = arriving(self._answer(source, ask), progress)
+        response = read_with_timeout(self._response(source, ask), progress)
         count = 0
-        async with aclosing(answer):
-            async for message in answer:
+        async with aclosing(response):
+            async for message in response:
                 if source.via is None:
                     yield message
                     continue
@@ -318,7 +318,7 @@ class Fetcher:
                 yield opened
                 count += 1
 
-    def _answer(self, source: ChunkSource, ask: Ask) -> Messages:
+    def _response(self, source: ChunkSource, ask: Ask) -> Messages:
         if source.via is not None:
             return cast("Messages", self._transport.fetch(source.via, encode(replace(ask, source=source.org))))
         early = self._early.pop((source.org, ask.kind, ask.body), None)
@@ -336,7 +336,7 @@ class _Run:
 
     search: Search
     machine: Transfer
-    began_s: float
+    started_at: float
     """In the event loop's time."""
     quiet_since_ms: int
     """When data last arrived; initially the start time."""
@@ -379,10 +379,10 @@ class _Run:
 class _EarlyRequest:
     """A request that was sent in advance, and the first message of its response."""
 
-    def __init__(self, answer: Messages, forget: Callable[[], object]) -> None:
-        self._answer = answer
+    def __init__(self, response: Messages, forget: Callable[[], object]) -> None:
+        self._response = response
         self._forget = forget
-        self._first = asyncio.ensure_future(anext(answer, None))
+        self._first = asyncio.ensure_future(anext(response, None))
         self._first.add_done_callback(self._on_first_message)
         self._end = asyncio.get_running_loop().call_later(2 * EARLY_WAIT_MS / 1000, self.give_up)
 
@@ -399,7 +399,7 @@ class _EarlyRequest:
             message = await self._first
             while message is not None:
                 yield message
-                message = await anext(self._answer, None)
+                message = await anext(self._response, None)
         finally:
             await self._close()
 
@@ -412,4 +412,4 @@ class _EarlyRequest:
     async def _close(self) -> None:
         self._first.cancel()
         await asyncio.wait([self._first])
-        await self._answer.aclose()
+        await self._response.aclose()

@@ -1,4 +1,4 @@
-"""Reads a bulk response, and abandons it if it is too slow according to `core.transfer.progress`."""
+"""Reads a streamed response, and abandons it if it is too slow according to `core.transfer.progress`."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -13,31 +13,31 @@ class TooSlow(LinkError):
     """The response arrived too slowly."""
 
 
-async def arriving(
-    answer: AsyncIterator[bytes | memoryview], progress: TransferProgress
+async def read_with_timeout(
+    response: AsyncIterator[bytes | memoryview], progress: TransferProgress
 ) -> AsyncGenerator[bytes | memoryview, None]:
     """Yield the chunks of a `Transport.fetch` response. Raises `LinkError`, including `TooSlow`.
 
     `progress` uses the running loop's clock.
     """
-    now_s = asyncio.get_running_loop().time
-    async with aclosing(cast("AsyncGenerator[bytes | memoryview, None]", answer)) as chunks:
-        counted = 0
+    clock = asyncio.get_running_loop().time
+    async with aclosing(cast("AsyncGenerator[bytes | memoryview, None]", response)) as chunks:
+        counted_bytes = 0
         while True:
             try:
-                async with asyncio.timeout_at(progress.ends_s):
+                async with asyncio.timeout_at(progress.expires_at):
                     chunk = await anext(chunks, None)
             except TimeoutError as error:
-                raise TooSlow(f"only {progress.size} bytes arrived in {progress.took_s(now_s()):.1f} s") from error
+                raise TooSlow(f"only {progress.size} bytes arrived in {progress.elapsed_s(clock()):.1f} s") from error
             if chunk is None:
                 return
             if not chunk:
-                # The transport yields an empty chunk for each `PROGRESS_BYTES` of an unfinished one.
-                progress.arrived(PROGRESS_BYTES, now_s())
-                counted += PROGRESS_BYTES
+                # While a large chunk downloads, the transport yields b"" every `PROGRESS_BYTES` to signal progress.
+                progress.arrived(PROGRESS_BYTES, clock())
+                counted_bytes += PROGRESS_BYTES
                 continue
-            progress.arrived(max(0, len(chunk) - counted), now_s())
-            counted = 0
-            yielded_s = now_s()
+            progress.arrived(max(0, len(chunk) - counted_bytes), clock())
+            counted_bytes = 0
+            yielded_at = clock()
             yield chunk
-            progress.pause(now_s() - yielded_s)
+            progress.pause(clock() - yielded_at)

@@ -15,7 +15,7 @@ from node.base.crypto import SealError, seal
 from node.base.ports import BulkRefused, LinkError, Transport
 from node.base.types import OrgId, PublicKey
 from node.core.transfer import TransferProgress
-from node.engine.exchange.reading import arriving
+from node.engine.exchange.reading import read_with_timeout
 from node.engine.exchange.requests import EARLY_WAIT_MS, PIECE_BYTES, Ask, Chunks, Served, relay_info, tag_of
 
 RELAYS_MAX = 7
@@ -104,8 +104,8 @@ class Server:
         self._relayed[asker] += 1
         try:
             progress = TransferProgress(RELAY_IDLE_S, asyncio.get_running_loop().time())
-            async with aclosing(arriving(self._transport.fetch(source, request), progress)) as answer:
-                async for message in answer:
+            async with aclosing(read_with_timeout(self._transport.fetch(source, request), progress)) as response:
+                async for message in response:
                     yield message
         except LinkError as error:
             raise BulkRefused(f"the relay {self._org} got no response from {source}: {error}") from error

@@ -170,7 +170,7 @@ class SnapshotSync(Capability):
 
     async def run(self) -> None:
         """Fetch snapshots when needed, until cancelled. Raises `OSError` if the disk fails."""
-        begun = await asyncio.to_thread(self._begun)
+        begun = await asyncio.to_thread(self._partial_download)
         self._machine = sync.SnapshotFetch(behind_max=self._terms.behind_max, begun=begun)
         try:
             async with asyncio.TaskGroup() as group:
@@ -232,7 +232,7 @@ class SnapshotSync(Capability):
             if data is None:
                 return None
             self._offers = {
-                kept: offer for kept, offer in self._offers.items() if kept in self._snapshot_store.heights()
+                stored: offer for stored, offer in self._offers.items() if stored in self._snapshot_store.heights()
             }
             self._offers[height] = SnapshotOffer(height, parts_digest(decode_head(data).parts))
         return self._offers[height]
@@ -351,7 +351,7 @@ class SnapshotSync(Capability):
         self._head = None
 
     async def _get(self, peer: OrgId, request: Any, bytes_max: int) -> bytes:
-        """Fetch a whole answer. Raises `LinkError`, and `Untrusted` if it is too long."""
+        """Fetch a whole response. Raises `LinkError`, and `Untrusted` if it is too long."""
         try:
             return await self._fetcher.ask(ChunkSource(peer), request, bytes_max)
         except BadChunk as error:
@@ -359,7 +359,7 @@ class SnapshotSync(Capability):
 
     # On worker threads
 
-    def _begun(self) -> SnapshotOffer | None:
+    def _partial_download(self) -> SnapshotOffer | None:
         data = self._snapshot_store.incoming()
         if data is None:
             return None
@@ -376,7 +376,7 @@ class SnapshotSync(Capability):
         if SnapshotOffer(head.height, parts_digest(head.parts)) != offer:
             raise Untrusted("the snapshot does not match the offer")
         verify_head(self._genesis, head, self._verify)
-        self._snapshot_store.begin_incoming(data, same=self._begun() == offer)
+        self._snapshot_store.begin_incoming(data, same=self._partial_download() == offer)
         stored = set()
         for index, chunk in self._snapshot_store.incoming_chunks():
             if index < len(head.parts) and index not in stored:

@@ -20,7 +20,7 @@ from node.engine.exchange.fetching import Piece
 from node.engine.tasks.documents import DocumentError, Outcome, read_results, results_bytes_max, same
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.requests import TaskResult, TaskResultFile
-from node.engine.tasks.runner import Place, RangeRunner
+from node.engine.tasks.runner import PoolSpec, RangeRunner
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.tasks import Due, RangeId, Task, Verdict
 from node.ledger.contracts.tasks.types import AGAIN_MAX
@@ -29,7 +29,7 @@ SHOWN_CHARACTERS_MAX = 200
 REPEATS_MIN = 2
 REPEATS_MAX = 30
 REPEATS_S = 10.0
-"""How long to repeat an item before blaming its runner: one with few possible values can agree by chance."""
+"""How long to rerun an item before blaming its runner. A random item with few values can repeat by chance."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ class Collector:
         """Fetch one document per runner at a time, to bound memory use."""
         self._absences: Counter[OrgId] = Counter()
 
-    async def verify(self, collect: Collect, task: Task, price_ms: int, place: Place) -> Verification:
+    async def verify(self, collect: Collect, task: Task, price_ms: int, pool: PoolSpec) -> Verification:
         """Fetch a result, rerun an item if required, and store the result if it is valid. Raises `OSError`.
 
         `price_ms` is the price of an item if none is rerun.
@@ -75,17 +75,19 @@ class Collector:
         due, stage = collect.due, await asyncio.to_thread(self._task_store.new_stage)
         try:
             try:
-                sample = await self._stage_in_turn(collect, stage)
+                sample = await self._stage_serially(collect, stage)
             except (DocumentError, CorruptSources) as error:
-                return await self._reject(due, f"the result for item {due.start} can't be used: {error}")
+                return await self._reject(
+                    due, f"the result of the range starting at item {due.start} is invalid: {error}"
+                )
             if sample is None:
                 return Verification(None)
             was_rerun, local_failure, has_failed = False, None, sample.outcome.failure is not None
             if collect.is_checked or (has_failed and not task.terms.sources):
                 # If this machine cannot run the program at all, results are accepted unverified.
                 with suppress(WorkError):
-                    (local,) = await self._runner.again(due.task, task, sample.item, place)
-                    if (why := await self._fault(due, task, sample, local, place)) is not None:
+                    (local,) = await self._runner.rerun(due.task, task, sample.item, pool)
+                    if (why := await self._find_fault(due, task, sample, local, pool)) is not None:
                         return await self._reject(due, f"item {sample.item} {why}")
                     price_ms = max(1, round(local.seconds * 1000))
                     was_rerun, local_failure = True, local.failure if has_failed else None
@@ -94,7 +96,7 @@ class Collector:
         finally:
             await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
 
-    async def _fault(self, due: Due, task: Task, sample: _Sample, local: ItemResult, place: Place) -> str | None:
+    async def _find_fault(self, due: Due, task: Task, sample: _Sample, local: ItemResult, pool: PoolSpec) -> str | None:
         """Why the runner's outcome is wrong; None if it is right, or if this member cannot reproduce its own."""
         tolerance = (await self._inputs.get(due.task, task)).tolerance
         why = await asyncio.to_thread(self._difference, due.runner, local, sample.outcome, tolerance)
@@ -102,7 +104,7 @@ class Collector:
             return None
         # A new process shows randomness drawn at import, and several runs in it show state kept between items.
         repeats = max(REPEATS_MIN, min(REPEATS_MAX, int(REPEATS_S / max(local.seconds, 0.001))))
-        repeated = await self._runner.again(due.task, task, sample.item, place, repeats=repeats)
+        repeated = await self._runner.rerun(due.task, task, sample.item, pool, repeats=repeats)
         if await asyncio.to_thread(
             lambda: all(result.failure is None and same(local.value, result.value, tolerance) for result in repeated)
         ):
@@ -110,10 +112,10 @@ class Collector:
         await asyncio.to_thread(self._task_store.mark_unreproducible, due.task)
         return None
 
-    async def _stage_in_turn(self, collect: Collect, stage: Path) -> _Sample | None:
-        """Stage results serially per runner.
+    async def _stage_serially(self, collect: Collect, stage: Path) -> _Sample | None:
+        """Stage a result, one at a time for each runner.
 
-        None if it failed to deliver this one, or another while this one waited.
+        Returns None if the runner failed to deliver this result, or an earlier one while this call was queued.
         """
         runner = collect.due.runner
         absences = self._absences[runner]
@@ -144,10 +146,10 @@ class Collector:
         if local.failure is not None:
             return None
         if remote.failure is not None:
-            return f"failed at {runner} ({remote.failure[:SHOWN_CHARACTERS_MAX]}), and not at {self._org}"
+            return f"failed at {runner} ({remote.failure[:SHOWN_CHARACTERS_MAX]}) but succeeded at {self._org}"
         if same(local.value, remote.value, tolerance):
             return None
-        return f"gave {_truncated(remote.value)} at {runner}, and {_truncated(local.value)} at {self._org}"
+        return f"returned {_truncated(remote.value)} at {runner} but {_truncated(local.value)} at {self._org}"
 
     async def _fetch(self, piece: Piece, runner: OrgId) -> bool:
         """Returns whether the runner delivered the piece. Raises `CorruptSources`, `OSError`."""

@@ -38,7 +38,7 @@ TOLERANCE = 1e-6
 
 
 def _at_most(count_max: int) -> Callable[[Any], Any]:
-    """pydantic checks a length last, when it has already built an error for each invalid entry."""
+    """A validator that checks the length first. pydantic checks it only after building an error for each entry."""
 
     def check(value: Any) -> Any:
         if isinstance(value, dict | list) and len(value) > count_max:
@@ -124,9 +124,9 @@ def read_inputs(content: bytes, count_max: int = ITEMS_MAX) -> Inputs:
             is_long = key == "items" and reader.is_at_array()
             fields[key] = reader.array(count_max, lambda item: item) if is_long else reader.value()
             if isinstance(fields[key], list | dict) and key not in ("config", "files", "parts"):
-                raise DocumentError(f"{key}: it has the wrong type")
+                raise DocumentError(f"{key}: must not be a list or an object")
         if not isinstance(fields.get("items"), JsonArray | None):
-            raise DocumentError("items: it is not a list")
+            raise DocumentError("items: must be a list")
         return Inputs.model_validate(fields)
 
 
@@ -138,12 +138,12 @@ def results_bytes_max(count: int) -> int:
 def read_results(content: bytes, count: int) -> JsonArray[Outcome]:
     """Parse the outcomes of `count` items. Raises `DocumentError`."""
     if len(content) > results_bytes_max(count):
-        raise DocumentError(f"it has {len(content)} bytes, and {results_bytes_max(count)} are allowed")
+        raise DocumentError(f"the document has {len(content)} bytes; the limit is {results_bytes_max(count)}")
     reader = JsonReader(content)
     with _as_document_error():
         lists = [reader.array(count, Outcome.model_validate) for _ in _keys(reader, "items")]
     if not lists or len(lists[0]) != count:
-        raise DocumentError(f"it has {sum(map(len, lists))} results for {count} items")
+        raise DocumentError(f"wrong number of results: expected {count}, got {sum(map(len, lists))}")
     return lists[0]
 
 
@@ -166,7 +166,7 @@ def read_collected(content: bytes) -> tuple[str, JsonArray[Outcome]]:
 def _keys(reader: JsonReader, *known: str) -> Iterator[str]:
     for key in reader.keys():  # noqa: SIM118 not a dict
         if key not in known:
-            raise DocumentError(f"it has the unknown key {key[:40]!r}")
+            raise DocumentError(f"the document has the unknown key {key[:40]!r}")
         yield key
 
 
@@ -177,7 +177,7 @@ def _as_document_error() -> Iterator[None]:
     except ValidationError as error:
         raise DocumentError(describe_errors(error)[:FAILURE_CHARACTERS_MAX]) from None
     except ValueError as error:
-        raise DocumentError(f"its JSON cannot be used: {error}") from None
+        raise DocumentError(f"invalid JSON: {error}") from None
 
 
 def outcome(result: ItemResult, files: dict[str, str]) -> Outcome:

@@ -23,10 +23,10 @@ from node.engine.capability import Capability
 from node.engine.exchange import CorruptSources, Fetcher
 from node.engine.tasks.collector import Collector
 from node.engine.tasks.documents import DocumentError
-from node.engine.tasks.errors import contained, internal_error
+from node.engine.tasks.errors import internal_error, isolate_errors
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.requests import Serving
-from node.engine.tasks.runner import DataSets, Place, RangeRunner, ReleasePolicy
+from node.engine.tasks.runner import DataSets, PoolSpec, RangeRunner, ReleasePolicy
 from node.engine.tasks.store import TaskStore
 from node.engine.tasks.summary import Tally, tally_results
 from node.ledger.contracts import membership, resources, tasks
@@ -35,11 +35,11 @@ from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import RangeId, Task
 from node.ledger.system import later_ms
 
-LOOK_S = 1.0
+POLL_S = 1.0
 """The polling interval without new blocks, because offers and tasks expire."""
 MEASURE_S = 30.0
 SWEEP_S = 3_600.0
-ABSENT_S = 5.0
+RETRY_S = 5.0
 """The delay before retrying a runner that did not deliver a result."""
 
 Submit = Callable[[str, str, bytes], Awaitable[str]]
@@ -105,13 +105,13 @@ class TaskEngine(Capability):
             self._wake()
 
     def status(self) -> dict[str, Any]:
-        running = [{"task": place.task.hex(), "start": place.start} for place in sorted(self._running)]
+        running = [{"task": range_id.task.hex(), "start": range_id.start} for range_id in sorted(self._running)]
         return {"machines": asdict(self._capacity), "task_ranges": running}
 
     async def run(self) -> None:
         self._reset()
         await asyncio.to_thread(self._task_store.clear_stages)
-        await self._measure()
+        await self._refresh_capacity()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._runner_loop(group))
             group.create_task(self._owner_loop(group))
@@ -119,7 +119,7 @@ class TaskEngine(Capability):
             group.create_task(self._sweep())
             while True:
                 await asyncio.sleep(MEASURE_S)
-                await self._measure()
+                await self._refresh_capacity()
 
     async def _runner_loop(self, group: asyncio.TaskGroup) -> None:
         """The runner loop: take, run and report items, and grant and release leases."""
@@ -127,20 +127,20 @@ class TaskEngine(Capability):
             changed, now_ms = self._changed, self._now_ms()
             available = self._pools(now_ms)
             busy = {pool.lease for pool in self._running.values() if pool.lease is not None}
-            calls = self._lender.look(self._state, busy, time_ms=now_ms)
+            calls = self._lender.poll(self._state, busy, time_ms=now_ms)
             why_not = partial(self._why_not, group, now_ms)
-            for effect in self._worker.look(self._state, available, why_not, time_ms=now_ms):
+            for effect in self._worker.poll(self._state, available, why_not, time_ms=now_ms):
                 match effect:
                     case RunRange():
-                        self._running[effect.place] = effect.pool
-                        self._tasks[effect.place] = group.create_task(self._run(effect))
-                    case EndRange(place):
-                        group.create_task(self._end(place))
+                        self._running[effect.range_id] = effect.pool
+                        self._tasks[effect.range_id] = group.create_task(self._run(effect))
+                    case EndRange(range_id):
+                        group.create_task(self._end(range_id))
                     case Submission():
                         calls.append(effect)
-            names = {_place_of(pool).pool for pool in available}
-            for gone in {name for name, _ in self._parts.work.processes()} - names:
-                await self._parts.work.vacate(gone)
+            names = {_pool_spec(pool).name for pool in available}
+            for unused_pool in {name for name, _ in self._parts.work.processes()} - names:
+                await self._parts.work.vacate(unused_pool)
             await self._submit(calls)
             await _wait_for(changed)
 
@@ -159,7 +159,7 @@ class TaskEngine(Capability):
             unfinished = active
             own = self._pools(now_ms)[0]
             calls = []
-            for effect in self._owner.look(self._state, own, time_ms=now_ms):
+            for effect in self._owner.poll(self._state, own, time_ms=now_ms):
                 match effect:
                     case Collect():
                         group.create_task(self._collect(effect, own))
@@ -176,7 +176,7 @@ class TaskEngine(Capability):
         while True:
             stored = await asyncio.to_thread(self._task_store.stored_tasks)
             book, now_ms = view(self._state, tasks.NAME), self._now_ms()
-            needed = {place.task for place in self._running}
+            needed = {range_id.task for range_id in self._running}
             needed |= {id_ for id_ in tasks.active(book) if not _is_over(book, id_, now_ms)}
             # The results of an overdue task stay until it ends: its owner may still collect them.
             ended = {id_ for id_ in stored if self._task(id_) is not None and not tasks.is_active(book, id_)}
@@ -186,7 +186,7 @@ class TaskEngine(Capability):
                 self._previews.pop(id_).cancel()
             for id_ in stored - needed:
                 await asyncio.to_thread(self._task_store.forget_task, id_, runs=id_ in ended)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     async def _sweep(self) -> None:
         """Periodically delete the inputs of this member's ended tasks, and results that are no longer needed."""
@@ -199,54 +199,54 @@ class TaskEngine(Capability):
             await asyncio.sleep(SWEEP_S)
 
     async def _run(self, effect: RunRange) -> None:
-        place, is_own = effect.place, effect.task.owner == self._org
+        range_id, is_own = effect.range_id, effect.task.owner == self._org
         try:
-            with contained(place.task) as attempt:
-                ended = partial(self._worker.item_ended, place)
-                result = await self._runner.run(place, effect.count, effect.task, _place_of(effect.pool), ended)
+            with isolate_errors(range_id.task) as attempt:
+                on_item = partial(self._worker.item_ended, range_id)
+                result = await self._runner.run(range_id, effect.count, effect.task, _pool_spec(effect.pool), on_item)
                 if is_own:
-                    for failure in await asyncio.to_thread(self._task_store.adopt, place, self._org, effect.count):
-                        self._owner.tried(place.task, failure)
-                self._worker.range_ended(place, result)
+                    for failure in await asyncio.to_thread(self._task_store.adopt, range_id, self._org, effect.count):
+                        self._owner.record_item(range_id.task, failure)
+                self._worker.range_ended(range_id, result)
             if attempt.has_failed:
                 # Not even a failure could be stored. The ledger reassigns the range if the task is another member's.
-                self._worker.range_lost(place)
+                self._worker.range_lost(range_id)
                 if is_own:
-                    self._owner.abort(place.task, internal_error(self._org))
+                    self._owner.abort(range_id.task, internal_error(self._org))
             self._wake()
         finally:
-            del self._running[place]
+            del self._running[range_id]
 
-    async def _end(self, place: RangeId) -> None:
+    async def _end(self, range_id: RangeId) -> None:
         """Stop a range if it is still running, and delete its results."""
-        if (running := self._tasks.pop(place, None)) is not None:
+        if (running := self._tasks.pop(range_id, None)) is not None:
             running.cancel()
             await asyncio.wait((running,))
             # A task that was cancelled before it started has not removed its entry.
-            self._running.pop(place, None)
-        await asyncio.to_thread(self._task_store.forget_run, place)
+            self._running.pop(range_id, None)
+        await asyncio.to_thread(self._task_store.forget_run, range_id)
         self._wake()
 
     async def _collect(self, effect: Collect, own: Pool) -> None:
         id_, verdict = effect.due.task, None
-        with contained(id_) as attempt:
+        with isolate_errors(id_) as attempt:
             book = view(self._state, tasks.NAME)
             task, price_ms = tasks.task(book, id_), tasks.progress(book, id_).item_ms
             assert task is not None, "a result belongs to a task"
-            verification = await self._collector.verify(effect, task, price_ms, _place_of(own))
+            verification = await self._collector.verify(effect, task, price_ms, _pool_spec(own))
             if verification.was_rerun:
-                self._owner.tried(id_, verification.local_failure)
+                self._owner.record_item(id_, verification.local_failure)
             verdict = verification.verdict
         if attempt.has_failed:
             self._owner.abort(id_, internal_error(self._org))
         elif verdict is None:
-            await asyncio.sleep(ABSENT_S)
+            await asyncio.sleep(RETRY_S)
         self._owner.record_verdict(effect.due, verdict)
         self._wake()
 
     async def _finish(self, id_: Digest) -> None:
         """Combine the results of a task that has ended, and write result.json."""
-        with contained(id_):
+        with isolate_errors(id_):
             task = self._task(id_)
             # A member that is resyncing the chain doesn't know its old tasks yet, and later replays them.
             if task is None or await asyncio.to_thread(self._task_store.end, id_) is not None:
@@ -273,13 +273,13 @@ class TaskEngine(Capability):
     async def _combine(self, id_: Digest, task: Task) -> tuple[Tally, Any, str | None]:
         """Returns the tally of the items, the combined value, and the failure message if combining failed."""
         tally, stage = Tally(), await asyncio.to_thread(self._task_store.new_stage)
-        with contained(id_):
+        with isolate_errors(id_):
             try:
                 values = stage / "values.json"
                 tally = await asyncio.to_thread(tally_results, self._task_store.collected(id_), values)
                 if task.terms.items and not tally.done:
                     return tally, None, None
-                combined = await self._runner.combined(id_, task, values, _place_of(self._pools(self._now_ms())[0]))
+                combined = await self._runner.combine(id_, task, values, _pool_spec(self._pools(self._now_ms())[0]))
                 return tally, combined.value, combined.failure
             except WorkError as error:
                 return tally, None, str(error)
@@ -301,7 +301,7 @@ class TaskEngine(Capability):
         if task.owner == self._org:
             return None
         if id_ not in self._broken:
-            with contained(id_):
+            with isolate_errors(id_):
                 return self._why_declined(group, now_ms, id_, task)
         self._broken.add(id_)
         return internal_error(self._org)
@@ -319,10 +319,10 @@ class TaskEngine(Capability):
 
     async def _fetch_for_review(self, id_: Digest, task: Task) -> None:
         """Fetch a program so that the operator can review and approve it."""
-        with contained(id_), suppress(DocumentError, CorruptSources):
+        with isolate_errors(id_), suppress(DocumentError, CorruptSources):
             await self._inputs.get(id_, task)
 
-    async def _measure(self) -> None:
+    async def _refresh_capacity(self) -> None:
         """Refresh the engine's capacity: a cluster may grow or be temporarily unreachable."""
         try:
             capacity = await self._parts.work.capacity()
@@ -350,14 +350,14 @@ def _is_over(book: View, id_: Digest, now_ms: int) -> bool:
     return task is None or tasks.why_over(task, tasks.progress(book, id_), now_ms) is not None
 
 
-def _place_of(pool: Pool) -> Place:
+def _pool_spec(pool: Pool) -> PoolSpec:
     """The pool's name and size for the work engine."""
     name = pool.lease.hex() if pool.lease is not None else "others" if pool.holder is None else "own"
-    return Place(name, pool.amount)
+    return PoolSpec(name, pool.amount)
 
 
 async def _wait_for(event: asyncio.Event) -> None:
-    """Wait for the event, for at most `LOOK_S`."""
+    """Wait for the event, for at most `POLL_S`."""
     with suppress(TimeoutError):
-        async with asyncio.timeout(LOOK_S):
+        async with asyncio.timeout(POLL_S):
             await event.wait()

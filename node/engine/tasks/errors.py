@@ -1,4 +1,4 @@
-"""Contains an unexpected error within the task or range that caused it."""
+"""Stops an unexpected error in one task from affecting other tasks."""
 
 import errno
 from collections.abc import Iterator
@@ -17,13 +17,13 @@ DISK_FAILURES = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS))
 
 @dataclass(slots=True)
 class Attempt:
-    """Whether the block that `contained` guards has raised."""
+    """Records whether the body of a `with isolate_errors(...)` statement raised."""
 
     has_failed: bool = False
 
 
 @contextmanager
-def contained(id_: Digest) -> Iterator[Attempt]:
+def isolate_errors(id_: Digest) -> Iterator[Attempt]:
     """Log an error with its traceback and suppress it, unless the disk has failed."""
     attempt = Attempt()
     try:

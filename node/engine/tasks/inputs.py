@@ -20,8 +20,8 @@ from node.engine.tasks.requests import TaskInput
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.tasks import Task
 
-READ_MAX = 16
-READ_BYTES_MAX = 4 << 20
+CACHED_MAX = 16
+CACHED_BYTES_MAX = 4 << 20
 """The maximum number and total size of cached documents. The latest one is cached whatever its size."""
 
 
@@ -44,7 +44,7 @@ class InputStore:
     async def get(self, id_: Digest, task: Task) -> Inputs:
         """The document of a task. Raises `DocumentError`, `OSError`, `CorruptSources`."""
         inputs, _ = self._documents.get(id_) or await self._read(id_, task)
-        # Checked at each call: permission is given by the ledger's terms, not by the document.
+        # Check on every call: the operator approves the digest on the ledger, not the document.
         if inputs.program.digest != task.terms.program.hex():
             raise DocumentError("the task's program does not match the digest on the ledger")
         if inputs.items is not None and len(inputs.items) != task.terms.items:
@@ -90,8 +90,8 @@ class InputStore:
             path = await self._content(id_, task, task.terms.inputs, DOCUMENT_BYTES_MAX)
             inputs = await asyncio.to_thread(lambda: read_inputs(path.read_bytes(), task.terms.items))
         entry = self._documents[id_] = inputs, path.stat().st_size
-        while len(self._documents) > READ_MAX or (
-            len(self._documents) > 1 and sum(size for _, size in self._documents.values()) > READ_BYTES_MAX
+        while len(self._documents) > CACHED_MAX or (
+            len(self._documents) > 1 and sum(size for _, size in self._documents.values()) > CACHED_BYTES_MAX
         ):
             del self._documents[next(iter(self._documents))]
         return entry

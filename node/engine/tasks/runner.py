@@ -25,14 +25,14 @@ from node.engine.tasks.documents import (
     outcome,
     read_results,
 )
-from node.engine.tasks.errors import contained, internal_error
+from node.engine.tasks.errors import internal_error, isolate_errors
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import RangeId, Task
 from node.ledger.contracts.tasks.ranges import is_within
 
-HELD_LOOK_S = 1.0
+REVIEW_POLL_S = 1.0
 ITEMS_BYTES_MAX = 4 << 20
 """The items of a range are parsed together up to this size, and otherwise one by one."""
 FAILURES_CHARACTERS_MAX = 1 << 20
@@ -60,10 +60,10 @@ class ReleasePolicy:
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
-    """The pool in which a range runs, and its size."""
+class PoolSpec:
+    """The name and size of the pool in which a range runs."""
 
-    pool: str
+    name: str
     amount: Amount
 
 
@@ -77,7 +77,7 @@ class RangeRunner:
         inputs: InputStore,
         task_store: TaskStore,
         data: DataSets,
-        leaving: ReleasePolicy,
+        release_policy: ReleasePolicy,
         log: Callable[[str], None],
     ) -> None:
         self._org = org
@@ -85,11 +85,11 @@ class RangeRunner:
         self._inputs = inputs
         self._task_store = task_store
         self._data = data
-        self._leaving = leaving
+        self._release_policy = release_policy
         self._log = log
 
     async def run(
-        self, range_: RangeId, count: int, task: Task, place: Place, on_item: Callable[[int], None]
+        self, range_: RangeId, count: int, task: Task, pool: PoolSpec, on_item: Callable[[int], None]
     ) -> Digest:
         """Run a range, or reuse its results from before a restart. `on_item` receives each item's milliseconds.
 
@@ -97,17 +97,17 @@ class RangeRunner:
         """
         result, held = self._task_store.run_result(range_), self._task_store.held_result(range_)
         if not result.exists() and not held.exists():
-            with contained(range_.task) as attempt:
-                outcomes = await self._outcomes(range_, count, task, place, on_item)
+            with isolate_errors(range_.task) as attempt:
+                outcomes = await self._outcomes(range_, count, task, pool, on_item)
                 await asyncio.to_thread(self._store, range_, task, outcomes)
             if attempt.has_failed:
                 await asyncio.to_thread(self._task_store.drop_files, range_)
                 await asyncio.to_thread(self._store, range_, task, _all_failed(count, internal_error(self._org)))
         while not result.exists():  # noqa: ASYNC110 the operator's command renames it
-            await asyncio.sleep(HELD_LOOK_S)
+            await asyncio.sleep(REVIEW_POLL_S)
         return Digest(hashlib.sha256(await asyncio.to_thread(result.read_bytes)).digest())
 
-    async def again(self, id_: Digest, task: Task, item: int, place: Place, *, repeats: int = 0) -> list[ItemResult]:
+    async def rerun(self, id_: Digest, task: Task, item: int, pool: PoolSpec, *, repeats: int = 0) -> list[ItemResult]:
         """Rerun one item for verification: once, or `repeats` times in a new process. Raises `WorkError`."""
         try:
             _require_items(task, item, 1)
@@ -128,9 +128,9 @@ class RangeRunner:
                 seed=_seed(id_, task, item),
                 is_repeat=repeats > 0,
             )
-            return await self._work(work, task, place)
+            return await self._work(work, task, pool)
 
-    async def combined(self, id_: Digest, task: Task, values: Path, place: Place) -> ItemResult:
+    async def combine(self, id_: Digest, task: Task, values: Path, pool: PoolSpec) -> ItemResult:
         """Run the program's `combine` on the values in a JSON file. Raises `WorkError`, `OSError`."""
         try:
             inputs = await self._inputs.get(id_, task)
@@ -141,11 +141,11 @@ class RangeRunner:
         # A restart may have interrupted an earlier attempt.
         await asyncio.to_thread(shutil.rmtree, out, ignore_errors=True)
         work = WorkRange(inputs.program, [None], inputs.config, "combine", data=values, files=files, out=out)
-        (result,) = await self._work(work, task, place)
+        (result,) = await self._work(work, task, pool)
         return result
 
     async def _work(
-        self, work: WorkRange, task: Task, place: Place, on_item: Callable[[int], None] = lambda _ms: None
+        self, work: WorkRange, task: Task, pool: PoolSpec, on_item: Callable[[int], None] = lambda _ms: None
     ) -> list[ItemResult]:
         """Run items and return their results in order. Raises `WorkError`."""
         results: dict[int, ItemResult] = {}
@@ -158,14 +158,14 @@ class RangeRunner:
             work,
             needs=_resources(task.terms.needs),
             item_timeout_s=task.terms.run_at_most_ms / 1000,
-            pool=place.pool,
-            pool_size=_resources(place.amount),
+            pool=pool.name,
+            pool_size=_resources(pool.amount),
         )
         await self._engine.run(limited, ended)
         return [results[index] for index in range(len(work.items))]
 
     async def _outcomes(
-        self, range_: RangeId, count: int, task: Task, place: Place, on_item: Callable[[int], None]
+        self, range_: RangeId, count: int, task: Task, pool: PoolSpec, on_item: Callable[[int], None]
     ) -> list[Outcome]:
         """Run a range and return its outcomes. An error that prevents it from running fails every item."""
         out = await asyncio.to_thread(self._task_store.run_folder, range_) / "out"
@@ -175,7 +175,7 @@ class RangeRunner:
                 _require_items(task, range_.start, count)
                 inputs = await self._inputs.get(range_.task, task)
                 if inputs.parts or (count > 1 and inputs.size_of(range_.start, count) > ITEMS_BYTES_MAX):
-                    return await self._one_by_one(range_, numbers, task, inputs, place, on_item)
+                    return await self._one_by_one(range_, numbers, task, inputs, pool, on_item)
                 files = await self._inputs.files(range_.task, task, inputs.files)
                 data = None
                 if task.terms.sources:
@@ -185,7 +185,7 @@ class RangeRunner:
                 items = await asyncio.to_thread(lambda: [inputs.item(number) for number in numbers])
                 seed = _seed(range_.task, task, range_.start)
                 work = WorkRange(inputs.program, items, inputs.config, data=data, files=files, out=out, seed=seed)
-                results = await self._work(work, task, place, on_item)
+                results = await self._work(work, task, pool, on_item)
         except (DocumentError, LearnerError, CorruptSources, WorkError) as error:
             await asyncio.to_thread(self._task_store.drop_files, range_)
             return _all_failed(count, str(error))
@@ -197,7 +197,7 @@ class RangeRunner:
         numbers: Sequence[int],
         task: Task,
         inputs: Inputs,
-        place: Place,
+        pool: PoolSpec,
         on_item: Callable[[int], None],
     ) -> list[Outcome]:
         """Run items that are large or have their own files. Raises what `_outcomes` handles, and `OSError`."""
@@ -207,7 +207,7 @@ class RangeRunner:
             with tempfile.TemporaryDirectory(prefix="lepton-item-") as folder:
                 items, seed = [await asyncio.to_thread(inputs.item, number)], _seed(range_.task, task, number)
                 work = WorkRange(inputs.program, items, inputs.config, files=files, out=Path(folder), seed=seed)
-                (result,) = await self._work(work, task, place, on_item)
+                (result,) = await self._work(work, task, pool, on_item)
                 if result.files:
                     target = self._task_store.run_file(range_, index, "")
                     await asyncio.to_thread(shutil.copytree, Path(folder, "0"), target)
@@ -231,7 +231,7 @@ class RangeRunner:
             for index, item in enumerate(outcomes)
             for name in item.files
         )
-        limit = self._leaving.bytes_max if uses_data else DOCUMENT_BYTES_MAX + FILES_BYTES_MAX * len(outcomes)
+        limit = self._release_policy.bytes_max if uses_data else DOCUMENT_BYTES_MAX + FILES_BYTES_MAX * len(outcomes)
         failure = None
         if size > limit or len(content) > DOCUMENT_BYTES_MAX:
             failure = f"The results are {size} bytes, but {self._org} releases at most {limit}."
@@ -244,7 +244,7 @@ class RangeRunner:
         if failure is not None:
             self._task_store.drop_files(range_)
             content = Results(items=_all_failed(len(outcomes), failure)).model_dump_json().encode()
-        self._task_store.keep_run(range_, content, is_held=uses_data and self._leaving.is_reviewed)
+        self._task_store.keep_run(range_, content, is_held=uses_data and self._release_policy.is_reviewed)
 
     def _redact(self, range_: RangeId, item: Outcome) -> Outcome:
         """Redact a failure message. Errors can quote cell values, and a task's author can provoke them on purpose."""

@@ -33,7 +33,7 @@ from node.engine.tasks.documents import Outcome, Results, read_collected, read_r
 from node.engine.tasks.summary import with_verdict
 from node.ledger.contracts.tasks import RangeId
 
-SWEPT_AFTER_S = 3_600.0
+SWEEP_AGE_S = 3_600.0
 RESULT = "result.json"
 STAGED = "outcomes"
 UNREPRODUCIBLE = "unreproducible"
@@ -80,66 +80,66 @@ class TaskStore:
         for folder in [self.received(task, ""), *(self._folder.glob(f"runs/{task.hex()}-*") if runs else ())]:
             shutil.rmtree(folder, ignore_errors=True)
 
-    def run_folder(self, place: RangeId) -> Path:
+    def run_folder(self, range_id: RangeId) -> Path:
         """Create an empty folder for a range that is about to run."""
-        folder = self._run(place)
+        folder = self._run(range_id)
         shutil.rmtree(folder, ignore_errors=True)
         make_private_folder(folder / "out")
         return folder
 
-    def drop_files(self, place: RangeId) -> None:
+    def drop_files(self, range_id: RangeId) -> None:
         """Delete the files that a range wrote: its owner could fetch them by their names."""
         with suppress(FileNotFoundError):
-            shutil.rmtree(self._run(place) / "out")
+            shutil.rmtree(self._run(range_id) / "out")
 
-    def keep_run(self, place: RangeId, content: bytes, *, is_held: bool) -> None:
+    def keep_run(self, range_id: RangeId, content: bytes, *, is_held: bool) -> None:
         """Store a range's results. With `is_held`, they await the operator's review."""
-        self._write(self.held_result(place) if is_held else self.run_result(place), content)
+        self._write(self.held_result(range_id) if is_held else self.run_result(range_id), content)
 
-    def run_result(self, place: RangeId) -> Path:
+    def run_result(self, range_id: RangeId) -> Path:
         """The path of a range's released results."""
-        return self._run(place) / "result"
+        return self._run(range_id) / "result"
 
-    def held_result(self, place: RangeId) -> Path:
+    def held_result(self, range_id: RangeId) -> Path:
         """The path of a range's results while they await review."""
-        return self._run(place) / "held"
+        return self._run(range_id) / "held"
 
     def waiting(self) -> list[RangeId]:
         """The ranges whose results await review."""
         names = (path.parent.name.split("-", 1) for path in sorted(self._folder.glob("runs/*/held")))
         return [RangeId(Digest(bytes.fromhex(task)), int(start)) for task, start in names]
 
-    def to_review(self, place: RangeId) -> list[dict[str, Any]]:
+    def to_review(self, range_id: RangeId) -> list[dict[str, Any]]:
         """What releasing a held result would disclose: each item's value or failure, and the paths of its files."""
-        held = Results.model_validate_json(self.held_result(place).read_bytes())
+        held = Results.model_validate_json(self.held_result(range_id).read_bytes())
         return [
             {
                 "value": outcome.value,
                 "failure": outcome.failure,
-                "files": [str(self.run_file(place, index, name)) for name in outcome.files],
+                "files": [str(self.run_file(range_id, index, name)) for name in outcome.files],
             }
             for index, outcome in enumerate(held.items)
         ]
 
-    def release(self, place: RangeId) -> None:
+    def release(self, range_id: RangeId) -> None:
         """Release a held result to the task's owner."""
-        self.held_result(place).replace(self.run_result(place))
+        self.held_result(range_id).replace(self.run_result(range_id))
 
-    def withhold(self, place: RangeId) -> None:
+    def withhold(self, range_id: RangeId) -> None:
         """Replace a held result with a failure for each item, and delete its files."""
-        held = Results.model_validate_json(self.held_result(place).read_bytes())
+        held = Results.model_validate_json(self.held_result(range_id).read_bytes())
         withheld = [Outcome(seconds=outcome.seconds, failure=WITHHELD) for outcome in held.items]
-        self.drop_files(place)
-        self._write(self.run_result(place), Results(items=withheld).model_dump_json().encode())
-        self.held_result(place).unlink()
+        self.drop_files(range_id)
+        self._write(self.run_result(range_id), Results(items=withheld).model_dump_json().encode())
+        self.held_result(range_id).unlink()
 
-    def run_file(self, place: RangeId, index: int, name: str) -> Path:
+    def run_file(self, range_id: RangeId, index: int, name: str) -> Path:
         """A file that an item of the range wrote."""
-        return self._run(place) / "out" / str(index) / name
+        return self._run(range_id) / "out" / str(index) / name
 
-    def forget_run(self, place: RangeId) -> None:
+    def forget_run(self, range_id: RangeId) -> None:
         """Delete a range's results and files."""
-        shutil.rmtree(self._run(place), ignore_errors=True)
+        shutil.rmtree(self._run(range_id), ignore_errors=True)
 
     def new_stage(self) -> Path:
         """An empty folder on the same file system as the results. The caller deletes it."""
@@ -155,33 +155,35 @@ class TaskStore:
         """Stage the outcomes of a range."""
         self._write(stage / STAGED, write_collected(runner, outcomes))
 
-    def keep_results(self, place: RangeId, count: int, stage: Path) -> None:
+    def keep_results(self, range_id: RangeId, count: int, stage: Path) -> None:
         """Commit a staged range with its files, replacing another runner's results for it."""
-        results = self.results(place.task)
+        results = self.results(range_id.task)
         with self._replacing:
             make_private_folder(results)
-            if (results / f"{place.start:07}").exists():
-                self._forget_range(place, count)
+            if (results / f"{range_id.start:07}").exists():
+                self._forget_range(range_id, count)
             for folder in stage.glob("[0-9]*"):
                 make_private_folder(results / "files")
                 shutil.rmtree(results / "files" / folder.name, ignore_errors=True)
                 folder.rename(results / "files" / folder.name)
             if (results / "files").exists():
                 OS_FILES.sync_folder(results / "files")
-            (stage / STAGED).rename(results / f"{place.start:07}")
+            (stage / STAGED).rename(results / f"{range_id.start:07}")
             OS_FILES.sync_folder(results)
 
-    def adopt(self, place: RangeId, org: OrgId, count: int) -> list[str | None]:
+    def adopt(self, range_id: RangeId, org: OrgId, count: int) -> list[str | None]:
         """Commit a range of this member's task that ran locally. Returns each item's failure, or None."""
-        outcomes, failures = read_results(self.run_result(place).read_bytes(), count), []
+        outcomes, failures = read_results(self.run_result(range_id).read_bytes(), count), []
         stage = self.new_stage()
         try:
             for index, outcome in enumerate(outcomes):
                 failures.append(outcome.failure)
                 for name in outcome.files:
-                    self.stage_file(stage, place.start + index, name, self.run_file(place, index, name).read_bytes())
+                    self.stage_file(
+                        stage, range_id.start + index, name, self.run_file(range_id, index, name).read_bytes()
+                    )
             self.stage_results(stage, org, outcomes)
-            self.keep_results(place, count, stage)
+            self.keep_results(range_id, count, stage)
         finally:
             shutil.rmtree(stage, ignore_errors=True)
         return failures
@@ -213,8 +215,8 @@ class TaskStore:
 
         Recent files are kept, because a task's inputs are stored before the task is on the ledger.
         """
-        kept = {self.input(digest) for digest in inputs} | {self._run(place) for place in runs}
-        old_s = time.time() - SWEPT_AFTER_S
+        kept = {self.input(digest) for digest in inputs} | {self._run(range_id) for range_id in runs}
+        old_s = time.time() - SWEEP_AGE_S
         for path in [*self._folder.glob("inputs/*"), *self._folder.glob("runs/*")]:
             # The cleanup of an ended task may delete it concurrently.
             with suppress(FileNotFoundError):
@@ -250,15 +252,15 @@ class TaskStore:
         """This member's tasks that have no result.json yet."""
         return _tasks_of([path for path in self._folder.glob("results/*") if not (path / RESULT).exists()])
 
-    def _forget_range(self, place: RangeId, count: int) -> None:
-        results = self.results(place.task)
+    def _forget_range(self, range_id: RangeId, count: int) -> None:
+        results = self.results(range_id.task)
         if (results / "files").exists():
-            for item in range(place.start, place.start + count):
+            for item in range(range_id.start, range_id.start + count):
                 shutil.rmtree(results / "files" / str(item), ignore_errors=True)
-        (results / f"{place.start:07}").unlink()
+        (results / f"{range_id.start:07}").unlink()
 
-    def _run(self, place: RangeId) -> Path:
-        return self._folder / "runs" / f"{place.task.hex()}-{place.start:07}"
+    def _run(self, range_id: RangeId) -> Path:
+        return self._folder / "runs" / f"{range_id.task.hex()}-{range_id.start:07}"
 
     def _write(self, path: Path, content: bytes) -> None:
         make_private_folder(path.parent)

@@ -292,7 +292,7 @@ class TrainingEngine(Capability):
             async with asyncio.TaskGroup() as group:
                 self._group = group
                 while True:
-                    self._turn()
+                    self._process_events()
                     await self._wait()
         finally:
             self._group = None
@@ -305,7 +305,7 @@ class TrainingEngine(Capability):
             if self._scheduler.current is not None:
                 await self._release(self._scheduler.current)
 
-    def _turn(self) -> None:
+    def _process_events(self) -> None:
         if self._has_new_block and not self._catching_up():
             self._has_new_block = False
             if self._jobs_changed:
@@ -322,7 +322,7 @@ class TrainingEngine(Capability):
         while self._schedule:
             input_ = self._schedule.popleft()
             for effect in self._scheduler.step(input_, now=now):
-                with self._contained(effect.job):
+                with self._isolate_errors(effect.job):
                     self._perform_schedule(effect)
             if isinstance(input_, JobsSeen | ModelHeld | JobAbandoned):
                 self._follow_ledger()
@@ -378,9 +378,9 @@ class TrainingEngine(Capability):
             await asyncio.sleep(0)
             return
         self._ready.clear()
-        moments = [running.machine.wake_at for running in self._running.values()]
-        moments += [self._scheduler.wake_at, self._block_ms + CATCH_UP_MS if self._has_new_block else None]
-        wake_at = min((at for at in moments if at is not None), default=None)
+        wake_times = [running.machine.wake_at for running in self._running.values()]
+        wake_times += [self._scheduler.wake_at, self._block_ms + CATCH_UP_MS if self._has_new_block else None]
+        wake_at = min((at for at in wake_times if at is not None), default=None)
         timeout_s = None if wake_at is None else max(0, wake_at - self._clock.now().mono_ms) / 1000
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
@@ -391,7 +391,7 @@ class TrainingEngine(Capability):
         current = self._current_job()
         wanted: dict[RoundKey, LedgerView] = {}
         if current is not None and current.current is not None:
-            with self._contained(current.id):
+            with self._isolate_errors(current.id):
                 wanted[current.id, current.training_round] = self._view_of(current, current.current)
                 if (expected := self._expected(current)) is not None:
                     wanted[current.id, current.training_round + 1] = expected
@@ -406,7 +406,7 @@ class TrainingEngine(Capability):
         for key in [key for key in self._running if key not in wanted]:
             self._close(key)
         for key, ledger_view in sorted(wanted.items(), key=lambda item: item[0]):
-            with self._contained(key[0]):
+            with self._isolate_errors(key[0]):
                 self._update_round(key, ledger_view)
 
     def _update_round(self, key: RoundKey, ledger_view: LedgerView) -> None:
@@ -446,7 +446,7 @@ class TrainingEngine(Capability):
         current = self._current_job()
         if current is None:
             return
-        with self._contained(current.id):
+        with self._isolate_errors(current.id):
             if (why := self._rows.why_not(current)) is not None:
                 self._stop_training(current, why)
 
@@ -501,7 +501,7 @@ class TrainingEngine(Capability):
         if running is None or key[0] in self._abandoned:
             return
         # Tag log entries with the job id, including those of tasks started here.
-        with bound_contextvars(job=key[0].hex()), self._contained(key[0]):
+        with bound_contextvars(job=key[0].hex()), self._isolate_errors(key[0]):
             for effect in running.machine.step(input_, now=self._clock.now()):
                 self._perform(key, running, effect)
 
@@ -624,15 +624,15 @@ class TrainingEngine(Capability):
     def _spawn(self, job_id: Digest, run: Callable[[*Ts], Awaitable[None]], *args: *Ts) -> "asyncio.Task[None]":
         """Run a coroutine in its own task. If it raises, the job is abandoned."""
 
-        async def contained() -> None:
-            with self._contained(job_id):
+        async def run_isolated() -> None:
+            with self._isolate_errors(job_id):
                 await run(*args)
 
         assert self._group is not None, "tasks are spawned only while `run` is active"
-        return self._group.create_task(contained())
+        return self._group.create_task(run_isolated())
 
     @contextlib.contextmanager
-    def _contained(self, job_id: Digest) -> Iterator[None]:
+    def _isolate_errors(self, job_id: Digest) -> Iterator[None]:
         """Keep an unexpected error in one job from stopping the daemon, and with it consensus."""
         try:
             yield

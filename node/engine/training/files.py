@@ -65,7 +65,7 @@ class TrainingFiles:
         self, models: Path, inputs: Path, sealer: Sealer, log: Callable[[str], None], kept: int = MODELS_KEPT
     ) -> None:
         """Each job keeps its best model and those of the last `kept` rounds; 0 keeps all."""
-        self._kept = kept
+        self._rounds_kept = kept
         self._models = models
         self._inputs = inputs
         self._sealer = sealer
@@ -201,7 +201,7 @@ class TrainingFiles:
             if ended or int(path.stem.rpartition("-")[2]) < training_round:
                 path.unlink(missing_ok=True)
         for number, path in self._rounds(job):
-            if self._kept and number < training_round - self._kept and number != best:
+            if self._rounds_kept and number < training_round - self._rounds_kept and number != best:
                 self._delete(path)
             elif ended and number not in (best, training_round - 1):
                 # Job listings only need the digest of each job's result.

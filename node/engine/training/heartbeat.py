@@ -53,13 +53,13 @@ class Heartbeat:
         await asyncio.wait([task])
 
     async def _run(self) -> None:
-        before_s: float | None = None
-        moved_ms = self._since_ms
+        previous_cpu_s: float | None = None
+        active_at_ms = self._since_ms
         while True:
-            until_ms = min(self._since_ms + STEP_MS_MAX, max(moved_ms, self._since_ms) + self._quiet_ms)
+            until_ms = min(self._since_ms + STEP_MS_MAX, max(active_at_ms, self._since_ms) + self._quiet_ms)
             if self._clock.now().mono_ms < until_ms or self._must_wait():
                 self._watch.waiting(self._line)
             await asyncio.sleep(BEAT_S)
             worked_s = await asyncio.to_thread(self._worked_s)
-            if worked_s is None or worked_s != before_s:
-                before_s, moved_ms = worked_s, self._clock.now().mono_ms
+            if worked_s is None or worked_s != previous_cpu_s:
+                previous_cpu_s, active_at_ms = worked_s, self._clock.now().mono_ms

@@ -54,7 +54,7 @@ class Loader:
         """Return the result of `load()`, which continues if the caller is cancelled. Raises `LearnerError`."""
         while job in self._loads:
             await asyncio.wait([self._loads[job].task])
-        task = asyncio.create_task(self._watched(job, load))
+        task = asyncio.create_task(self._run_with_watchdog(job, load))
         running = self._loads[job] = _Load(task)
         task.add_done_callback(partial(self._ended, job))
         self._events.on_loading(job, True)
@@ -85,7 +85,7 @@ class Loader:
             self._events.on_load_failed(job, error)
         self._events.on_loading(job, False)
 
-    async def _watched(self, job: Digest, load: Callable[[], Coroutine[object, object, T]]) -> T:
+    async def _run_with_watchdog(self, job: Digest, load: Callable[[], Coroutine[object, object, T]]) -> T:
         try:
             async with asyncio.timeout(None) as limit:
                 watchdog = asyncio.create_task(self._expire_when_idle(job, limit))
@@ -99,11 +99,11 @@ class Loader:
             ) from error
 
     async def _expire_when_idle(self, job: Digest, limit: asyncio.Timeout) -> None:
-        before_s: float | None = None
+        previous_cpu_s: float | None = None
         while True:
             await asyncio.sleep(IDLE_S)
             worked_s = await asyncio.to_thread(self._worked_s, job)
-            if worked_s is not None and worked_s == before_s:
+            if worked_s is not None and worked_s == previous_cpu_s:
                 limit.reschedule(0)
                 return
-            before_s = worked_s
+            previous_cpu_s = worked_s

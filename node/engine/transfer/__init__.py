@@ -3,6 +3,12 @@
 Start with `engine`, the event loop. `fetching` downloads another member's dataset. `copies` stores encrypted copies for
 other members, and restores datasets from their copies. Both download into a `target`. `serving` enforces access
 control, and `sealing` and `keys` distribute the encryption keys.
+
+Terms:
+
+- A *copy* is an encrypted replica of a dataset version, stored by a member other than its owner.
+- To *seal* is to encrypt to a member's public data key. An *envelope* is a version's key, sealed to one recipient.
+- A *basis* is the grant on the ledger that entitles a recipient to a dataset.
 """
 
 from node.engine.transfer.copies import NoCopy

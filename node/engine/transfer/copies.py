@@ -17,7 +17,7 @@ from node.edge.vault import ChunkPlace, Copies, Copy, Vault, Version, VersionDam
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.edge.vault.records import RECORD_BYTES_MAX, from_bytes
 from node.engine.exchange import RELAYS_MAX, CorruptSources, Fetcher
-from node.engine.transfer.failures import isolated
+from node.engine.transfer.failures import isolate_errors
 from node.engine.transfer.fetching import ask_digests, holders
 from node.engine.transfer.library import Library
 from node.engine.transfer.requests import Keeping, RecordRequest
@@ -64,33 +64,33 @@ class CopyKeeper:
         """The versions that the ledger asks this member to keep."""
         return list(replicas.kept_at(view(self._state, replicas.NAME), self._org))
 
-    async def look(self, under_way: Container[tuple[str, int]]) -> list[tuple[str, int]]:
-        """Delete released copies that are not `under_way`, and report declined and completed copies on the ledger.
+    async def reconcile(self, in_progress: Container[tuple[str, int]]) -> list[tuple[str, int]]:
+        """Delete released copies that are not `in_progress`, and report declined and completed copies on the ledger.
 
         Returns the copies to fetch. Raises `OSError`.
         """
         wanted, held = self.wanted(), set(self._copies.all())
         for key in {*held, *self._copies.all_incomplete()}.difference(wanted):
-            if key not in under_way and key not in self._undeletable:
+            if key not in in_progress and key not in self._undeletable:
                 self._undeletable.add(key)
-                with isolated(f"deleting the copy of version {key[1]} of {key[0]}"):
+                with isolate_errors(f"deleting the copy of version {key[1]} of {key[0]}"):
                     await self._forget(*key)
                     self._undeletable.remove(key)
-        taken = Counter[OrgId]()
+        used_bytes = Counter[OrgId]()
         # Leased storage is in addition to the owner's share.
         for _, lease in resources.lent(view(self._state, resources.NAME), self._org):
-            taken[lease.holder] -= lease.amount.storage_mb * 1_000_000
+            used_bytes[lease.holder] -= lease.amount.storage_mb * 1_000_000
         # Count existing copies first, so that none is deleted for a later request.
         for key in held.intersection(wanted):
-            taken[_owner(key[0])] += self._bytes_held(*key)
+            used_bytes[_owner(key[0])] += self._bytes_held(*key)
         missing = []
         for key in wanted:
             if key in held:
                 await self._report_held(*key)
-            elif why := self._why_not_kept(key, taken):
+            elif why := self._why_declined(key, used_bytes):
                 await self.decline(*key, why)
             else:
-                taken[_owner(key[0])] += self._bytes_of(*key)
+                used_bytes[_owner(key[0])] += self._bytes_of(*key)
                 missing.append(key)
         return missing
 
@@ -98,23 +98,23 @@ class CopyKeeper:
         """Decline to store a copy. The owner may ask again."""
         await self._submit(replicas.NAME, "drop", encode(Drop(data, number, why)))
 
-    def _why_not_kept(self, key: tuple[str, int], taken: Mapping[OrgId, int]) -> str:
-        """The reason to decline a copy, or an empty string. `taken` is the space that each owner uses.
+    def _why_declined(self, key: tuple[str, int], used_bytes: Mapping[OrgId, int]) -> str:
+        """The reason to decline a copy, or an empty string. `used_bytes` is the space that each owner uses.
 
         Half of the space is reserved in equal shares for the other members, so that no owner can take all of it.
         """
         owner, size = _owner(key[0]), self._bytes_of(*key)
         if not size:
-            return "this member keeps nothing of which no description says how large it is"
+            return "the version has no description on the ledger, so its size is unknown"
         others = {*members_at_head(self._state).orgs} - {self._org}
         reserved = dict.fromkeys(others, self._bytes_max // (2 * max(1, len(others))))
         room = self._bytes_max - sum(
-            max(taken.get(org, 0), reserved.get(org, 0)) for org in {*reserved, *taken} - {owner}
+            max(used_bytes.get(org, 0), reserved.get(org, 0)) for org in {*reserved, *used_bytes} - {owner}
         )
-        if taken.get(owner, 0) + size <= room:
+        if used_bytes.get(owner, 0) + size <= room:
             return ""
-        limit = f"this member keeps {self._bytes_max} bytes for others at most"
-        return limit if room == self._bytes_max else f"{limit}, and {max(0, room)} of them for {owner} now"
+        limit = f"not enough space: this member stores at most {self._bytes_max} bytes for other members"
+        return limit if room == self._bytes_max else f"{limit}, of which {owner} may currently use {max(0, room)}"
 
     async def get(self, data: str, number: int) -> DownloadTarget:
         """Fetch a whole copy. Raises `OSError`, `CorruptSources`."""
@@ -124,18 +124,18 @@ class CopyKeeper:
             self._fetcher, lambda: self._holders(data, number), claim, registered.commitment, _chunks(registered)
         )
         record = await self._record(data, number)
-        goal = DownloadTarget(claim, digests, place, lambda: self._holders(data, number))
+        target = DownloadTarget(claim, digests, place, lambda: self._holders(data, number))
         # Uninterruptible, or a chunk list could outlive its chunks. A release is handled afterwards.
         await run_to_completion(self._copies.begin, data, number, digests)
-        await goal.look()
-        await self._fetcher.fetch(goal.search)
+        await target.find_missing()
+        await self._fetcher.fetch(target.search)
         await asyncio.to_thread(place.settle, digests)
         await run_to_completion(self._copies.keep, Copy(data, number, digests, record))
         await self._report_held(data, number)
-        return goal
+        return target
 
     async def _record(self, data: str, number: int) -> bytes:
-        """Fetch the owner's sealed record, without which a copy is useless.
+        """Fetch the version's record, which is encrypted to the owner. A copy cannot be restored without it.
 
         Only the owner can verify it. It is accepted if it comes directly from the owner, or identically from enough
         relays: one more than may be malicious, up to `RELAYS_MAX`.
@@ -144,11 +144,11 @@ class CopyKeeper:
         threshold = min(members_at_head(self._state).faults_max + 1, RELAYS_MAX)
         votes = Counter[bytes]()
         request = RecordRequest(data, number)
-        async with aclosing(self._fetcher.answers([owner], request, RECORD_BYTES_MAX)) as answers:
-            async for source, answer in answers:
-                votes[answer] += 1
-                if source.via is None or votes[answer] >= threshold:
-                    return answer
+        async with aclosing(self._fetcher.answers([owner], request, RECORD_BYTES_MAX)) as responses:
+            async for source, response in responses:
+                votes[response] += 1
+                if source.via is None or votes[response] >= threshold:
+                    return response
         raise NoCopy(f"cannot get the record of version {number} of {data} from {owner}, directly or via relays")
 
     def _holders(self, data: str, number: int) -> list[OrgId]:
@@ -205,13 +205,15 @@ class Restorer:
         if version is None:
             version = await self._record(name, registered)
         place = ChunkPlace(version.place)
-        goal = DownloadTarget(Keeping(data, number), version.digests, place, lambda: holders(self._state, data, number))
-        missing = await goal.look()
-        if missing and not any(holder != self._org for holder in goal.search.holders()):
+        target = DownloadTarget(
+            Keeping(data, number), version.digests, place, lambda: holders(self._state, data, number)
+        )
+        missing = await target.find_missing()
+        if missing and not any(holder != self._org for holder in target.search.holders()):
             raise NoCopy(f"{missing} chunks of version {number} of {data} are missing, and no member has a copy")
-        on_start(goal)
+        on_start(target)
         try:
-            await self._fetcher.fetch(goal.search)
+            await self._fetcher.fetch(target.search)
         except CorruptSources as error:
             raise NoCopy(str(error)) from error
         await asyncio.to_thread(place.settle, version.digests)
@@ -222,19 +224,19 @@ class Restorer:
     async def _record(self, name: str, registered: DataSet) -> Version:
         data, number = f"{self._org}/{name}", registered.number
         keepers = [holder for holder in holders(self._state, data, number) if holder != self._org]
-        silent, faults = dict.fromkeys(keepers), []
-        async with aclosing(self._fetcher.answers(keepers, RecordRequest(data, number), RECORD_BYTES_MAX)) as answers:
-            async for source, answer in answers:
-                silent.pop(source.org, None)
+        unresponsive, faults = dict.fromkeys(keepers), []
+        async with aclosing(self._fetcher.answers(keepers, RecordRequest(data, number), RECORD_BYTES_MAX)) as responses:
+            async for source, response in responses:
+                unresponsive.pop(source.org, None)
                 digests = await ask_digests(
                     self._fetcher, lambda: keepers, Keeping(data, number), registered.commitment, _chunks(registered)
                 )
                 try:
-                    return await self._open_record(name, number, answer, digests)
+                    return await self._open_record(name, number, response, digests)
                 except (SealError, ValueError, VersionDamaged, CorruptSources) as error:
                     # A holder or relay may send corrupt data, so try the next source.
                     faults.append(f"{source.org}'s copy of the record: {error}")
-        faults += [f"{keeper} did not respond" for keeper in silent]
+        faults += [f"{keeper} did not respond" for keeper in unresponsive]
         raise NoCopy(
             f"cannot get the record of version {number} of {data}: {'; '.join(faults) or 'no member has a copy'}"
         )
@@ -256,14 +258,14 @@ class Restorer:
         Anyone can seal a forged record to the owner, but only the authentic one decrypts the manifest.
         """
         place = ChunkPlace(version.place)
-        goal = DownloadTarget(
+        target = DownloadTarget(
             Keeping(version.data, number),
             version.digests[:1],
             place,
             lambda: holders(self._state, version.data, number),
         )
-        await goal.look()
-        await self._fetcher.fetch(goal.search)
+        await target.find_missing()
+        await self._fetcher.fetch(target.search)
         await asyncio.to_thread(self._vault().files, version)
 
 

@@ -18,7 +18,7 @@ from node.edge.vault.records import WriteFile
 from node.engine.capability import Capability
 from node.engine.exchange import CorruptSources, Fetcher, Served
 from node.engine.transfer.copies import CopyKeeper, NoCopy, Restorer
-from node.engine.transfer.failures import isolated, log_failure
+from node.engine.transfer.failures import isolate_errors, log_failure
 from node.engine.transfer.fetching import FetchStatus, Stopped, VersionFetcher
 from node.engine.transfer.keys import Keys
 from node.engine.transfer.library import Library
@@ -30,15 +30,15 @@ from node.ledger.contracts.contract import touches
 
 CONTRACTS_FOLLOWED = (access.NAME, agreements.NAME, membership.NAME, replicas.NAME, sharing.NAME)
 """Contracts whose changes may start or end a transfer."""
-AT_ONCE_MAX = 4
+CONCURRENT_MAX = 4
 """The maximum number of concurrent transfers of each kind per data owner; further ones wait.
 
 An offline or malicious owner therefore delays only its own data. The transport limits the requests per peer.
 """
-LOOK_S = 1.0
-"""How often to check without new blocks, because rights can expire."""
+POLL_S = 1.0
+"""How often to check without new blocks, because grants can expire."""
 PAUSE_S = 0.1
-"""Pause after a check, so that many quick blocks cause only one: checks delay votes."""
+"""The pause after each pass, so that a burst of blocks causes only one more. Passes delay consensus votes."""
 DISK_PAUSE_S = 5.0
 """Pause after a transfer fails with a disk error."""
 
@@ -50,7 +50,7 @@ class TransferDependencies:
     org: OrgId
     chain: Digest
     state: StateReader
-    """Not the replica's cache: while a block is written, that mixes old values with new ones."""
+    """Must not be the replica's cache, which mixes old and new values while a block is being written."""
     clock: Clock
     fetcher: Fetcher
     folder: Path
@@ -123,10 +123,10 @@ class TransferEngine(Capability):
         self._restorer = Restorer(parts.org, parts.state, parts.fetcher, library, parts.vault, parts.data_private_keys)
         self._fetches: dict[Digest, FetchStatus] = {}
         self._copying: set[tuple[str, int]] = set()
-        self._getting: dict[tuple[Digest, int], str] = {}
+        self._key_fetches: dict[tuple[Digest, int], str] = {}
         """The datasets whose keys are being fetched."""
         self._block = asyncio.Event()
-        self._begun = asyncio.Event()
+        self._fetch_started = asyncio.Event()
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """Wake the loop if the block may start or end a transfer."""
@@ -144,29 +144,29 @@ class TransferEngine(Capability):
             while True:
                 # Take the event now, to notice a block that comes during the check.
                 next_block = self._block
-                self._begun.clear()
-                await self._sealing.look()
+                self._fetch_started.clear()
+                await self._sealing.seal_pending()
                 await self._reconcile(group)
                 # A new fetch does not wait for the next block.
-                await _wait_for(self._begun, PAUSE_S)
+                await _wait_for(self._fetch_started, PAUSE_S)
                 await _wait_for(next_block)
 
     async def begin(self, download: Download) -> None:
         """Start a fetch that is on the ledger. Raises `OSError`, `VaultError`."""
-        for known in self._downloads.all():
-            if known.stopped and (known.data, known.version) == (download.data, download.version):
-                await asyncio.to_thread(self._downloads.forget, known.fetch)
+        for existing in self._downloads.all():
+            if existing.stopped and (existing.data, existing.version) == (download.data, download.version):
+                await asyncio.to_thread(self._downloads.forget, existing.fetch)
         await asyncio.to_thread(self._downloads.keep, download)
-        self._begun.set()
+        self._fetch_started.set()
         self._wake()
 
     async def arrivals(self) -> list[dict[str, Any]]:
         """The running, stopped and completed downloads, as `lepton data fetch --json` prints them."""
-        under_way = [self._describe(download) for download in self._downloads.all()]
+        in_progress = [self._describe(download) for download in self._downloads.all()]
         # Read these last, so that a download that completes meanwhile appears in both lists rather than in neither.
         completed = await asyncio.to_thread(self._received)
         completed_ids = {entry["fetch"] for entry in completed}
-        return [*(entry for entry in under_way if entry["fetch"] not in completed_ids), *completed]
+        return [*(entry for entry in in_progress if entry["fetch"] not in completed_ids), *completed]
 
     def _received(self) -> list[dict[str, Any]]:
         try:
@@ -192,12 +192,12 @@ class TransferEngine(Capability):
             if version.received is not None
         ]
 
-    async def restore(self, name: str, number: int, begun: Callable[[DownloadTarget], None]) -> Version:
+    async def restore(self, name: str, number: int, on_start: Callable[[DownloadTarget], None]) -> Version:
         """Restore one of this member's versions from copies. Raises `NoCopy`, `Busy`, `OSError`.
 
-        `begun` is called with the download, for progress reports.
+        `on_start` is called with the download, for progress reports.
         """
-        return await self._restorer.restore(name, number, begun)
+        return await self._restorer.restore(name, number, on_start)
 
     def _wake(self) -> None:
         self._block.set()
@@ -205,17 +205,17 @@ class TransferEngine(Capability):
 
     async def _reconcile(self, group: asyncio.TaskGroup) -> None:
         for download in self._downloads.all():
-            under_way = (progress.download.data for progress in self._fetches.values())
-            if not download.stopped and download.fetch not in self._fetches and _has_slot(download.data, under_way):
+            in_progress = (progress.download.data for progress in self._fetches.values())
+            if not download.stopped and download.fetch not in self._fetches and _has_slot(download.data, in_progress):
                 self._fetches[download.fetch] = FetchStatus(download)
                 group.create_task(self._fetch(self._fetches[download.fetch]))
-        for key in await self._keeper.look(self._copying):
+        for key in await self._keeper.reconcile(self._copying):
             if key not in self._copying and _has_slot(key[0], (data for data, _ in self._copying)):
                 self._copying.add(key)
                 group.create_task(self._copy(*key))
         for sealed, data in self._keys.missing():
-            if sealed not in self._getting and _has_slot(data, self._getting.values()):
-                self._getting[sealed] = data
+            if sealed not in self._key_fetches and _has_slot(data, self._key_fetches.values()):
+                self._key_fetches[sealed] = data
                 group.create_task(self._key(*sealed))
 
     async def _fetch(self, progress: FetchStatus) -> None:
@@ -227,7 +227,7 @@ class TransferEngine(Capability):
                 self._log(f"downloaded {name} into the vault")
                 return
             self._log(f"stopped downloading {name}: {why}")
-            with isolated(f"deleting {name}"):
+            with isolate_errors(f"deleting {name}"):
                 await asyncio.to_thread(self._fetcher.discard, download, why)
         except OSError as error:
             self._log(f"retrying the download of {name} after a disk error: {error}")
@@ -258,7 +258,7 @@ class TransferEngine(Capability):
             log_failure(f"the key of version {number} for grant {basis.hex()}", error)
             self._keys.skip(basis, number)
         finally:
-            del self._getting[basis, number]
+            del self._key_fetches[basis, number]
 
     async def _copy(self, data: str, number: int) -> None:
         """Fetch a copy, until it is complete or the ledger no longer asks for it."""
@@ -276,7 +276,7 @@ class TransferEngine(Capability):
             await asyncio.sleep(DISK_PAUSE_S)
         except Exception as error:
             await self._keeper.decline(data, number, log_failure(f"copying version {number} of {data}", error))
-            # Until that is in a block, the ledger still asks for the copy.
+            # Until the `drop` transaction is committed, the ledger still asks for the copy.
             await asyncio.sleep(DISK_PAUSE_S)
         finally:
             work.cancel()
@@ -284,12 +284,12 @@ class TransferEngine(Capability):
             self._copying.discard((data, number))
 
     async def _changed(self) -> None:
-        """Wait for the next block, for at most `LOOK_S`."""
+        """Wait for the next block, for at most `POLL_S`."""
         await _wait_for(self._block)
 
     def _describe(self, download: Download) -> dict[str, Any]:
         progress = self._fetches.get(download.fetch)
-        goal = None if progress is None else progress.goal
+        target = None if progress is None else progress.target
         state = "stopped" if download.stopped else "waiting" if progress is None else progress.state
         return {
             "fetch": download.fetch.hex(),
@@ -300,25 +300,25 @@ class TransferEngine(Capability):
             "state": state,
             "doing": "" if progress is None else progress.doing,
             "why": download.stopped,
-            **describe_target(goal),
+            **describe_target(target),
         }
 
 
-def _has_slot(data: str, under_way: Iterable[str]) -> bool:
+def _has_slot(data: str, in_progress: Iterable[str]) -> bool:
     """Whether another transfer of this owner's data may start."""
-    return sum(data_owner(other) == data_owner(data) for other in under_way) < AT_ONCE_MAX
+    return sum(data_owner(other) == data_owner(data) for other in in_progress) < CONCURRENT_MAX
 
 
-async def _wait_for(event: asyncio.Event, seconds_max: float = LOOK_S) -> None:
+async def _wait_for(event: asyncio.Event, seconds_max: float = POLL_S) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds_max):
             await event.wait()
 
 
-def describe_target(goal: DownloadTarget | None) -> dict[str, Any]:
+def describe_target(target: DownloadTarget | None) -> dict[str, Any]:
     """The progress of a download, for `--json`."""
-    if goal is None:
+    if target is None:
         return {"chunks": 0, "done": 0, "sources": [], "fault": ""}
-    search = goal.search
+    search = target.search
     sources = [source.org if source.via is None else f"{source.org} over {source.via}" for source in search.sources]
-    return {"chunks": len(goal.digests), "done": goal.done, "sources": sources, "fault": search.fault}
+    return {"chunks": len(target.digests), "done": target.done, "sources": sources, "fault": search.fault}

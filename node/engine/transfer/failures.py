@@ -1,4 +1,4 @@
-"""Contains an unexpected error within the transfer in which it occurred."""
+"""Stops an unexpected error in one transfer from affecting other transfers."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,7 +15,7 @@ def log_failure(transfer: str, error: Exception) -> str:
 
 
 @contextmanager
-def isolated(transfer: str) -> Iterator[None]:
+def isolate_errors(transfer: str) -> Iterator[None]:
     """Log an error instead of raising it. `OSError` passes, because a failing disk concerns the whole member."""
     try:
         yield

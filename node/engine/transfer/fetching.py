@@ -31,7 +31,7 @@ from node.edge.vault import (
 )
 from node.edge.vault.chunks import split_digests
 from node.engine.exchange import CorruptSources, Fetcher
-from node.engine.transfer.failures import isolated
+from node.engine.transfer.failures import isolate_errors
 from node.engine.transfer.keys import Keys, ask_envelope
 from node.engine.transfer.requests import Claim, DigestsRequest, EnvelopeRequest, Fetching
 from node.engine.transfer.sealing import binding_of
@@ -61,7 +61,7 @@ class FetchStatus:
     download: Download
     state: str = "waiting"
     doing: str = ""
-    goal: DownloadTarget | None = None
+    target: DownloadTarget | None = None
 
 
 class VersionFetcher:
@@ -127,7 +127,7 @@ class VersionFetcher:
         """Finish deletions that were interrupted. Blocking. Raises `OSError`."""
         for download in self._downloads.all():
             if download.stopped:
-                with isolated(f"deleting version {download.version} of {download.data}"):
+                with isolate_errors(f"deleting version {download.version} of {download.data}"):
                     self.discard(download, download.stopped)
 
     async def _fetch(self, progress: FetchStatus) -> None:
@@ -152,10 +152,10 @@ class VersionFetcher:
             await asyncio.to_thread(self._downloads.keep_digests, download.fetch, digests)
         place = ChunkPlace(self._vault().received_place)
         progress.doing = "checking for existing chunks"
-        goal = DownloadTarget(Fetching(download.fetch), digests, place, lambda: self._holders(download))
-        await goal.look()
-        progress.state, progress.doing, progress.goal = "fetching", "", goal
-        await self._fetcher.fetch(goal.search)
+        target = DownloadTarget(Fetching(download.fetch), digests, place, lambda: self._holders(download))
+        await target.find_missing()
+        progress.state, progress.doing, progress.target = "fetching", "", target
+        await self._fetcher.fetch(target.search)
         progress.doing = "writing to disk"
         # Uninterruptible, or a record could outlive its chunks. A revocation is handled afterwards.
         await run_to_completion(self._keep, download, registered, version_key, digests, place)
@@ -173,11 +173,11 @@ class VersionFetcher:
             owner = data_owner(download.data)
             assert owner is not None, "dataset names on the ledger have an owner"
             if sealed is None:
-                progress.doing = f"waiting for {owner} to seal the key"
+                progress.doing = f"waiting for {owner} to issue the key"
                 await self._changed()
                 continue
-            kept = await asyncio.to_thread(self._keys.kept, download.basis, download.version, sealed.envelope)
-            raw = download.envelope or kept or await self._envelope(progress, owner, sealed.envelope)
+            stored = await asyncio.to_thread(self._keys.find, download.basis, download.version, sealed.envelope)
+            raw = download.envelope or stored or await self._envelope(progress, owner, sealed.envelope)
             if raw is None:
                 await asyncio.sleep(PAUSE_S)
                 continue
@@ -223,18 +223,18 @@ class VersionFetcher:
         place: ChunkPlace,
     ) -> None:
         place.settle(digests)
-        vault, described = self._vault(), registered.description
-        assert described is not None, "it was there when the fetch began"
+        vault, description = self._vault(), registered.description
+        assert description is not None, "it was there when the fetch began"
         version = Version(
             owner=registered.owner,
             name=download.data.partition("/")[2],
             number=download.version,
             id=version_key.id,
-            kind=described.kind,
-            label=described.label,
-            purpose=described.purpose,
+            kind=description.kind,
+            label=description.label,
+            purpose=description.purpose,
             columns=tuple(Column(column.name, column.type) for column in registered.columns),
-            plain_bytes=described.plain_bytes,
+            plain_bytes=description.plain_bytes,
             sealed_bytes=place.size(digests),
             root=registered.commitment,
             digests=digests,
@@ -260,13 +260,13 @@ def holders(state: StateReader, data: str, number: int) -> list[OrgId]:
 async def ask_digests(
     fetcher: Fetcher, sources: Callable[[], Sequence[OrgId]], claim: Claim, root: Digest, count: int
 ) -> tuple[Digest, ...]:
-    """The digests of all chunks, from the first source whose answer matches the root."""
+    """The digests of all chunks, from the first source whose response matches the root."""
     while True:
-        async with aclosing(fetcher.answers(sources(), DigestsRequest(claim), 32 * count)) as answers:
-            async for source, answer in answers:
-                if len(answer) != 32 * count:
+        async with aclosing(fetcher.answers(sources(), DigestsRequest(claim), 32 * count)) as responses:
+            async for source, response in responses:
+                if len(response) != 32 * count:
                     continue
-                digests = split_digests(answer)
+                digests = split_digests(response)
                 if await asyncio.to_thread(chunks_root, list(digests)) == root:
                     return digests
                 fetcher.blame(source, "a chunk list that does not match the ledger's fingerprint")

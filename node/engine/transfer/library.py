@@ -34,7 +34,7 @@ class Library:
         self._open: OrderedDict[tuple[str, int], StoredVersion] = OrderedDict()
         self._lock = Lock()
 
-    def kept(self, data: str, registered: DataSet) -> StoredVersion | None:
+    def find(self, data: str, registered: DataSet) -> StoredVersion | None:
         """The chunks of a version, or None if this member doesn't have it. Raises `OSError`."""
         key = (data, registered.number)
         with self._lock:

@@ -1,4 +1,4 @@
-"""Seals version keys to the recipients that the ledger authorizes, without involving the operator.
+"""Encrypts (seals) each dataset version's key to its authorized recipients, without involving the operator.
 
 Sealing is level-triggered: the pending keys are on the ledger, so a daemon catches up after downtime. An envelope is
 written to disk before its digest is submitted, and a lost one is sealed again.
@@ -23,14 +23,14 @@ from node.base.types.envelopes import (
 )
 from node.edge.vault import Envelopes, Vault, VaultError, Version
 from node.engine.submitter import VALID_MS
-from node.engine.transfer.failures import isolated
+from node.engine.transfer.failures import isolate_errors
 from node.engine.transfer.library import Library
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, Seal, store
 from node.ledger.contracts.contract import view
 from node.ledger.system import head
 
-AT_ONCE_MAX = 64
+CONCURRENT_MAX = 64
 """The maximum number of keys to seal per block."""
 
 DataKeyOf = Callable[[OrgId], PublicKey | None]
@@ -66,15 +66,15 @@ class Sealing:
         self._log = log
         self._pending_until: dict[tuple[Digest, int], int] = {}
 
-    async def look(self) -> None:
+    async def seal_pending(self) -> None:
         """Seal the keys that the ledger asks for. Raises `OSError`."""
         now_ms = self._clock.now().mono_ms
         self._pending_until = {key: until for key, until in self._pending_until.items() if until > now_ms}
         due = [key for key in store.due(view(self._state, access.NAME), self._org) if key not in self._pending_until]
-        for basis_id, number in due[:AT_ONCE_MAX]:
+        for basis_id, number in due[:CONCURRENT_MAX]:
             # Wait until the transaction has expired: after that, it can no longer be included.
             self._pending_until[basis_id, number] = now_ms + VALID_MS
-            with isolated(f"the key of version {number} for grant {basis_id.hex()}"):
+            with isolate_errors(f"the key of version {number} for grant {basis_id.hex()}"):
                 await self._seal(basis_id, number)
 
     async def envelope(self, basis_id: Digest, number: int) -> bytes | None:
@@ -101,13 +101,13 @@ class Sealing:
             return
         version = await asyncio.to_thread(self._library.own, basis.data, registered)
         if version is None:
-            self._log(f"version {number} of {basis.data} is not in the vault, so {basis.recipient} cannot have its key")
+            self._log(f"cannot issue a key to {basis.recipient}: version {number} of {basis.data} is not in the vault")
             return
         try:
             envelope = await asyncio.to_thread(self._make_envelope, key, basis, number, version)
             await self._submit(access.NAME, "seal", encode(Seal(basis_id, number, envelope_digest(envelope))))
         except (SealError, VaultError) as error:
-            self._log(f"cannot seal the key of version {number} of {basis.data} to {basis.recipient}: {error}")
+            self._log(f"cannot encrypt the key of version {number} of {basis.data} for {basis.recipient}: {error}")
 
     def _make_envelope(self, key: PublicKey, basis: Basis, number: int, version: Version) -> Envelope:
         digests = version.digests if len(version.digests) <= DIGESTS_MAX else ()

@@ -92,7 +92,7 @@ class Server:
                 fetched = store.fetch(view(self._state, access.NAME), fetch)
                 why = access.why_not_served(self._state, fetch, asker, time_ms=self._time_ms())
                 if why is not None or fetched is None:
-                    return why or "there is no such fetch"
+                    return why or "the ledger has no such fetch transaction"
                 owner = data_owner(fetched.data)
                 if owner is None or not self._is_member(owner):
                     # The owner can no longer revoke anything, so its data is not served.
@@ -108,11 +108,11 @@ class Server:
             return why
         basis = access.basis(self._state, request.basis)
         if basis is None or basis.recipient != asker or data_owner(basis.data) != self._org:
-            return f"{self._org} has sealed no key to {asker} under this grant"
+            return f"{self._org} has issued no key to {asker} under this grant"
         if (refusal := access.refusal_of_release(self._state, basis, time_ms=self._time_ms())) is not None:
             return refusal.reason
         if replicas.may_have_chunks(self._state, basis.data, request.version, asker):
-            # With the key it would have the data without a fetch on the ledger.
+            # With the key, that member could read its copy without recording a fetch on the ledger.
             return "a member that stores or has stored a copy gets the key only when it fetches the data"
         return None
 
@@ -122,11 +122,11 @@ class Server:
         A removed member cannot connect, but it could ask through a relay, and its grants remain until they are revoked.
         Until this member has caught up, it doesn't know about removals and revocations that it missed.
         """
-        if self._is_behind() and self._was_away():
+        if self._is_behind() and self._was_offline():
             return "this member was offline and has not caught up with revocations yet: try again later"
         return None if self._is_member(asker) else f"{asker} is not a member of this network"
 
-    def _was_away(self) -> bool:
+    def _was_offline(self) -> bool:
         """Whether the last block is so old that a healthy network must have made newer ones."""
         age_ms = self._clock.now().wall_ms - head(self._state).time_ms
         return age_ms > 2 * parameters(self._state).heartbeat_ms
@@ -143,7 +143,7 @@ class Server:
         fetched = store.fetch(view(self._state, access.NAME), request.fetch)
         assert fetched is not None, "the access check found the fetch"
         if data_owner(fetched.data) != self._org:
-            raise BulkRefused(f"only {data_owner(fetched.data)} has the envelope")
+            raise BulkRefused(f"only the owner, {data_owner(fetched.data)}, serves the dataset's key")
         yield await self._sealed(fetched.basis, fetched.version)
 
     async def _key(self, asker: OrgId, request: KeyRequest) -> Chunks:
@@ -152,14 +152,14 @@ class Server:
     async def _sealed(self, basis: Digest, version: int) -> bytes:
         envelope = await self._sealing.envelope(basis, version)
         if envelope is None:
-            raise BulkRefused("the key is not sealed yet")
+            raise BulkRefused("the owner has not yet encrypted the dataset's key for this recipient: try again later")
         return envelope
 
     async def _record(self, asker: OrgId, request: RecordRequest) -> Chunks:
         if data_owner(request.data) != self._org:
             copy = await asyncio.to_thread(self._copies.get, request.data, request.version)
             if copy is None:
-                raise BulkRefused("this member has no such copy")
+                raise BulkRefused(f"this member has no copy of version {request.version} of {request.data}")
             yield copy.record
             return
         version = await asyncio.to_thread(
@@ -167,11 +167,11 @@ class Server:
         )
         key = self._data_key_of(self._org)
         if version is None or key is None:
-            raise BulkRefused("this version is not in the vault of its owner")
+            raise BulkRefused(f"version {request.version} of {request.data} is not in its owner's vault")
         yield await self._sealed_record(key, to_bytes(version), record_info(request.data, request.version))
 
     async def _sealed_record(self, key: PublicKey, record: bytes, info: bytes) -> bytes:
-        """Seal each record once and keep the bytes: a receiver compares the answers of several relays."""
+        """Seal each record once and keep the bytes: a receiver compares the responses of several relays."""
         cache_key = (key, record, info)
         if cache_key not in self._records:
             sealed = await asyncio.to_thread(seal, key, record, info)
@@ -182,29 +182,29 @@ class Server:
         return cached
 
     async def _digests(self, asker: OrgId, request: DigestsRequest) -> Chunks:
-        kept = await self._kept(request.claim)
-        yield b"".join(kept.digests)
+        stored = await self._stored_version(request.claim)
+        yield b"".join(stored.digests)
 
     async def _chunks(self, asker: OrgId, request: ChunksRequest) -> Chunks:
-        kept = await self._kept(request.claim)
-        if not 0 <= request.start < request.stop <= min(len(kept.digests), request.start + RUN_CHUNKS_MAX):
+        stored = await self._stored_version(request.claim)
+        if not 0 <= request.start < request.stop <= min(len(stored.digests), request.start + RUN_CHUNKS_MAX):
             raise BulkRefused(
-                f"the version has {len(kept.digests)} chunks; request at most {RUN_CHUNKS_MAX} of them at a time"
+                f"the version has {len(stored.digests)} chunks; request at most {RUN_CHUNKS_MAX} of them at a time"
             )
         for index in range(request.start, request.stop):
             try:
-                yield await asyncio.to_thread(kept.place.get, kept.digests[index], sealed_bytes_max(index))
+                yield await asyncio.to_thread(stored.place.get, stored.digests[index], sealed_bytes_max(index))
             except FileNotFoundError:
-                raise BulkRefused(f"chunk {index} is missing here") from None
+                raise BulkRefused(f"chunk {index} is missing from this member's storage") from None
 
-    async def _kept(self, claim: Claim) -> StoredVersion:
-        data, number = self._wanted(claim)
-        kept = await asyncio.to_thread(self._library.kept, data, self._registered(data, number))
-        if kept is None:
+    async def _stored_version(self, claim: Claim) -> StoredVersion:
+        data, number = self._claimed_version(claim)
+        stored = await asyncio.to_thread(self._library.find, data, self._registered(data, number))
+        if stored is None:
             raise BulkRefused(f"this member does not hold version {number} of {data}")
-        return kept
+        return stored
 
-    def _wanted(self, claim: Claim) -> tuple[str, int]:
+    def _claimed_version(self, claim: Claim) -> tuple[str, int]:
         """The dataset and version that a claim refers to."""
         if isinstance(claim, Keeping):
             return claim.data, claim.version

@@ -38,7 +38,7 @@ class DownloadTarget:
         """The number of stored chunks."""
         return len(self.digests) - len(self.missing) + len(self._received)
 
-    async def look(self) -> int:
+    async def find_missing(self) -> int:
         """Find the chunks that are not stored yet, and return their number. Raises `OSError`."""
         self.missing = await asyncio.to_thread(self._place.missing, self.digests, sealed_bytes_max(0))
         return len(self.missing)

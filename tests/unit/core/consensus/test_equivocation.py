@@ -139,11 +139,11 @@ def test_the_height_before_is_remembered_and_no_older_one():
 
     for height in (1, 2, 3):
         witness.begin(Height(height), forge.members)
-        witness.hear(said(height, 1))
+        witness.record_vote(said(height, 1))
 
-    assert witness.hear(said(1, 2)) is None
-    assert witness.hear(said(2, 2)) is not None
-    assert witness.hear(said(3, 2)) is not None
+    assert witness.record_vote(said(1, 2)) is None
+    assert witness.record_vote(said(2, 2)) is not None
+    assert witness.record_vote(said(3, 2)) is not None
 
 
 def test_a_machine_compares_what_comes_late_for_the_height_before():
@@ -253,8 +253,8 @@ def test_memory_is_bounded_for_each_member():
         for round_ in range(50):
             for org in forge.orgs:
                 for kind in (VoteKind.PREPARE, VoteKind.COMMIT):
-                    witness.hear(statement_of(forge.vote(org, kind, forge.block(org), round_)))
-                witness.hear(statement_of(forge.round_change(org, round_ + 1)))
+                    witness.record_vote(statement_of(forge.vote(org, kind, forge.block(org), round_)))
+                witness.record_vote(statement_of(forge.round_change(org, round_ + 1)))
 
     assert len(witness) <= 2 * 3 * 4 * ROUNDS_KEPT_MAX
 
@@ -268,7 +268,7 @@ def test_nobody_accuses_itself_or_a_stranger():
     for org in (me, OrgId("stranger")):
         for mark in (1, 2):
             vote = replace(forge.vote(me, VoteKind.COMMIT, forge.block(me, mark=mark)), org=org)
-            assert witness.hear(statement_of(vote)) is None
+            assert witness.record_vote(statement_of(vote)) is None
     assert len(witness) == 0
 
 

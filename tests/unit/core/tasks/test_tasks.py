@@ -23,10 +23,10 @@ def proposed(items: int = 100) -> tuple[ContractBench, Digest]:
     return made, made.call("ada", "propose", terms)[0]
 
 
-def look(made: ContractBench, worker: Worker, why_not: str | None = None) -> list[object]:
+def poll(made: ContractBench, worker: Worker, why_not: str | None = None) -> list[object]:
     """What the worker wants done; its calls are made."""
     parts = pools(made.state, worker.org, MACHINE, time_ms=made.time_ms)
-    effects = worker.look(made.state, parts, lambda _id, _task: why_not, time_ms=made.time_ms)
+    effects = worker.poll(made.state, parts, lambda _id, _task: why_not, time_ms=made.time_ms)
     for effect in effects:
         if isinstance(effect, Submission):
             made.call(worker.org, effect.method, effect.payload)
@@ -37,11 +37,11 @@ def test_a_member_takes_runs_and_reports_items():
     made, id_ = proposed()
     worker = Worker(BOB)
 
-    takes = look(made, worker)
-    (first, *_) = ranges = [effect for effect in look(made, worker) if isinstance(effect, RunRange)]
-    worker.item_ended(first.place, 50)
-    worker.range_ended(first.place, RESULT)
-    reported = [effect.payload.reports for effect in look(made, worker) if isinstance(effect, Submission)]
+    takes = poll(made, worker)
+    (first, *_) = ranges = [effect for effect in poll(made, worker) if isinstance(effect, RunRange)]
+    worker.item_ended(first.range_id, 50)
+    worker.range_ended(first.range_id, RESULT)
+    reported = [effect.payload.reports for effect in poll(made, worker) if isinstance(effect, Submission)]
 
     assert len(takes) == len(ranges) == 2
     assert first.pool.amount == Amount(2, 4_000)
@@ -50,35 +50,35 @@ def test_a_member_takes_runs_and_reports_items():
 
 def test_a_member_without_an_offer_runs_its_own_tasks_alone():
     made, _ = proposed()
-    assert look(made, Worker(CID)) == []
-    assert len(look(made, Worker(ADA))) == 4
+    assert poll(made, Worker(CID)) == []
+    assert len(poll(made, Worker(ADA))) == 4
 
 
 def test_a_restarted_member_goes_on_with_what_it_took():
     made, id_ = proposed()
-    look(made, Worker(BOB))
+    poll(made, Worker(BOB))
 
-    ranges = [effect for effect in look(made, Worker(BOB)) if isinstance(effect, RunRange)]
+    ranges = [effect for effect in poll(made, Worker(BOB)) if isinstance(effect, RunRange)]
 
-    assert [one.place for one in ranges] == [RangeId(id_, 0), RangeId(id_, 1)]
+    assert [one.range_id for one in ranges] == [RangeId(id_, 0), RangeId(id_, 1)]
 
 
 def test_a_stopped_task_ends_its_ranges():
     made, id_ = proposed()
     worker = Worker(BOB)
-    look(made, worker)
-    look(made, worker)
+    poll(made, worker)
+    poll(made, worker)
 
     made.call("ada", "stop", Stop(id_, ""))
 
-    assert look(made, worker) == [EndRange(RangeId(id_, 0)), EndRange(RangeId(id_, 1))]
+    assert poll(made, worker) == [EndRange(RangeId(id_, 0)), EndRange(RangeId(id_, 1))]
 
 
 def test_who_does_not_run_a_task_says_why_once():
     made, _ = proposed()
     worker = Worker(BOB)
-    assert [effect.payload.why for effect in look(made, worker, "no") if isinstance(effect, Submission)] == ["no"]
-    assert look(made, worker, "no") == []
+    assert [effect.payload.why for effect in poll(made, worker, "no") if isinstance(effect, Submission)] == ["no"]
+    assert poll(made, worker, "no") == []
 
 
 def test_an_owner_checks_one_result_of_a_member_before_it_accepts_any():
@@ -88,11 +88,11 @@ def test_an_owner_checks_one_result_of_a_member_before_it_accepts_any():
     made.call("bob", "take", Take((Report(id_, 0, RESULT), Report(id_, 1, RESULT)), (), 0))
     owner, own = Owner(ADA), Pool(MACHINE, ADA)
 
-    (first,) = owner.look(made.state, own, time_ms=made.time_ms)
+    (first,) = owner.poll(made.state, own, time_ms=made.time_ms)
     assert isinstance(first, Collect)
     assert first.is_checked
     owner.record_verdict(first.due, Verdict(0, BOB, 5, ""))
-    judge, second = owner.look(made.state, own, time_ms=made.time_ms)
+    judge, second = owner.poll(made.state, own, time_ms=made.time_ms)
 
     assert isinstance(judge, Submission)
     assert judge.payload.judgements == (Verdict(0, BOB, 5, ""),)
@@ -102,12 +102,12 @@ def test_an_owner_checks_one_result_of_a_member_before_it_accepts_any():
 def test_an_owner_stops_a_task_of_which_the_first_items_fail_and_one_that_is_late():
     made, id_ = proposed()
     owner, own = Owner(ADA), Pool(MACHINE, ADA)
-    assert owner.look(made.state, own, time_ms=made.time_ms) == []
-    (late,) = owner.look(made.state, own, time_ms=made.time_ms + HOUR_MS)
+    assert owner.poll(made.state, own, time_ms=made.time_ms) == []
+    (late,) = owner.poll(made.state, own, time_ms=made.time_ms + HOUR_MS)
     for _ in range(3):
-        owner.tried(id_, "It failed in\nline 2: 'Ann' is no number")
+        owner.record_item(id_, "It failed in\nline 2: 'Ann' is no number")
 
-    (broken,) = owner.look(made.state, own, time_ms=made.time_ms)
+    (broken,) = owner.poll(made.state, own, time_ms=made.time_ms)
 
     assert isinstance(late, Submission)
     assert "start_within" in late.payload.why
@@ -121,16 +121,16 @@ def test_a_provider_lends_what_fits_and_takes_it_back_when_it_is_idle():
     id_, _ = made.call("cid", "apply", Apply(Amount(1, 1_000), HOUR_MS, HOUR_MS), contract=RESOURCES)
     lender = Lender(BOB)
 
-    (lend,) = lender.look(made.state, set(), time_ms=made.time_ms)
+    (lend,) = lender.poll(made.state, set(), time_ms=made.time_ms)
     made.call("bob", lend.method, lend.payload, contract=RESOURCES)
 
     own, leased, others = pools(made.state, BOB, MACHINE, time_ms=made.time_ms)
     assert (own.amount.cpu, leased.amount.cpu, others.amount.cpu) == (3, 1, 1)
     assert leased.lease == id_
-    assert lender.look(made.state, set(), time_ms=made.time_ms) == []
-    assert lender.look(made.state, {id_}, time_ms=made.time_ms + IDLE_MS) == []
-    (release,) = lender.look(made.state, set(), time_ms=made.time_ms + 2 * IDLE_MS)
-    assert release.payload.why == "it was not used"
+    assert lender.poll(made.state, set(), time_ms=made.time_ms) == []
+    assert lender.poll(made.state, {id_}, time_ms=made.time_ms + IDLE_MS) == []
+    (release,) = lender.poll(made.state, set(), time_ms=made.time_ms + 2 * IDLE_MS)
+    assert release.payload.why == "the lease was idle for 15 minutes"
 
 
 def test_uneven_lost_lazy_and_lying_members_do_a_task_in_good_time():
@@ -149,6 +149,6 @@ def test_a_task_whose_price_would_overflow_an_account_is_declined():
     made.call("cid", "take", Take((), (rest,), 1))
     id_, _ = made.call("ada", "propose", Propose("t", RESULT, RESULT, 9, (), "", Amount(1, 1), HOUR_MS, HOUR_MS))
 
-    (decline,) = look(made, Worker(BOB))
+    (decline,) = poll(made, Worker(BOB))
 
     assert (decline.method, decline.payload.task) == ("decline", id_)

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from node.base.types import Instant, OrgId, Tick
 from node.core.transfer import (
-    ASKS_PER_SOURCE_MAX,
+    REQUESTS_PER_SOURCE_MAX,
     RUN_CHUNKS_MAX,
     AllReceived,
     AskChunks,
@@ -17,7 +17,7 @@ from node.core.transfer import (
     StopRequest,
     Transfer,
 )
-from node.core.transfer.machine import REST_FIRST_MS
+from node.core.transfer.machine import BACKOFF_FIRST_MS
 
 ADA, BOB = ChunkSource(OrgId("ada")), ChunkSource(OrgId("bob"))
 
@@ -39,10 +39,10 @@ def answer(machine: Transfer, ask: AskChunks, now: Instant, upto: int | None = N
 def test_all_sources_are_asked_at_once_and_whoever_is_done_gets_more() -> None:
     machine = Transfer(range(100))
     first = asks(machine.step(SourcesChanged((ADA, BOB)), now=at(0)))
-    starts = range(0, 2 * ASKS_PER_SOURCE_MAX * RUN_CHUNKS_MAX, RUN_CHUNKS_MAX)
+    starts = range(0, 2 * REQUESTS_PER_SOURCE_MAX * RUN_CHUNKS_MAX, RUN_CHUNKS_MAX)
     assert [(ask.source, ask.start, ask.stop) for ask in first] == [
         (source, start, start + RUN_CHUNKS_MAX)
-        for source, start in zip([ADA, BOB] * ASKS_PER_SOURCE_MAX, starts, strict=True)
+        for source, start in zip([ADA, BOB] * REQUESTS_PER_SOURCE_MAX, starts, strict=True)
     ]
     (more,) = asks(answer(machine, first[0], at(1)))
     assert (more.source, more.start, more.stop) == (ADA, starts.stop, starts.stop + RUN_CHUNKS_MAX)
@@ -78,8 +78,8 @@ def test_a_source_that_was_asked_again_after_its_rest_wakes_nobody() -> None:
     machine = Transfer(range(1_000))
     first, *_ = asks(machine.step(SourcesChanged((ADA,)), now=at(0)))
     machine.step(RequestEnded(first.ask, "broke off"), now=at(0))
-    assert machine.wake_at == REST_FIRST_MS
-    assert len(asks(machine.step(Tick(), now=at(REST_FIRST_MS)))) == 1
+    assert machine.wake_at == BACKOFF_FIRST_MS
+    assert len(asks(machine.step(Tick(), now=at(BACKOFF_FIRST_MS)))) == 1
     assert machine.wake_at is None
 
 
@@ -87,25 +87,25 @@ def test_a_source_that_lied_after_its_rest_wakes_nobody() -> None:
     machine = Transfer(range(4))
     (ask,) = asks(machine.step(SourcesChanged((ADA,)), now=at(0)))
     machine.step(RequestEnded(ask.ask, "broke off"), now=at(0))
-    (again,) = asks(machine.step(Tick(), now=at(REST_FIRST_MS)))
-    machine.step(RequestEnded(again.ask, "chunk 0 is another", is_lie=True), now=at(REST_FIRST_MS))
+    (again,) = asks(machine.step(Tick(), now=at(BACKOFF_FIRST_MS)))
+    machine.step(RequestEnded(again.ask, "chunk 0 is another", is_corrupt=True), now=at(BACKOFF_FIRST_MS))
     assert machine.wake_at is None
 
 
 def test_a_liar_is_dropped_with_all_that_was_asked_of_it() -> None:
-    machine = Transfer(range(ASKS_PER_SOURCE_MAX * RUN_CHUNKS_MAX))
+    machine = Transfer(range(REQUESTS_PER_SOURCE_MAX * RUN_CHUNKS_MAX))
     first, *others = asks(machine.step(SourcesChanged((ADA,)), now=at(0)))
     machine.step(ChunkReceived(first.ask, 0), now=at(1))
-    assert machine.step(RequestEnded(first.ask, "chunk 1 is another", is_lie=True), now=at(1)) == [
+    assert machine.step(RequestEnded(first.ask, "chunk 1 is another", is_corrupt=True), now=at(1)) == [
         DropSource(ADA, "chunk 1 is another"),
         *(StopRequest(other.ask) for other in others),
     ]
-    assert len(others) == ASKS_PER_SOURCE_MAX - 1
+    assert len(others) == REQUESTS_PER_SOURCE_MAX - 1
     effects = asks(machine.step(SourcesChanged((ADA, BOB)), now=at(2)))
     assert {ask.source for ask in effects} == {BOB}
     assert sorted((ask.start, ask.stop) for ask in effects) == [
         (max(1, start), start + RUN_CHUNKS_MAX)
-        for start in range(0, ASKS_PER_SOURCE_MAX * RUN_CHUNKS_MAX, RUN_CHUNKS_MAX)
+        for start in range(0, REQUESTS_PER_SOURCE_MAX * RUN_CHUNKS_MAX, RUN_CHUNKS_MAX)
     ]
 
 
@@ -113,7 +113,7 @@ def test_a_relay_that_spoils_an_answer_does_not_make_its_owner_a_liar() -> None:
     carried = ChunkSource(OrgId("ada"), OrgId("bob"))
     machine = Transfer(range(4))
     (ask,) = asks(machine.step(SourcesChanged((carried,)), now=at(0)))
-    assert machine.step(RequestEnded(ask.ask, "spoilt", is_lie=True), now=at(0)) == []
+    assert machine.step(RequestEnded(ask.ask, "spoilt", is_corrupt=True), now=at(0)) == []
     (again,) = asks(machine.step(SourcesChanged((ADA,)), now=at(1)))
     assert again.source == ADA
 
@@ -158,7 +158,7 @@ def test_every_chunk_comes_exactly_once_whatever_breaks_off(missing: set[int], t
     def take(effects: list) -> bool:
         under_way.update({ask.ask: ask for ask in asks(effects)})
         for source in sources:
-            assert sum(ask.source == source for ask in under_way.values()) <= ASKS_PER_SOURCE_MAX
+            assert sum(ask.source == source for ask in under_way.values()) <= REQUESTS_PER_SOURCE_MAX
         return AllReceived() in effects
 
     finished = take(machine.step(SourcesChanged(sources), now=at(now)))

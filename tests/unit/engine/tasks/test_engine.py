@@ -175,7 +175,7 @@ class TaskMembers:
 @pytest.fixture
 async def members(tmp_path, monkeypatch):
     """At protocol version 1, where the contract accepts the most."""
-    monkeypatch.setattr("node.engine.tasks.engine.LOOK_S", 0.02)
+    monkeypatch.setattr("node.engine.tasks.engine.POLL_S", 0.02)
     members = TaskMembers(tmp_path, protocol=1)
     monkeypatch.setattr("node.engine.tasks.errors.log", members.error_log)
     yield members

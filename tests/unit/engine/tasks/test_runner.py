@@ -11,7 +11,7 @@ from node.base.work import Resources
 from node.edge.compute.local import LocalEngine
 from node.engine.tasks.documents import Inputs
 from node.engine.tasks.inputs import InputStore
-from node.engine.tasks.runner import Place, RangeRunner, ReleasePolicy
+from node.engine.tasks.runner import PoolSpec, RangeRunner, ReleasePolicy
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, RangeId, Source, Task
@@ -44,7 +44,7 @@ class Hospital:
             BOB, engine, store, self.task_store, self, ReleasePolicy(bytes_max, False), self.log.append
         )
         try:
-            await runner.run(RANGE, 1, task, Place("own", pool), lambda _ms: None)
+            await runner.run(RANGE, 1, task, PoolSpec("own", pool), lambda _ms: None)
         finally:
             await engine.close()
         return self.task_store.run_result(RANGE).read_text()

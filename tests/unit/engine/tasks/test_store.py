@@ -6,7 +6,7 @@ import os
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId
 from node.engine.tasks.documents import Outcome, Results, read_results
-from node.engine.tasks.store import SWEPT_AFTER_S, TaskStore
+from node.engine.tasks.store import SWEEP_AGE_S, TaskStore
 from node.ledger.contracts.tasks import RangeId
 
 TASK = Digest(digest("task"))
@@ -32,7 +32,7 @@ def test_what_ended_tasks_left_is_deleted_after_a_while(tmp_path):
     for place in (RangeId(TASK, 0), RangeId(TASK, 1)):
         task_store.keep_run(place, b"result", is_held=False)
     for path in [*tmp_path.glob("runs/*"), task_store.input(old), task_store.input(needed)]:
-        os.utime(path, (0, path.stat().st_mtime - 2 * SWEPT_AFTER_S))
+        os.utime(path, (0, path.stat().st_mtime - 2 * SWEEP_AGE_S))
 
     task_store.sweep({needed}, {RangeId(TASK, 1)})
 

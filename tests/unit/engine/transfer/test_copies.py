@@ -84,7 +84,7 @@ async def test_a_list_of_files_that_is_larger_than_a_chunk_counts_as_what_it_is(
     copies.keep(Copy("ada/first", 1, (chunk_digest(files),), b"sealed"))
 
     for member in (Keeper(copies, bench, 3), Keeper(Copies(tmp_path, WRITE), bench, 3)):
-        assert await member.keeper.look(()) == []
+        assert await member.keeper.reconcile(()) == []
         assert [method for method, _ in member.told] == ["hold", "drop"]
         assert decode(Drop, member.told[1][1]).data == "ada/second"
 
@@ -93,18 +93,18 @@ async def test_no_owner_takes_the_room_of_the_others(tmp_path):
     greedy = [f"ada/{number:02}" for number in range(20)]
     member = Keeper(Copies(tmp_path, WRITE), asked_for_copies(*greedy, "cid/rows", "dot/rows"), 12)
 
-    kept = await member.keeper.look(())
+    kept = await member.keeper.reconcile(())
 
     assert kept == [*((data, 1) for data in greedy[:8]), ("cid/rows", 1), ("dot/rows", 1)]
     dropped = [decode(Drop, payload) for _, payload in member.told]
     assert [drop.data for drop in dropped] == greedy[8:]
-    assert dropped[0].why.endswith(f"and {8 * SEALED_BYTES_MAX} of them for ada now")
+    assert dropped[0].why.endswith(f"of which ada may currently use {8 * SEALED_BYTES_MAX}")
 
 
 async def test_an_owner_whom_nobody_shares_the_room_with_has_all_of_it(tmp_path):
     data = [f"ada/{number}" for number in range(5)]
 
-    assert await Keeper(Copies(tmp_path, WRITE), asked_for_copies(*data), 4).keeper.look(()) == [
+    assert await Keeper(Copies(tmp_path, WRITE), asked_for_copies(*data), 4).keeper.reconcile(()) == [
         (name, 1) for name in data[:4]
     ]
 
@@ -114,11 +114,11 @@ async def test_leased_storage_comes_on_top_of_an_owners_part(tmp_path):
     storage = Amount(storage_mb=-(-2 * SEALED_BYTES_MAX // 1_000_000))
     bench.call("bob", "offer", Offer(storage, storage, 1_000), contract=RESOURCES)
     lease, _ = bench.call("ada", "apply", Apply(storage, 1_000, 100_000), contract=RESOURCES)
-    assert len(await Keeper(Copies(tmp_path, WRITE), bench, 1).keeper.look(())) == 1
+    assert len(await Keeper(Copies(tmp_path, WRITE), bench, 1).keeper.reconcile(())) == 1
 
     bench.call("bob", "lend", Lend((lease,)), contract=RESOURCES)
 
-    assert len(await Keeper(Copies(tmp_path, WRITE), bench, 1).keeper.look(())) == 3
+    assert len(await Keeper(Copies(tmp_path, WRITE), bench, 1).keeper.reconcile(())) == 3
 
 
 async def test_a_copy_that_is_released_and_asked_for_again_is_said_to_be_held_again(tmp_path):
@@ -129,10 +129,10 @@ async def test_a_copy_that_is_released_and_asked_for_again_is_said_to_be_held_ag
     for _ in range(2):
         ChunkPlace(copies.place).put(chunk_digest(CHUNK), CHUNK)
         copies.keep(sealed)
-        await member.keeper.look(())
+        await member.keeper.reconcile(())
         bench.call("bob", "hold", Hold("ada/rows", 1))
         bench.call("ada", "release", Release("ada/rows", 1, BOB))
-        await member.keeper.look(())
+        await member.keeper.reconcile(())
         assert copies.all() == []
         bench.call("ada", "replicate", Replicate("ada/rows", 1, BOB))
 
@@ -244,7 +244,7 @@ async def test_a_lying_keeper_of_a_copy_does_not_stop_or_change_what_is_restored
     library = Library(ada, lambda: vault, Copies(tmp_path / "new", WRITE))
     restorer = Restorer(ada, society.state, fetcher, library, lambda: vault, lambda: (SECRET,))
 
-    restored = await restorer.restore("rows", 1, lambda goal: None)
+    restored = await restorer.restore("rows", 1, lambda target: None)
 
     (back,) = vault.extract(restored, tmp_path / "back")
     assert back.read_text() == "a,b\n1,2\n"
@@ -270,7 +270,7 @@ async def test_a_copy_that_is_released_while_it_is_written_down_is_not_there_aft
     getting.cancel()
     asyncio.get_running_loop().call_later(0.2, let.set)
     await asyncio.gather(getting, return_exceptions=True)
-    assert await keeper.look(()) == []
+    assert await keeper.reconcile(()) == []
     await asyncio.to_thread(written.wait, 10)
 
     # Asked for again now, it would be told to be held.

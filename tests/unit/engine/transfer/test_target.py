@@ -37,10 +37,10 @@ def fetcher_of(transport: Any, blamed: Callable[[OrgId, str], None] = lambda org
 
 
 async def pull(
-    goal: DownloadTarget, transport: Any, blamed: Callable[[OrgId, str], None] = lambda org, reason: None
+    target: DownloadTarget, transport: Any, blamed: Callable[[OrgId, str], None] = lambda org, reason: None
 ) -> None:
-    await goal.look()
-    await fetcher_of(transport, blamed).fetch(goal.search)
+    await target.find_missing()
+    await fetcher_of(transport, blamed).fetch(target.search)
 
 
 class SlowPlace(ChunkPlace):
@@ -86,18 +86,18 @@ async def test_nothing_is_stored_after_a_transfer_has_ended(tmp_path):
         asyncio.get_running_loop().call_later(0.1, place.let.set)
 
     digests = [chunk_digest(chunk) for chunk in CHUNKS]
-    goal = DownloadTarget(Fetching(Digest(bytes(32))), digests, place, lambda: [BOB])
+    target = DownloadTarget(Fetching(Digest(bytes(32))), digests, place, lambda: [BOB])
 
     with pytest.raises(CorruptSources, match="all sources sent corrupt data"):
-        await pull(goal, LiesLater(place), blamed)
+        await pull(target, LiesLater(place), blamed)
 
     assert (faults, place.stored) == ([BOB], 1)
 
 
 async def test_nothing_is_stored_after_a_transfer_that_was_cancelled_twice(tmp_path):
     place = SlowPlace(tmp_path / "chunks")
-    goal = DownloadTarget(Fetching(Digest(bytes(32))), [chunk_digest(CHUNKS[0])], place, lambda: [BOB])
-    pulling = asyncio.ensure_future(pull(goal, LiesLater(place)))
+    target = DownloadTarget(Fetching(Digest(bytes(32))), [chunk_digest(CHUNKS[0])], place, lambda: [BOB])
+    pulling = asyncio.ensure_future(pull(target, LiesLater(place)))
     await asyncio.to_thread(place.begun.wait, 10)
 
     pulling.cancel()
@@ -138,15 +138,15 @@ class BackLater:
 async def test_an_owner_that_comes_back_is_asked_though_the_other_source_broke_off_and_then_lied(tmp_path):
     transport = BackLater()
     place = ChunkPlace(str(tmp_path / "chunks"))
-    goal = DownloadTarget(
+    target = DownloadTarget(
         Fetching(Digest(bytes(32))), [chunk_digest(chunk) for chunk in CHUNKS], place, lambda: [CID, BOB]
     )
     asyncio.get_running_loop().call_later(0.5, setattr, transport, "linked", frozenset({BOB, CID}))
 
     async with asyncio.timeout(10):
-        await pull(goal, transport)
+        await pull(target, transport)
 
-    assert goal.done == len(CHUNKS)
+    assert target.done == len(CHUNKS)
 
 
 class FalseRelay:
