@@ -2,6 +2,16 @@
 
 `Member` has one attribute for each command group, such as `Member("north").jobs`. It is built on `OperatorClient`, the
 low-level connection to the daemon.
+
+Terms used throughout:
+
+- *member*: an organisation in the network. Its folder holds its keys, settings and data.
+- *card*: a member's signed public keys and addresses.
+- *vault*: a member's encrypted store of data sets.
+- *grant*: a request for data that the owner has approved. An *authorization* gives access without a request. An
+  argument named `basis` takes the id of either.
+- *terms*: what a job's participants approve. They include the *recipe*: the columns, model and training settings.
+- *motion*: a proposed change to the network, on which the members vote.
 """
 
 from node.api.errors import InvalidArgument, NotAccepted

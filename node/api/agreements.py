@@ -81,7 +81,7 @@ class Agreements:
     async def sign(self, agreement: str) -> Outcome:
         """Sign an agreement that names this organisation as a party."""
         details = await self.get(agreement)
-        self._session.confirm(Question((*agreement_rows(details), ("you", "sign this agreement"))))
+        self._session.confirm(Question((*agreement_rows(details), ("action", "sign this agreement"))))
         return await self._session.submit("agreements", "sign", Sign(Digest(bytes.fromhex(details["id"]))))
 
     async def withdraw(self, agreement: str, why: str = "") -> Outcome:
@@ -102,20 +102,20 @@ def _terms_rows(terms: Terms) -> tuple[tuple[str, str], ...]:
     )
 
 
-def agreement_rows(found: Agreement) -> tuple[tuple[str, str], ...]:
+def agreement_rows(agreement: Agreement) -> tuple[tuple[str, str], ...]:
     """Format an agreement as (label, value) rows."""
-    withdrawal = found["withdrawn"]
+    withdrawal = agreement["withdrawn"]
     rows = (
-        ("title", found["title"]),
-        ("state", found["state"]),
-        ("parties", " ".join(found["parties"])),
-        ("signed", ", ".join(f"{signature['org']} ({signature['at']})" for signature in found["signed"])),
-        ("missing", " ".join(found["missing"])),
-        ("data", " ".join(found["data"])),
-        ("purposes", "; ".join(found["purposes"])),
-        ("operations", " ".join(found["operations"])),
-        ("until", found["expires"]),
-        ("conditions", found["conditions"]),
+        ("title", agreement["title"]),
+        ("state", agreement["state"]),
+        ("parties", " ".join(agreement["parties"])),
+        ("signed", ", ".join(f"{signature['org']} ({signature['at']})" for signature in agreement["signed"])),
+        ("missing", " ".join(agreement["missing"])),
+        ("data", " ".join(agreement["data"])),
+        ("purposes", "; ".join(agreement["purposes"])),
+        ("operations", " ".join(agreement["operations"])),
+        ("until", agreement["expires"]),
+        ("conditions", agreement["conditions"]),
     )
     return (
         rows

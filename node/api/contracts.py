@@ -33,7 +33,7 @@ class Tested:
 
 
 class InvalidContract(InvalidArgument):
-    """A contract file has invalid conditions, which `troubles` lists."""
+    """A contract file has invalid conditions. `troubles` lists the errors."""
 
     def __init__(self, file: Path, troubles: "Sequence[FileProblem]") -> None:
         super().__init__(
@@ -112,5 +112,5 @@ class Contracts:
         rows = [(str(i), line.when, line.then.name.lower(), line.words) for i, line in enumerate(rules.lines, start=1)]
         rows.append(("0", "otherwise", rules.otherwise.then.name.lower(), rules.otherwise.words))
         subject = f"{rules.name} decides requests for {', '.join(rules.data)} from {when} on"
-        self._session.confirm(Question(tuple(rows), subject, ("line", "when", "then", "words")))
+        self._session.confirm(Question(tuple(rows), subject, ("line", "when", "then", "reason")))
         return rules

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from node.tables import Converter, Misfit, Rows, TableSource
 
 PREVIEW_ROWS = 5
-REFUSED_KEPT = 20
+REPORTED_FAILURES_MAX = 20
 """Maximum number of failed values to report individually. All of them are counted."""
 
 
@@ -42,7 +42,7 @@ class Converted:
 
 
 class NotConverted(InvalidArgument):
-    """Some values could not be converted, so nothing was written. `shown` holds the first of them."""
+    """Some values could not be converted, so nothing was written. `shown` lists the first failures."""
 
     def __init__(self, table: str, count: int, shown: "Sequence[Misfit]") -> None:
         super().__init__(f"{counted(count, 'value')} of {table} could not be converted: nothing was written")
@@ -79,29 +79,29 @@ def _convert_table(
 ) -> Converted:
     from node.tables import Converter, open_rows, open_writer, parse_read_as, read_conversions
 
-    declared = read_conversions(conversions)
+    rules = read_conversions(conversions)
     options: dict[str, Any] = {
-        "columns": [*declared.drop, *declared.column, *(column.name for column in columns)],
+        "columns": [*rules.drop, *rules.column, *(column.name for column in columns)],
         "texts": {column.name: column.categories for column in columns if column.type == "text"},
         "read_as": parse_read_as(read_as),
     }
     rows = open_rows(source, **options)
     for note in rows.notes:
         session.say(note)
-    converter = Converter(declared, rows.names, {column.name: column.type for column in columns})
+    converter = Converter(rules, rows.names, {column.name: column.type for column in columns})
     before, after = _preview(open_rows(source, **options), converter)
     if out is None:
         return Converted(before, after, 0, None)
     run = _Conversion(converter, columns, lambda done: progress(done, source.size_bytes))
     with open_writer(out) as writer:
         for batch in rows.batches:
-            writer.write(run.take(batch))
-        if run.refused:
-            raise NotConverted(source.name, run.refused, run.shown)
+            writer.write(run.convert(batch))
+        if run.failed_count:
+            raise NotConverted(source.name, run.failed_count, run.failures)
     progress(source.size_bytes, source.size_bytes)
     for note in writer.notes:
         session.say(note)
-    checked = Checked(str(out), schema, columns, run.fitting.result()) if schema else None
+    checked = Checked(str(out), schema, columns, run.validator.result()) if schema else None
     return Converted(before, after, run.rows, checked)
 
 
@@ -114,24 +114,24 @@ class _Conversion:
         from node.tables import Fitting
 
         self.rows = 0
-        self.refused = 0
-        self.shown: list[Misfit] = []
-        self.fitting = Fitting(columns, converter.names)
+        self.failed_count = 0
+        self.failures: list[Misfit] = []
+        self.validator = Fitting(columns, converter.names)
         self._has_schema = bool(columns)
         self._converter = converter
         self._on_progress = on_progress
 
-    def take(self, batch: Any) -> Any:
+    def convert(self, batch: Any) -> Any:
         """Convert one batch."""
         from node.tables import Batch, Misfit
 
         converted = self._converter.convert(batch)
         broken = [Misfit(row.row, "", "row", None, row.words) for row in batch.broken]
-        self.refused += len(converted.refused) + len(broken)
-        self.shown += [*broken, *converted.refused][: REFUSED_KEPT - len(self.shown)]
+        self.failed_count += len(converted.refused) + len(broken)
+        self.failures += [*broken, *converted.refused][: REPORTED_FAILURES_MAX - len(self.failures)]
         self.rows += converted.cells.num_rows
         if self._has_schema:
-            self.fitting.take(Batch(batch.rows, converted.cells, (), batch.read_bytes))
+            self.validator.take(Batch(batch.rows, converted.cells, (), batch.read_bytes))
         self._on_progress(batch.read_bytes)
         return converted.cells
 

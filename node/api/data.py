@@ -1,4 +1,4 @@
-"""Data sets in this member's vault and on the ledger."""
+"""Data sets in this member's vault (its encrypted store) and on the ledger."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -8,7 +8,7 @@ from typing import Any
 
 from node.api.converting import Converted, convert
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Question, Session, counted, run_in_thread, unseen
+from node.api.session import Progress, Question, Session, no_progress, progress_counter, run_in_thread
 from node.api.shapes import DataSet, ListedDataSet
 from node.api.sharing import Sharing
 from node.api.tables import Checked, check, registered_schema
@@ -39,7 +39,7 @@ class Problem:
     name: str
     version: int
     chunk: int | None
-    """The chunk's index, or None if the version's record or key is affected."""
+    """The chunk's index, or None if the version's metadata or key is affected."""
     reason: str
 
 
@@ -50,7 +50,7 @@ class Verified:
     versions: int
     problems: tuple[Problem, ...]
     strays: tuple[Strays, ...]
-    """Leftovers of interrupted commands, which the verification deleted."""
+    """Orphaned chunks of interrupted commands, which the verification deleted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,9 +67,11 @@ class Removed:
 
     version: int
     strays: Strays
+    """The outcome of deleting the chunks that were stored outside the member's folder."""
     copies: tuple[dict[str, Any], ...]
     """The encrypted replicas that other members still hold. `Sharing.release` deletes them."""
     is_damaged: bool = False
+    """Whether the version's metadata was corrupt."""
 
 
 class Data:
@@ -92,20 +94,24 @@ class Data:
         return await self._session.data_set(name)
 
     async def show(self, name: str, version: int | None = None) -> dict[str, Any]:
-        """Describe a version in this member's vault, including its file count and replicas."""
+        """Describe a version in this member's vault, including its file count and replicas.
+
+        In the result, `sealed_bytes` is the encrypted size, `place` the storage location, `fingerprint` the Merkle root
+        of the chunks, and `copies` the replicas at other members.
+        """
         vault = await self._session.vault()
-        records, own_name = vault.records_of(name)
-        selected = records.version(own_name, version)
+        records, short_name = vault.records_of(name)
+        selected = records.version(short_name, version)
         files = await run_in_thread(lambda: vault.files(selected))
         return {
-            **_public(selected),
-            "versions": [known.number for known in records.versions(own_name)],
+            **_public_metadata(selected),
+            "versions": [stored.number for stored in records.versions(short_name)],
             "sealed_bytes": selected.sealed_bytes,
             "place": selected.place,
             "transaction": None if selected.transaction is None else selected.transaction.hex(),
             "files": len(files),
             "operation": None if selected.received is None else selected.received.operation,
-            "copies": self._copies(selected),
+            "copies": self._read_replicas(selected),
         }
 
     async def check(
@@ -116,7 +122,7 @@ class Data:
         version: int | None = None,
         examples: int = 3,
         read_as: Sequence[str] = (),
-        progress: Progress = unseen,
+        progress: Progress = no_progress,
     ) -> Checked:
         """Validate a table against a schema, locally.
 
@@ -139,7 +145,7 @@ class Data:
         schema: str | None = None,
         version: int | None = None,
         read_as: Sequence[str] = (),
-        progress: Progress = unseen,
+        progress: Progress = no_progress,
     ) -> Converted:
         """Convert a table, or preview the conversion.
 
@@ -164,7 +170,7 @@ class Data:
         place: str | None = None,
         schema: str | None = None,
         replicas: int = 0,
-        progress: Progress = unseen,
+        progress: Progress = no_progress,
     ) -> Outcome:
         """Encrypt data into the vault and register it on the ledger.
 
@@ -173,9 +179,9 @@ class Data:
         Args:
             path: A table, an NPZ file or a folder of images.
             name: The data set's name. Reusing a name adds a version.
-            label: A short description.
+            label: A short description of the data set (not the column to predict).
             purpose: What the data is for.
-            place: A folder or URL in which to store the encrypted chunks.
+            place: The storage location: a folder or URL in which to store the encrypted chunks.
             schema: A registered schema that the rows must match.
             replicas: How many other members to ask to store an encrypted replica.
 
@@ -185,61 +191,70 @@ class Data:
         """
         if not is_data_name(name):
             raise InvalidArgument(f"{name!r} is not a valid data set name: use 1 to 63 of a-z, 0-9, '.', '-' and '_'")
-        session, copies = self._session, Sharing(self._session)
+        session, sharing_api = self._session, Sharing(self._session)
         # This also fails early, before any encryption, if the daemon isn't running.
-        holders = await copies.choose_holders(replicas)
+        holders = await sharing_api.choose_holders(replicas)
         vault = await session.vault()
         source = await run_in_thread(lambda: open_source(Path(path)))
         for note in source.notes:
             session.say(note)
-        fitted = None if schema is None else await self._require_match(Path(path), schema, progress)
-        session.confirm(Question(_public_rows(name, label, purpose, source, fitted)))
-        advance = counted(progress, source.plain_bytes)
+        schema_name = None if schema is None else await self._require_match(Path(path), schema, progress)
+        session.confirm(Question(_confirmation_fields(name, label, purpose, source, schema_name)))
+        advance = progress_counter(progress, source.plain_bytes)
         version = await run_in_thread(lambda: _add(vault, source, name, label, purpose, place, advance))
-        outcome = await session.submit("sharing", "register", registration(version, fitted))
+        outcome = await session.submit("sharing", "register", registration(version, schema_name))
         vault.published(version, outcome.transaction)
-        await copies.ask_for_copies(name, version.root, holders)
+        await sharing_api.ask_for_copies(name, version.root, holders)
         return outcome
 
-    async def verify(self, name: str | None = None, *, progress: Progress = unseen) -> Verified:
-        """Decrypt and verify every chunk of one data set, or of all. Also deletes leftovers of interrupted commands."""
+    async def verify(self, name: str | None = None, *, progress: Progress = no_progress) -> Verified:
+        """Decrypt and verify every chunk of one data set, or of all. Also deletes orphaned chunks."""
         vault = await self._session.vault()
-        strays = await run_in_thread(lambda: _strays(vault))
-        versions, damages = _versions(vault, name)
-        own = f"{self._session.settings.org}/"
-        problems = [Problem(damage.data.removeprefix(own), damage.number, None, damage.reason) for damage in damages]
-        advance = counted(progress, sum(version.plain_bytes for version in versions))
+        orphans = await run_in_thread(lambda: _delete_orphans(vault))
+        versions, damages = _scan_versions(vault, name)
+        own_prefix = f"{self._session.settings.org}/"
+        problems = [
+            Problem(damage.data.removeprefix(own_prefix), damage.number, None, damage.reason) for damage in damages
+        ]
+        advance = progress_counter(progress, sum(version.plain_bytes for version in versions))
         for version in versions:
-            problems += await run_in_thread(lambda version=version: _problems(vault, version, advance))  # type: ignore[misc]
-        return Verified(len(versions) + len(damages), tuple(problems), tuple(strays))
+            problems += await run_in_thread(lambda version=version: _verify_version(vault, version, advance))  # type: ignore[misc]
+        return Verified(len(versions) + len(damages), tuple(problems), tuple(orphans))
 
     async def extract(
-        self, name: str, to: Path | str, *, version: int | None = None, progress: Progress = unseen
+        self, name: str, to: Path | str, *, version: int | None = None, progress: Progress = no_progress
     ) -> Extracted:
         """Decrypt a data set into the folder `to`. Another member's data set requires a download grant."""
         vault = await self._session.vault()
-        records, own_name = vault.records_of(name)
-        chosen = records.version(own_name, version)
-        files = await run_in_thread(lambda: vault.extract(chosen, Path(to), counted(progress, chosen.plain_bytes)))
-        return Extracted(chosen.number, tuple(files))
+        records, short_name = vault.records_of(name)
+        selected = records.version(short_name, version)
+        files = await run_in_thread(
+            lambda: vault.extract(selected, Path(to), progress_counter(progress, selected.plain_bytes))
+        )
+        return Extracted(selected.number, tuple(files))
 
     async def remove(self, name: str, *, version: int | None = None) -> Removed:
         """Delete a version and its key from the vault. Its ledger entry and other members' replicas remain."""
         session, vault = self._session, await self._session.vault()
-        if (damage := _damage(vault, name, version)) is not None:
+        if (damage := _find_corruption(vault, name, version)) is not None:
             session.say(damage.reason)
             session.confirm(
-                Question(words="Delete the remaining data? A backup of the record will no longer repair it.")
+                Question(
+                    words="This version's metadata is corrupt. Delete its data? "
+                    "Restoring the metadata from a backup will then no longer recover the version."
+                )
             )
             return Removed(
                 damage.number, await run_in_thread(lambda: vault.remove_damaged(damage)), (), is_damaged=True
             )
-        records, own_name = vault.records_of(name)
-        chosen = records.version(own_name, version)
-        kept = tuple(copy for copy in self._copies(chosen) if copy["state"] != "dropped")
-        warning = "It can only be restored from other members' copies." if kept else "This cannot be undone."
-        session.confirm(Question(words=f"Delete version {chosen.number} of {name}? {warning}"))
-        return Removed(chosen.number, await run_in_thread(lambda: vault.remove(chosen)), kept)
+        records, short_name = vault.records_of(name)
+        selected = records.version(short_name, version)
+        live_replicas = tuple(replica for replica in self._read_replicas(selected) if replica["state"] != "dropped")
+        warning = (
+            "It can then be restored only from other members' replicas." if live_replicas else "This cannot be undone."
+        )
+        session.confirm(Question(words=f"Delete version {selected.number} of {name}? {warning}"))
+        return Removed(selected.number, await run_in_thread(lambda: vault.remove(selected)), live_replicas)
 
     async def _require_match(self, path: Path, schema: str, progress: Progress) -> str:
         name, _ = await registered_schema(self._session, schema)
@@ -248,7 +263,7 @@ class Data:
             raise DoesNotFit(path, checked)
         return name
 
-    def _copies(self, version: Version) -> list[dict[str, Any]]:
+    def _read_replicas(self, version: Version) -> list[dict[str, Any]]:
         """Read a version's replicas directly from the ledger file, so that the daemon needn't be running."""
         # Imported lazily: the package loads every ledger query.
         from node.app.daemon.queries.sharing import read_copies
@@ -261,22 +276,27 @@ class Data:
             registered = sharing.versions(view(reader, sharing.NAME), version.data)
             numbers = [entry.number for entry in registered if entry.commitment == version.root]
             return [
-                {**copy, "version": number} for number in numbers for copy in read_copies(reader, version.data, number)
+                {**replica, "version": number}
+                for number in numbers
+                for replica in read_copies(reader, version.data, number)
             ]
         finally:
             reader.close()
 
     # Defined last because it shadows the built-in `list` in the class body.
     async def list(self) -> list[ListedDataSet]:
-        """List this member's data sets and the network's most recent ones, with their grants and downloads."""
+        """List this member's data sets and the network's most recent ones, with their grants and downloads.
+
+        In each entry, `here` lists this member's downloads of the data set.
+        """
         client = self._session.client
         data_sets = await client.query(topics.SHARING, owner=self._session.settings.org)
-        arrivals = await client.arrivals()
+        downloads = await client.arrivals()
         grants = await client.query(topics.GRANTS, org=self._session.settings.org)
         return [
             {
                 **data,
-                "here": [arrival for arrival in arrivals if arrival["data"] == data["data"]],
+                "here": [download for download in downloads if download["data"] == data["data"]],
                 "grants": [grant for grant in grants if grant["data"] == data["data"]],
             }
             for data in data_sets
@@ -287,20 +307,22 @@ class DoesNotFit(InvalidArgument):
     """A table was not added because it doesn't match its schema. `checked` has the details."""
 
     def __init__(self, path: Path, checked: Checked) -> None:
-        super().__init__(f"{path} does not fit {checked.schema}: nothing was added; fix it with: lepton data convert")
+        super().__init__(
+            f"{path} does not match {checked.schema}, so nothing was added; fix it with: lepton data convert"
+        )
         self.checked = checked
 
 
-def _damage(vault: Vault, name: str, version: int | None) -> Damage | None:
-    """Return the damage to the selected version's record, if any."""
-    records, own_name = vault.records_of(name)
-    versions, damages = records.look(own_name)
+def _find_corruption(vault: Vault, name: str, version: int | None) -> Damage | None:
+    """Return the error in the selected version's metadata, or None if it is intact."""
+    records, short_name = vault.records_of(name)
+    versions, damages = records.look(short_name)
     numbers = [entry.number for entry in versions] + [entry.number for entry in damages]
     wanted = version or max(numbers, default=0)
     return next((damage for damage in damages if damage.number == wanted), None)
 
 
-def _problems(vault: Vault, version: Version, progress: Callable[[int], None]) -> list[Problem]:
+def _verify_version(vault: Vault, version: Version, progress: Callable[[int], None]) -> list[Problem]:
     name = version.name if version.received is None else version.data
     try:
         return [
@@ -310,21 +332,21 @@ def _problems(vault: Vault, version: Version, progress: Callable[[int], None]) -
         return [Problem(name, version.number, None, str(error))]
 
 
-def _versions(vault: Vault, name: str | None) -> tuple[list[Version], list[Damage]]:
+def _scan_versions(vault: Vault, name: str | None) -> tuple[list[Version], list[Damage]]:
     """Return the intact and the damaged versions of one data set, or of the whole vault."""
     if name is None:
         return vault.look()
-    records, own_name = vault.records_of(name)
-    versions, damages = records.look(own_name)
-    return (versions, damages) if versions or damages else ([records.version(own_name)], [])
+    records, short_name = vault.records_of(name)
+    versions, damages = records.look(short_name)
+    return (versions, damages) if versions or damages else ([records.version(short_name)], [])
 
 
-def _strays(vault: Vault) -> list[Strays]:
-    """Delete leftovers of interrupted additions and removals. Does nothing while another command is adding data."""
+def _delete_orphans(vault: Vault) -> list[Strays]:
+    """Delete the orphaned chunks of interrupted commands. Does nothing while another command is adding data."""
     try:
-        return [strays for strays in vault.sweep() if strays.deleted or strays.fault]
+        return [orphans for orphans in vault.sweep() if orphans.deleted or orphans.fault]
     except (Busy, VersionDamaged):
-        # With a damaged record, we can't tell which chunks are still referenced.
+        # With corrupt metadata, we can't tell which chunks are still referenced.
         return []
 
 
@@ -341,14 +363,14 @@ def _add(
     now_ms = time.time_ns() // 1_000_000
     try:
         return vault.add(source, name, label=label, purpose=purpose, now_ms=now_ms, place=place, progress=progress)
-    except AlreadyKept as same:
-        known = vault.records.version(name, same.version)
-        if known.transaction is not None:
+    except AlreadyKept as duplicate:
+        stored = vault.records.version(name, duplicate.version)
+        if stored.transaction is not None:
             raise
-        return replace(known, label=label, purpose=purpose)
+        return replace(stored, label=label, purpose=purpose)
 
 
-def _public(version: Version) -> dict[str, Any]:
+def _public_metadata(version: Version) -> dict[str, Any]:
     """Return the metadata that all members can see."""
     return {
         "name": version.name,
@@ -363,7 +385,7 @@ def _public(version: Version) -> dict[str, Any]:
     }
 
 
-def _public_rows(
+def _confirmation_fields(
     name: str, label: str, purpose: str, source: Source, schema: str | None
 ) -> tuple[tuple[str, object], ...]:
     columns = ", ".join(f"{column.name} ({column.type})" for column in source.columns)

@@ -20,7 +20,9 @@ class NotAccepted(OperatorError):
 
     def __init__(self, outcome: Outcome) -> None:
         if outcome.final:
-            message = f"refused at height {outcome.height}: {outcome.reason} ({outcome.code})"
+            message = (
+                f"the ledger refused the transaction at height {outcome.height}: {outcome.reason} ({outcome.code})"
+            )
         else:
             message = (
                 f"transaction {outcome.transaction.hex()} is not in a block yet; "

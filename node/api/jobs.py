@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Session, accepted, run_in_thread, unseen
+from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import Job, JobSummary, Status
 from node.api.tables import find_schema
 from node.app.folder.settings import Folder
@@ -75,7 +75,7 @@ class Jobs:
         return await self._session.client.jobs()
 
     async def get(self, job: str) -> Job:
-        """Return a job with its recipe and metrics."""
+        """Return a job with its recipe (columns, model and training settings) and its metrics (`figures`)."""
         return await self._session.client.job(await self._session.find("job", job))
 
     async def watch(self, job: str) -> AsyncIterator[tuple[Job, Status]]:
@@ -95,7 +95,7 @@ class Jobs:
         label: str,
         schema: str = "",
         read_as: Sequence[str] = (),
-        progress: Progress = unseen,
+        progress: Progress = no_progress,
     ) -> Draft:
         """Draft a job without publishing it. Save `draft.text(...)` to a file, edit it, then propose it.
 
@@ -121,7 +121,7 @@ class Jobs:
         return Draft(path.name, drafted)
 
     async def try_out(
-        self, file: Path | str, data: Path | str, *, rounds: int | None = None, progress: Progress = unseen
+        self, file: Path | str, data: Path | str, *, rounds: int | None = None, progress: Progress = no_progress
     ) -> Tried:
         """Dry-run a job on local data, to see its metrics and what it would send to other members.
 
@@ -203,8 +203,8 @@ class Jobs:
             # Imported lazily: loads torch.
             from node.app.jobs.proposal import ready_to_propose
 
-            plain = terms
-            terms = await run_in_thread(lambda: ready_to_propose(plain, Folder(session.folder), file.parent))
+            parsed_terms = terms
+            terms = await run_in_thread(lambda: ready_to_propose(parsed_terms, Folder(session.folder), file.parent))
         return await session.send("training", *proposal(file, terms, patience))
 
     async def continue_from(self, job: str, *, rounds: int | None = None) -> Outcome:
@@ -232,7 +232,7 @@ class Jobs:
             data: A file to train on. A table outside the member's folder is first encrypted into the vault.
             data_set: A data set in the vault to train on, instead of `data`.
             basis: The id of the grant for another member's data set. Defaults to any valid grant.
-            accept_range: Columns to accept although most of their values are outside the job's range.
+            accept_range: Names of columns to allow even though most of their values are outside the job's range.
 
         Raises:
             InvalidArgument: Both or neither of `data` and `data_set` were given, or `basis` without `data_set`.
@@ -247,15 +247,15 @@ class Jobs:
 
         session = self._session
         id_ = await session.find("job", job)
-        using = parse_digest(basis, "request") if basis else b""
-        named = session.full_name(data_set) if data_set else ""
+        grant_id = parse_digest(basis, "request") if basis else b""
+        full_name = session.full_name(data_set) if data_set else ""
         with ExitStack() as stack:
             vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
             readable = readable_rows(session.folder, str(data), session.say, lambda: vaults[0])
             rows = await run_in_thread(lambda: stack.enter_context(readable))
             return accepted(
                 await session.client.approve(
-                    id_, rows.file, data_set=named or rows.data_set, basis=using, accept_range=accept_range
+                    id_, rows.file, data_set=full_name or rows.data_set, basis=grant_id, accept_range=accept_range
                 )
             )
 

@@ -23,7 +23,7 @@ from node.operator import DaemonUnreachable
 if TYPE_CHECKING:
     from node.edge.discovery import Announcement
 
-LOOK_S = 2.0
+DISCOVERY_S = 2.0
 OPENING_TRIES = 50
 OPENING_PAUSE_S = 0.2
 
@@ -52,6 +52,7 @@ class Joined:
     own_code: str
     """This organisation's verification code, which the members see next to its name."""
     answer: str
+    """The inviting member's reply."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +99,7 @@ async def _is_port_open(session: Session, listen: str) -> bool:
 
 
 async def join(session: Session, line: str) -> Joined:
-    """Install the invite's genesis in this member's folder and submit its card. Safe to retry if interrupted."""
+    """Install the invite's genesis in this member's folder and apply for admission. Safe to retry if interrupted."""
     # Imported lazily: loads the gRPC stubs.
     from node.edge.transport import certificate_at, introduction, show_card
 
@@ -116,13 +117,13 @@ async def join(session: Session, line: str) -> Joined:
         assert last_error is not None, "an invite has an address"
         raise last_error
     body = _install_genesis(session.folder, genesis_file, parsed)
-    keep_cards(session.folder, _newer(cards, body))
+    keep_cards(session.folder, _newer_cards(cards, body))
     answer = await show_card(address, certificate, encode(card))
     own_code = code_of(card.body.organisation_key)
     return Joined(body.name, parsed.chain.hex(), code_of(parsed.chain), own_code, answer)
 
 
-async def discover(seconds: float = LOOK_S, interfaces: tuple[str, ...] = ()) -> list[Nearby]:
+async def discover(seconds: float = DISCOVERY_S, interfaces: tuple[str, ...] = ()) -> list[Nearby]:
     """List the organisations that announce themselves on the local network (`announce` in node.toml)."""
     # Imported lazily: few commands need it.
     from node.edge.discovery import look_around
@@ -138,7 +139,7 @@ def applicants(session: Session) -> list[Applicant]:
 
 
 def card_named(session: Session, card: Path | str) -> Card:
-    """Load a card from a file, or from the only applicant with this name."""
+    """Load a card (public keys and addresses) from a file, or from the only applicant with this name."""
     if Path(card).is_file() or not is_org_id(str(card)):
         return read_card(Path(card))
     matches = [applicant for applicant in applicants(session) if applicant.card.body.org == str(card)]
@@ -161,7 +162,7 @@ def _install_genesis(root: Path, genesis_file: bytes, parsed: Invite) -> Genesis
     return genesis.body
 
 
-def _newer(cards: tuple[bytes, ...], genesis: GenesisBody) -> list[Card]:
+def _newer_cards(cards: tuple[bytes, ...], genesis: GenesisBody) -> list[Card]:
     """Return the founders' cards that are newer than those in the genesis, after verifying them."""
     founders = {founder.body.org: founder.body for founder in genesis.cards}
     newer = []

@@ -1,4 +1,7 @@
-"""Key rotation and address changes without restarting the daemon."""
+"""Key rotation and address changes without restarting the daemon.
+
+Both publish a new card: the signed list of a member's public keys and addresses.
+"""
 
 import hashlib
 from collections.abc import Callable, Collection, Sequence
@@ -6,7 +9,7 @@ from pathlib import Path
 from typing import TypedDict
 
 from node.api.errors import InvalidArgument
-from node.api.session import Session, accepted, noticed, run_in_thread
+from node.api.session import Session, accepted, run_in_thread, warn_if_slow
 from node.app.admin.key_rotation import NextCard, change_addresses, rotate_keys
 from node.app.folder.creation import TLS_DAYS, member_passphrase
 from node.app.folder.settings import Folder
@@ -26,7 +29,7 @@ class Key(TypedDict):
     public: str
     """The public key; for TLS the certificate's SHA-256."""
     state: str
-    """on the ledger, next or earlier."""
+    """`on the ledger` for the current key, `next` for a newer one that is not published yet, or `earlier`."""
     held: bool
     """Whether the daemon has loaded the private key."""
 
@@ -96,7 +99,7 @@ class Keys:
     async def present(self, card: Path | str) -> Outcome:
         """Publish the newer card of an organisation that can no longer connect with its old keys."""
         newer = read_card(Path(card))
-        return accepted(await noticed(self._session.client.present(encode(newer)), self._session.say))
+        return accepted(await warn_if_slow(self._session.client.present(encode(newer)), self._session.say))
 
     async def _renew(self, make_card: Callable[[Card, str], NextCard], card_out: Path | None) -> Outcome | NextCard:
         passphrase, client = self._passphrase(), self._session.client
@@ -105,7 +108,7 @@ class Keys:
         if card_out is None:
             await client.take_keys(passphrase)
             presented = client.present(encode(renewed.card), renewed.endorsement or b"")
-            return accepted(await noticed(presented, self._session.say))
+            return accepted(await warn_if_slow(presented, self._session.say))
         write_card(card_out, renewed.card)
         try:
             await client.take_keys(passphrase)
@@ -125,15 +128,15 @@ class Keys:
         return member_passphrase(self._session.folder, self._session.settings, self._session.passphrase)
 
 
-def _rows(body: CardBody, held: dict[str, list[str]]) -> list[Key]:
+def _rows(body: CardBody, loaded: dict[str, list[str]]) -> list[Key]:
     """List the keys on the ledger's card and the other loaded keys, newest first."""
     on_card = (body.organisation_key, body.node_key, hashlib.sha256(body.tls_certificate).digest(), body.data_key)
     rows: list[Key] = []
     for kind, key in zip(KINDS, on_card, strict=True):
-        public, owned = key.hex(), held.get(kind, [])
-        listed = owned if public in owned else [public, *owned]
+        public, loaded_keys = key.hex(), loaded.get(kind, [])
+        listed = loaded_keys if public in loaded_keys else [public, *loaded_keys]
         for other in listed:
             state = "next" if listed.index(other) < listed.index(public) else "earlier"
             state = "on the ledger" if other == public else state
-            rows.append({"key": kind, "public": other, "state": state, "held": other in owned})
+            rows.append({"key": kind, "public": other, "state": state, "held": other in loaded_keys})
     return rows

@@ -7,7 +7,7 @@ from typing import Any, TypedDict, TypeVar
 
 from node.api.arguments import parse_digest, parse_moment, parse_org
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Session, run_in_thread, unseen
+from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.app.admin import backup
 from node.app.admin.audit import gather
 from node.app.common.versions import installed_cel_version
@@ -110,17 +110,17 @@ class Ledger:
 
         return await self._read(describe)
 
-    async def verify(self, *, progress: Progress = unseen) -> Verified:
+    async def verify(self, *, progress: Progress = no_progress) -> Verified:
         """Replay the chain from genesis and verify every signature. Raises `ChainBroken`."""
         genesis = read_genesis(self._folder.genesis)
 
-        def verified(reader: SqliteReader) -> Verified:
+        def run_verification(reader: SqliteReader) -> Verified:
             height = reader.height()
             return verify_chain(
                 genesis, reader, progress=lambda done: progress(done, height), cel_version=installed_cel_version()
             )
 
-        return await self._read(verified)
+        return await self._read(run_verification)
 
     async def prove_transaction(self, transaction: str) -> str:
         """Return a proof that a transaction is final. `lepton verify` checks it against the genesis file."""
@@ -132,7 +132,7 @@ class Ledger:
         return await self._read(lambda reader: proof_text(prove_state(reader, reader, key_bytes(key))))
 
     def audit(
-        self, *, data: str = "", org: str = "", since: str = "", until: str = "", progress: Progress = unseen
+        self, *, data: str = "", org: str = "", since: str = "", until: str = "", progress: Progress = no_progress
     ) -> Iterator[Audit]:
         """Yield the audit trail of a data set or an organisation, with proofs.
 
@@ -158,7 +158,7 @@ class Ledger:
                 reader, subject, from_ms=from_ms, until_ms=until_ms, progress=lambda height: progress(height, top)
             )
 
-    async def export(self, file: Path | str, *, progress: Progress = unseen) -> int:
+    async def export(self, file: Path | str, *, progress: Progress = no_progress) -> int:
         """Export the chain to `file` and return its height. Anyone with the genesis file can verify the export."""
         return await run_in_thread(lambda: backup.export_chain(self._folder, self._genesis(), Path(file), progress))
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, cast
 
-from node.api.session import Question, Session, go_on, warn
+from node.api.session import Question, Session, always_confirm, warn
 from node.api.shapes import Card, Status
 from node.app.folder.settings import Folder
 from node.edge.storage import read_card, readable_card
@@ -55,7 +55,7 @@ class Member:
         self,
         folder: Path | str,
         *,
-        confirm: Callable[[Question], None] = go_on,
+        confirm: Callable[[Question], None] = always_confirm,
         say: Callable[[str], None] = warn,
         passphrase: Callable[[], str] | None = None,
         connect: Callable[[Path], OperatorClient] = OperatorClient,

@@ -18,6 +18,8 @@ from node.base.types import Digest
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
 from node.learning.spec.recipe import program_in
 
+FLOAT32_BYTES = 4
+
 
 @dataclass(frozen=True, slots=True)
 class Model:
@@ -27,6 +29,7 @@ class Model:
     digest: str
     """The SHA-256 of the file."""
     parameters: int
+    """The number of parameters."""
     preparation: dict[str, Any]
     """The preprocessing: the input columns and how they are scaled."""
     version: ModelVersion | None
@@ -38,7 +41,7 @@ class Predictions:
     """A model's predictions for a file."""
 
     answers: list[Any]
-    """One per row: the probability of class 1, a probability for each class name, or a regression value."""
+    """One prediction per row: the probability of class 1, a probability for each class name, or a regression value."""
     columns: dict[str, list[Any]]
     """The predictions as output columns. `LABEL_probability_CLASS` is the probability of one class."""
     meanings: dict[str, str] = field(default_factory=dict)
@@ -70,9 +73,9 @@ class Models:
         """Return a model's digest, parameter count and preprocessing."""
         path, version = await self._file_of(model)
         content = await run_in_thread(lambda: _read(path))
-        preparation, parameters = open_model(content)
+        preprocessing, parameter_bytes = open_model(content)
         digest = hashlib.sha256(content).hexdigest()
-        return Model(path, digest, len(parameters) // 4, json.loads(preparation), version)
+        return Model(path, digest, len(parameter_bytes) // FLOAT32_BYTES, json.loads(preprocessing), version)
 
     async def predict(
         self, model: Path | str, data: Path | str, *, accept_range: Sequence[str] = (), read_as: Sequence[str] = ()
@@ -82,25 +85,26 @@ class Models:
         Args:
             model: The model's name or path.
             data: A file with the job's input columns.
-            accept_range: Columns to accept although their values are far outside the expected range.
+            accept_range: Names of columns to allow even though their values are far outside the expected range.
             read_as: Overrides for parsing the table, like the `--read-as` option.
         """
         # Imported lazily: the daemon and other calls must not load torch.
         from node.learning.evaluation.predict import columns_of, meanings_of
-        from node.learning.evaluation.predict import predict as answers_of
+        from node.learning.evaluation.predict import predict as predict_in_process
         from node.learning.worker import one_shot
 
         path, _ = await self._file_of(model)
 
-        def predicted() -> Predictions:
+        def run_prediction() -> Predictions:
             content = _read(path)
-            answer = answers_of
-            if program_in(open_model(content)[0]) is not None:
-                answer = partial(one_shot.predict, own_learner(self._session.folder))
-            answers = answer(content, Path(data), self._session.say, accepted=accept_range, read_as=read_as)
-            return Predictions(answers, columns_of(answers, content), meanings_of(content))
+            predict_fn = predict_in_process
+            if _has_custom_program(content):
+                # A custom program runs in a sandboxed subprocess.
+                predict_fn = partial(one_shot.predict, own_learner(self._session.folder))
+            predictions = predict_fn(content, Path(data), self._session.say, accepted=accept_range, read_as=read_as)
+            return Predictions(predictions, columns_of(predictions, content), meanings_of(content))
 
-        return await run_in_thread(predicted)
+        return await run_in_thread(run_prediction)
 
     async def export(self, model: Path | str, out: Path | str, *, data: Path | str | None = None) -> None:
         """Export a model and its preprocessing to ONNX.
@@ -123,13 +127,13 @@ class Models:
 
         path, _ = await self._file_of(model)
 
-        def exported() -> bytes:
+        def run_export() -> bytes:
             content = _read(path)
-            if program_in(open_model(content)[0]) is None:
+            if not _has_custom_program(content):
                 return write_onnx(content)
             return one_shot.export(own_learner(self._session.folder), content, None if data is None else Path(data))
 
-        graph = await run_in_thread(exported)
+        graph = await run_in_thread(run_export)
         with draft_of(Path(out), mode=0o666) as file:
             file.write(graph)
 
@@ -164,6 +168,11 @@ class Models:
             if str(version["training_round"]) == round_ if round_ else version["is_result"]:
                 return id_, version
         raise InvalidArgument(f"there is no model {model}; to list them: lepton model list {job}")
+
+
+def _has_custom_program(model_file: bytes) -> bool:
+    preprocessing, _ = open_model(model_file)
+    return program_in(preprocessing) is not None
 
 
 def _read(path: Path) -> bytes:

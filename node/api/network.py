@@ -47,9 +47,9 @@ class Network:
         self._session = session
 
     async def found(self, name: str, *, parameters: Parameters | None = None) -> Digest:
-        """Found a network with this organisation as its only member, and return the chain id.
+        """Create a network with this organisation as its only member, and return the chain id.
 
-        To found one jointly, draft and sign a genesis file with `node.app.folder.creation`.
+        To create one jointly, draft and sign a genesis file with `node.app.folder.creation`.
         """
         chosen = parameters or Parameters(cel_version=installed_cel_version())
         session = self._session
@@ -60,7 +60,7 @@ class Network:
         return await joining.invite(self._session, days)
 
     async def join(self, invite: str) -> Joined:
-        """Install the invite's network and submit this organisation's card. Start the daemon afterwards.
+        """Install the invite's genesis file and apply for admission. Start the daemon afterwards.
 
         Raises:
             InviteError: The invite is malformed or expired, or doesn't match the member's response.
@@ -68,7 +68,7 @@ class Network:
         """
         return await joining.join(self._session, invite)
 
-    async def discover(self, *, seconds: float = joining.LOOK_S, interfaces: Sequence[str] = ()) -> list[Nearby]:
+    async def discover(self, *, seconds: float = joining.DISCOVERY_S, interfaces: Sequence[str] = ()) -> list[Nearby]:
         """Listen for organisations on the local network. `interfaces` restricts the search to these local IPs."""
         return await joining.discover(seconds, tuple(interfaces))
 

@@ -12,7 +12,7 @@ from node.local.processes import ProcessCluster
 
 
 class Practice:
-    """Runs several members on this machine, each with its own daemon and its share of a real data set.
+    """A local test network: several members on this machine, each with a daemon and a partition of a real data set.
 
     Each member's training data is `data/train.csv` in its folder. `job` is the path of the scenario's job file.
 
@@ -41,7 +41,7 @@ class Practice:
         self._cluster: ProcessCluster | None = None
 
     async def start(self) -> Self:
-        """Found the network, start the daemons and wait until they are connected. Raises `ClusterError`."""
+        """Create the network, start the daemons and wait until they are connected. Raises `ClusterError`."""
         self._cluster = await run_in_thread(self._create_cluster)
         self.members = {org: Member(self._cluster.folder(org)) for org in self._cluster.orgs}
         await self._cluster.start()

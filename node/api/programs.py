@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Session, run_in_thread, unseen
+from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import read_toml
 from node.app.tasks.allowlist import Programs as Allowed
@@ -69,7 +69,7 @@ class Programs:
         return program
 
     async def _of_task(self, ids: list[str]) -> Program:
-        """Return a task's program, which the daemon has fetched from the task's owner."""
+        """Return a task's program, which the daemon has fetched from the member that submitted the task."""
         if len(ids) > 1:
             raise InvalidArgument(f"{len(ids)} task ids match; to list them: lepton task list")
         (task,) = await self._session.client.query(topics.TASKS, task=ids[0])
@@ -80,8 +80,8 @@ class Programs:
             inputs = read_inputs(task_store.document(Digest(bytes.fromhex(ids[0])), task["inputs"]))
         except FileNotFoundError as error:
             raise InvalidArgument(
-                f"the program is not here: {task['owner']} shares it only while the task runs, with members that "
-                "lend machines or have the data"
+                f"this member has not received the task's program: {task['owner']} shares it only while the task "
+                "runs, with members that offer compute or own the data"
             ) from error
         if inputs.program.digest != task["program"]:
             raise InvalidArgument(f"{task['owner']} sent a program that doesn't match the task's digest on the ledger")
@@ -95,7 +95,7 @@ class Programs:
         label: str = "",
         classes: Sequence[str] = (),
         rounds: int = ROUNDS,
-        progress: Progress = unseen,
+        progress: Progress = no_progress,
     ) -> "tuple[bytes, Trial]":
         """Dry-run a program on local data, in the same sandbox that other members use.
 
@@ -108,7 +108,7 @@ class Programs:
             progress: Called with the rounds completed and the total.
 
         Returns:
-            The generated recipe and the result of the run.
+            The generated recipe (training configuration) as JSON, and the result of the run.
 
         Raises:
             InvalidArgument: The file is unreadable or not valid Python, or `label` is missing.

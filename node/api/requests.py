@@ -33,7 +33,9 @@ class Requests:
         return match
 
     async def ask(self, data: str, *, purpose: str, operation: str, agreement: str = "", words: str = "") -> Outcome:
-        """Request access to a data set. The owner's contract decides immediately, or else its operator does.
+        """Request access to a data set.
+
+        If the owner has deployed access rules, they decide immediately. Otherwise the request awaits manual approval.
 
         Args:
             data: The data set, as `owner/name`.
@@ -65,15 +67,15 @@ class Requests:
     async def grant(self, request: str) -> Outcome:
         """Grant a request for a data set of this member.
 
-        Both `download` and `train` hand over the rows: the requester can fetch the data set and its key.
+        A `download` or `train` grant lets the requester copy the raw data: it can fetch the data set and its key.
         """
         details = await self.get(request)
-        id_ = self._confirmed(details, "grant this", ("effect", grant_effect(details)))
+        id_ = self._confirm_and_get_id(details, "grant this request", ("effect", grant_effect(details)))
         return await self._session.submit("access", "grant", access.Grant(id_))
 
     async def refuse(self, request: str, why: str) -> Outcome:
         """Refuse a request for a data set of this member. All members can read `why`."""
-        id_ = self._confirmed(await self.get(request), f"refuse this: {why}")
+        id_ = self._confirm_and_get_id(await self.get(request), f"refuse this request: {why}")
         return await self._session.submit("access", "refuse", access.Refuse(id_, why))
 
     async def revoke(self, request: str, why: str) -> Outcome:
@@ -84,7 +86,7 @@ class Requests:
         """Cancel one of this member's requests, even if it was granted."""
         return await self._session.submit("access", "cancel", access.Cancel(await self._id(request)))
 
-    def _confirmed(self, request: Request, action: str, *notes: tuple[str, str]) -> Digest:
+    def _confirm_and_get_id(self, request: Request, action: str, *notes: tuple[str, str]) -> Digest:
         rows = (
             ("id", request["id"]),
             ("data", request["data"]),
@@ -94,7 +96,7 @@ class Requests:
             ("agreement", request["agreement"]),
             ("message", request["words"]),
         )
-        self._session.confirm(Question((*rows, ("you", action), *notes)))
+        self._session.confirm(Question((*rows, ("action", action), *notes)))
         return Digest(bytes.fromhex(request["id"]))
 
     async def _id(self, request: str) -> Digest:
@@ -105,7 +107,10 @@ def grant_effect(request: Request) -> str:
     """Describe what granting the request gives the requester."""
     if parse_operation(request["operation"]) in access.ROW_OPERATIONS:
         return (
-            f"Both download and train hand over the rows: {request['requester']} can fetch the whole data set and its "
-            "key. Revoking the grant does not take them back."
+            f"A download or train grant shares the raw data: {request['requester']} can fetch the whole data set and "
+            "its key. Revoking the grant does not recall data that was already fetched."
         )
-    return f"The rows stay here: {request['requester']} cannot fetch them. Only download and train hand over the rows."
+    return (
+        f"The rows stay here: {request['requester']} cannot fetch them. "
+        "Only a download or train grant shares the raw data."
+    )

@@ -16,12 +16,12 @@ from node.base.errors import describe_errors
 from node.ledger.contracts.resources import Amount, Apply, Offer, Release, Renew
 from node.operator import Outcome, topics
 
-LOOK_S = 0.5
-ANSWER_S = 5.0
+POLL_S = 0.5
+RESPONSE_S_MAX = 5.0
 """The longest that a provider with free capacity takes to respond."""
 MEMORY_MB_PER_CORE = 1_000
 """The default memory requirement of a task item."""
-NOTHING = Offer(Amount(), Amount(), 0)
+EMPTY_OFFER = Offer(Amount(), Amount(), 0)
 
 
 class AmountSpec(BaseModel):
@@ -70,8 +70,8 @@ class Resources:
     async def get(self) -> Lending:
         """Return the offers and their free capacity, the active and pending leases, and the members' accounts."""
         lending = await self._session.client.query(topics.RESOURCES, org=self._session.settings.org)
-        linked = {peer["org"] for peer in (await self._session.client.status())["peers"] if peer["connected"]}
-        online = {*linked, self._session.settings.org}
+        connected = {peer["org"] for peer in (await self._session.client.status())["peers"] if peer["connected"]}
+        online = {*connected, self._session.settings.org}
         return {
             # The ledger keeps the offer of a member that is offline.
             "offers": [{**offer, "stale": offer["org"] not in online} for offer in lending["offers"]],
@@ -82,7 +82,9 @@ class Resources:
 
     async def offer(self, file: Path | str | None) -> Outcome:
         """Replace this member's offer with a TOML file's, or withdraw it with None. Raises `InvalidArgument`."""
-        return await self._session.submit("resources", "offer", NOTHING if file is None else _read_offer(Path(file)))
+        return await self._session.submit(
+            "resources", "offer", EMPTY_OFFER if file is None else _read_offer(Path(file))
+        )
 
     async def lease(
         self, length: str, *, cpu: int = 0, gpu: int = 0, memory: str = "", storage: str = "0MB", wait: str = ""
@@ -121,7 +123,7 @@ class Resources:
 
     async def _wait_for_lease(self, id_: str, wait_s: float) -> Lease:
         """Wait for an application to be granted. Raises `InvalidArgument` on timeout."""
-        until_s = asyncio.get_running_loop().time() + max(wait_s, ANSWER_S)
+        until_s = asyncio.get_running_loop().time() + max(wait_s, RESPONSE_S_MAX)
         why_not: dict[str, str | None] = {}
         while True:
             lending = await self.get()
@@ -135,7 +137,7 @@ class Resources:
             if asyncio.get_running_loop().time() >= until_s or (not wait_s and all(why_not.values())):
                 await self.release(id_, "nobody has room")
                 break
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
         reasons = "".join(f"\n  {org}: {why or 'has capacity but did not respond'}" for org, why in why_not.items())
         raise InvalidArgument(
             f"no member can grant this lease now:{reasons or ' there are no offers'}\nTo wait for it, add --wait 2h"
@@ -153,8 +155,8 @@ def _read_offer(path: Path) -> Offer:
         raise InvalidArgument(f"{path} cannot be used: {describe_errors(error)}") from error
     begin, _, end = spec.hours.partition("-")
     orgs = tuple(sorted(parse_org(org) for org in set(spec.orgs)))
-    most = spec.amount if spec.lease is None else spec.lease.amount
-    return Offer(spec.amount, most, duration_ms(spec.longest), orgs, _minute(begin), _minute(end))
+    lease_limit = spec.amount if spec.lease is None else spec.lease.amount
+    return Offer(spec.amount, lease_limit, duration_ms(spec.longest), orgs, _minute(begin), _minute(end))
 
 
 def _minute(clock: str) -> int:

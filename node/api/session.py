@@ -41,7 +41,7 @@ Progress = Callable[[int, int], None]
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """A confirmation prompt for an irreversible action. `words` is the prompt's text."""
+    """A confirmation prompt for an irreversible action. `words` is the text of the prompt."""
 
     rows: tuple[tuple[object, ...], ...] = ()
     """The data that will be permanently visible to all members; empty if nothing is published."""
@@ -50,15 +50,15 @@ class Question:
     words: str = "Publish this permanently to all members?"
 
 
-def go_on(question: Question) -> None:
+def always_confirm(question: Question) -> None:
     """The default `confirm` callback, which accepts everything."""
 
 
-def unseen(done: int, total: int) -> None:
+def no_progress(done: int, total: int) -> None:
     """The default `progress` callback, which does nothing."""
 
 
-def counted(progress: Progress, total: int) -> Callable[[int], None]:
+def progress_counter(progress: Progress, total: int) -> Callable[[int], None]:
     """Return a callback that accumulates increments and reports the running total to `progress`."""
     done = 0
 
@@ -70,9 +70,9 @@ def counted(progress: Progress, total: int) -> Callable[[int], None]:
     return advance
 
 
-def warn(words: str) -> None:
+def warn(message: str) -> None:
     """The default `say` callback, which issues a Python warning."""
-    warnings.warn(words, stacklevel=2)
+    warnings.warn(message, stacklevel=2)
 
 
 @dataclass(frozen=True)
@@ -111,7 +111,7 @@ class Session:
 
     async def send(self, contract: str, method: str, payload: bytes) -> Outcome:
         """Like `submit`, for an encoded call."""
-        return accepted(await noticed(self.client.submit(contract, method, payload), self.say))
+        return accepted(await warn_if_slow(self.client.submit(contract, method, payload), self.say))
 
     async def data_set(self, name: str) -> DataSet:
         """Return a registered data set. Raises `InvalidArgument` if it isn't registered."""
@@ -145,7 +145,7 @@ def accepted(outcome: Outcome) -> Outcome:
     return outcome
 
 
-async def noticed(outcome: Awaitable[T], say: Callable[[str], None], after_s: float = NOTICE_AFTER_S) -> T:
+async def warn_if_slow(outcome: Awaitable[T], say: Callable[[str], None], after_s: float = NOTICE_AFTER_S) -> T:
     """Await a transaction's outcome, and warn through `say` if it takes longer than `after_s`."""
     message = "the transaction is not in a block yet; still waiting. To see which members are missing: lepton doctor"
     notice = asyncio.get_running_loop().call_later(after_s, lambda: say(message))

@@ -36,9 +36,9 @@ class Sharing:
     async def authorize(self, name: str, to: str) -> Outcome:
         """Let the organisation `to` fetch one of this member's data sets for any use, without a request."""
         call = Authorize(self._session.full_name(name), parse_org(to))
-        effect = f"This hands over the rows: {to} can fetch the whole data set and its key, for any use."
+        effect = f"This shares the raw data: {to} can fetch the whole data set and its key, for any use."
         self._session.confirm(
-            Question((("data", call.data), ("may be received by", call.recipient), ("effect", effect)))
+            Question((("data", call.data), ("authorised organisation", call.recipient), ("effect", effect)))
         )
         return await self._session.submit("sharing", "authorize", call)
 
@@ -59,7 +59,7 @@ class Sharing:
             Question(
                 (
                     ("data", data),
-                    ("handed over to", recipient),
+                    ("shared with", recipient),
                     ("fingerprint", "a salted hash that reveals nothing about the file"),
                 )
             )
@@ -83,12 +83,14 @@ class Sharing:
             DaemonRefused: The data set is unknown, or this member may not fetch it.
         """
         session = self._session
-        chosen = parse_digest(basis, "request or authorisation") if basis else b""
-        known = newest(await self.arrivals(), data, version)
-        has_new_basis = known is not None and known["state"] == "here" and chosen.hex() not in ("", known["basis"])
-        if known is None or known["state"] == "stopped" or has_new_basis:
+        grant_id = parse_digest(basis, "request or authorisation") if basis else b""
+        existing = newest(await self.arrivals(), data, version)
+        has_new_grant = (
+            existing is not None and existing["state"] == "here" and grant_id.hex() not in ("", existing["basis"])
+        )
+        if existing is None or existing["state"] == "stopped" or has_new_grant:
             session.confirm(Question((("fetched", data), ("by", session.settings.org))))
-        return await session.client.fetch_data(data, chosen, version)
+        return await session.client.fetch_data(data, grant_id, version)
 
     async def until_here(self, arrival: Arrival) -> AsyncIterator[Arrival]:
         """Yield a download's progress until it completes or stops."""
@@ -105,25 +107,25 @@ class Sharing:
         yield current
 
     async def replicate(self, name: str, at: str, *, version: int = 0) -> Outcome:
-        """Ask the member `at` to store an encrypted replica of a data set. It can't read it, and may decline."""
+        """Ask the member `at` to store an encrypted replica. That member can't decrypt it, and may decline."""
         holder = parse_org(at)
-        data, number = await self._own(name, version)
-        self._session.confirm(Question((("copy of", f"{data}, version {number}"), ("kept at", holder))))
+        data, number = await self._resolve_version(name, version)
+        self._session.confirm(Question((("replica of", f"{data}, version {number}"), ("stored by", holder))))
         return await self._session.submit("replicas", "replicate", Replicate(data, number, holder))
 
     async def release(self, name: str, at: str, *, version: int = 0) -> Outcome:
         """Ask the member `at` to delete its replica of a data set."""
-        data, number = await self._own(name, version)
+        data, number = await self._resolve_version(name, version)
         return await self._session.submit("replicas", "release", Release(data, number, parse_org(at)))
 
     async def restore(self, name: str, *, version: int = 0) -> AsyncIterator[dict[str, Any]]:
         """Restore one of this member's data sets from its replicas, yielding progress."""
-        owner, _, own_name = self._session.full_name(name).partition("/")
+        owner, _, short_name = self._session.full_name(name).partition("/")
         if owner != self._session.settings.org:
             raise InvalidArgument(
                 f"only your own data sets can be restored; for {owner}'s, use: lepton data fetch {name}"
             )
-        async for progress in self._session.client.restore_data(own_name, version):
+        async for progress in self._session.client.restore_data(short_name, version):
             yield progress
 
     async def choose_holders(self, count: int) -> list[OrgId]:
@@ -132,19 +134,21 @@ class Sharing:
         membership = await self._session.client.query(topics.MEMBERSHIP)
         members = [member["org"] for member in membership["members"] if member["votes"] and member["org"] != own]
         if len(members) < count:
-            raise InvalidArgument(f"{count} copies need {count} other members, but there are only {len(members)}")
+            raise InvalidArgument(
+                f"too few other members for the replicas: {count} needed, {len(members)} available; lower --replicas"
+            )
         after = sorted(members, key=lambda org: (org < own, org))
         return [OrgId(org) for org in after[:count]]
 
     async def ask_for_copies(self, name: str, root: bytes, holders: Sequence[OrgId]) -> None:
-        """Ask each holder to keep a copy of the version with this fingerprint."""
+        """Ask each holder to store a replica of the version whose Merkle root is `root`."""
         for holder in holders:
-            data, number = await self._own(name, 0, root)
+            data, number = await self._resolve_version(name, 0, root)
             await self._session.submit("replicas", "replicate", Replicate(data, number, holder))
-            self._session.say(f"{holder} was asked to keep a copy")
+            self._session.say(f"{holder} was asked to store a replica")
 
-    async def _own(self, name: str, version: int, root: bytes | None = None) -> tuple[str, int]:
-        """Resolve a data set to its full name and a version number, optionally by fingerprint."""
+    async def _resolve_version(self, name: str, version: int, root: bytes | None = None) -> tuple[str, int]:
+        """Resolve a data set to its full name and a version number, optionally by its Merkle root."""
         data_set = await self._session.data_set(name)
         matches = [
             entry["version"] for entry in data_set["history"] if root is not None and entry["commitment"] == root.hex()

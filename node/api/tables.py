@@ -60,12 +60,12 @@ def _validate_rows(
     rows = open_rows(source, columns=names, texts=texts, read_as=parse_read_as(read_as))
     for note in rows.notes:
         session.say(note)
-    fitting = Fitting(columns, rows.names, examples=examples)
+    validator = Fitting(columns, rows.names, examples=examples)
     for batch in rows.batches:
-        fitting.take(batch)
+        validator.take(batch)
         progress(batch.read_bytes, source.size_bytes)
     progress(source.size_bytes, source.size_bytes)
-    return fitting.result()
+    return validator.result()
 
 
 async def open_table(session: Session, table: str, version: int | None) -> "TableSource":
@@ -99,9 +99,9 @@ async def registered_schema(session: Session, schema: str) -> tuple[str, tuple[S
     return document["schema"], columns_of(document)
 
 
-def columns_of(found: dict[str, Any]) -> tuple[SchemaColumn, ...]:
+def columns_of(query_result: dict[str, Any]) -> tuple[SchemaColumn, ...]:
     """Parse the columns in the result of the daemon's `schema` query."""
-    columns = ({**column, "categories": tuple(column["categories"])} for column in found["columns"])
+    columns = ({**column, "categories": tuple(column["categories"])} for column in query_result["columns"])
     return tuple(SchemaColumn(**column) for column in columns)
 
 

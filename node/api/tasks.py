@@ -74,11 +74,11 @@ class Tasks:
 
         path, session = Path(file), self._session
         spec, org = read_task_file(path), session.settings.org
-        bases: dict[str, Digest | None] = {}
+        grant_ids: dict[str, Digest | None] = {}
         for data in spec.data:
             basis = await session.client.query(topics.TASK_BASIS, org=org, data=data, purpose=spec.purpose)
-            bases[data] = None if basis is None else Digest(bytes.fromhex(basis))
-        terms = await run_in_thread(lambda: prepare(session.folder, path, spec, bases))
+            grant_ids[data] = None if basis is None else Digest(bytes.fromhex(basis))
+        terms = await run_in_thread(lambda: prepare(session.folder, path, spec, grant_ids))
         if not spec.data:
             await self._require_machine(org, terms.needs)
         return await session.submit("tasks", "propose", terms)
@@ -94,9 +94,9 @@ class Tasks:
             owners = sorted({data_owner(entry) or org for entry in spec.data} - {org})
             return Sharing(files if owners else {}, tuple(owners), is_open=False)
         lending = await self._session.client.query(topics.RESOURCES)
-        lenders = {entry["org"] for entry in lending["offers"] if not entry["orgs"] or org in entry["orgs"]}
-        lenders |= {entry["provider"] for entry in lending["leases"] if entry["holder"] == org and entry["provider"]}
-        return Sharing(files, tuple(sorted(lenders - {org})), is_open=True)
+        providers = {entry["org"] for entry in lending["offers"] if not entry["orgs"] or org in entry["orgs"]}
+        providers |= {entry["provider"] for entry in lending["leases"] if entry["holder"] == org and entry["provider"]}
+        return Sharing(files, tuple(sorted(providers - {org})), is_open=True)
 
     async def get(self, task: str) -> Task:
         """Return a task's progress, its runners and the excluded members."""
@@ -119,13 +119,13 @@ class Tasks:
     def waiting(self, task: str = "") -> Sequence[Waiting]:
         """List the results that are held for review because node.toml sets `review`."""
         return [
-            Waiting(place.task.hex(), self._task_store.to_review(place))
-            for place in self._task_store.waiting()
-            if place.task.hex().startswith(task)
+            Waiting(held_range.task.hex(), self._task_store.to_review(held_range))
+            for held_range in self._task_store.waiting()
+            if held_range.task.hex().startswith(task)
         ]
 
     def review(self, task: str, *, release: bool) -> Sequence[Waiting]:
-        """Release a task's held results to its owner, or withhold them, and return them.
+        """Release a task's held results to the member that submitted it, or withhold them, and return them.
 
         Raises:
             InvalidArgument: `task` doesn't match exactly one task with held results.
@@ -133,9 +133,9 @@ class Tasks:
         held = self.waiting(task)
         if not task or len({entry.task for entry in held}) != 1:
             raise InvalidArgument("specify one task with results to review; to list them: lepton task review")
-        for place in self._task_store.waiting():
-            if place.task.hex() == held[0].task:
-                (self._task_store.release if release else self._task_store.withhold)(place)
+        for held_range in self._task_store.waiting():
+            if held_range.task.hex() == held[0].task:
+                (self._task_store.release if release else self._task_store.withhold)(held_range)
         return held
 
     async def list(self) -> list[Task]:

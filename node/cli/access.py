@@ -8,7 +8,7 @@ import typer
 
 from node.api.requests import grant_effect
 from node.api.shapes import DataGrant, ListedDataSet, Request
-from node.cli.common import Json, Yes, ask, console, print_json, print_table, publish, say_more
+from node.cli.common import Json, Yes, call_member, console, print_json, print_table, print_truncation_hint, publish
 
 NO_RECALL = "Members no longer serve the data under it. Data that was already received cannot be recalled."
 PURPOSE_SHOWN = 24
@@ -57,7 +57,7 @@ def request(
         done=lambda outcome: f"Submitted request {outcome.id[:8]} for {name}.",
     )
     if not json:
-        _print_decision(ask(context.obj, lambda member: member.requests.get(outcome.id)))
+        _print_decision(call_member(context.obj, lambda member: member.requests.get(outcome.id)))
 
 
 def requests(
@@ -70,12 +70,12 @@ def requests(
 
     Example: lepton data requests
     """
-    listed = ask(context.obj, lambda member: member.requests.list(data, everybody=everybody))
+    listed = call_member(context.obj, lambda member: member.requests.list(data, everybody=everybody))
     if json:
         print_json(listed)
         return
     show_requests(listed)
-    say_more(listed, "lepton data requests --data OWNER/NAME")
+    print_truncation_hint(listed, "lepton data requests --data OWNER/NAME")
 
 
 def grant(context: typer.Context, request: RequestId, yes: Yes = False, json: Json = False) -> None:
@@ -94,7 +94,7 @@ def grant(context: typer.Context, request: RequestId, yes: Yes = False, json: Js
         done=f"Granted request {request[:8]}.",
     )
     if not json:
-        granted = ask(context.obj, lambda member: member.requests.get(request))
+        granted = call_member(context.obj, lambda member: member.requests.get(request))
         console.print(grant_effect(granted), markup=False, soft_wrap=True)
 
 

@@ -6,7 +6,17 @@ from typing import Annotated
 import typer
 
 from node.api.agreements import agreement_rows
-from node.cli.common import CommandError, Json, Yes, ask, console, print_json, print_table, publish, say_more
+from node.cli.common import (
+    CommandError,
+    Json,
+    Yes,
+    call_member,
+    console,
+    print_json,
+    print_table,
+    print_truncation_hint,
+    publish,
+)
 from node.ledger.contracts.agreements import CONDITIONS_CHARACTERS_MAX
 
 commands = typer.Typer(
@@ -61,7 +71,7 @@ def draft(
         done=lambda outcome: f"Drafted and signed agreement {outcome.id[:16]}.",
     )
     if not json:
-        drafted = ask(context.obj, lambda member: member.agreements.get(outcome.id))
+        drafted = call_member(context.obj, lambda member: member.agreements.get(outcome.id))
         console.print(
             f"Waiting for: {', '.join(drafted['missing'])}. To sign, run: lepton agreement sign {outcome.id[:16]}",
             soft_wrap=True,
@@ -84,7 +94,9 @@ def sign(context: typer.Context, agreement: AgreementId, yes: Yes = False, json:
         done=f"Signed agreement {agreement[:16]}.",
     )
     if not json:
-        console.print(f"The agreement is {ask(context.obj, lambda member: member.agreements.get(agreement))['state']}")
+        console.print(
+            f"The agreement is {call_member(context.obj, lambda member: member.agreements.get(agreement))['state']}"
+        )
 
 
 @commands.command()
@@ -116,7 +128,7 @@ def show(context: typer.Context, agreement: AgreementId, json: Json = False) -> 
 
     Example: lepton agreement show 3f9a
     """
-    details = ask(context.obj, lambda member: member.agreements.get(agreement))
+    details = call_member(context.obj, lambda member: member.agreements.get(agreement))
     if json:
         print_json(details)
     else:
@@ -129,7 +141,7 @@ def list_agreements(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton agreement list
     """
-    agreements = ask(context.obj, lambda member: member.agreements.list())
+    agreements = call_member(context.obj, lambda member: member.agreements.list())
     if json:
         print_json(agreements)
         return
@@ -145,7 +157,7 @@ def list_agreements(context: typer.Context, json: Json = False) -> None:
         for entry in agreements
     ]
     print_table("agreements", ["id", "title", "state", "parties", "data", "expires"], rows)
-    say_more(agreements, "lepton agreement show ID")
+    print_truncation_hint(agreements, "lepton agreement show ID")
 
 
 def _read_conditions(file: Path) -> str:

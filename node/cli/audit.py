@@ -9,6 +9,7 @@ import typer
 from rich.progress import BarColumn, Progress, TextColumn
 
 from node.api import Member
+from node.api.audit_wording import display_text
 from node.app.formats.auditfile import audit_text, readable_audit
 from node.cli.common import Json, console, print_json, print_table, print_text, write_out
 from node.ledger.audit import Audit, joined
@@ -91,9 +92,9 @@ def show_audit(report: dict[str, Any]) -> None:
     print_text(f"Covers chain {report['chain'][:16]} up to block {head['height']} ({_utc(head['time_ms'])} UTC).")
     for claim in report["whole"]:
         coverage = "all shown" if claim["whole"] else f"only {claim['shown']} shown; the audit is NOT complete"
-        print_text(f"{claim['what']}: {claim['counted']} on the ledger, {coverage}")
+        print_text(f"{display_text(claim['what'])}: {claim['counted']} on the ledger, {coverage}")
     for sentence in report["not_proven"]:
-        print_text(f"Not proven: {sentence}")
+        print_text(f"Not proven: {display_text(sentence)}")
 
 
 def _access_row(use: dict[str, Any]) -> tuple[object, ...]:

@@ -12,7 +12,7 @@ from node.api import Member
 from node.app.admin import backup
 from node.app.common.units import counted
 from node.app.folder.settings import Folder
-from node.cli.common import INTEGER_MAX, CommandError, Json, ask, console, print_json, print_text
+from node.cli.common import INTEGER_MAX, CommandError, Json, call_member, console, print_json, print_text
 from node.edge.storage import SqliteReader, StoreError, read_genesis
 from node.ledger.stored import Verified
 
@@ -40,7 +40,7 @@ def export(
     Example: lepton chain export cleveland.chain
     """
     with _progress_bar(json, "blocks") as advance:
-        height = ask(context.obj, lambda member: member.ledger.export(file, progress=advance))
+        height = call_member(context.obj, lambda member: member.ledger.export(file, progress=advance))
     document = {"height": height, "file": str(file), "bytes": file.stat().st_size}
     _print_result(json, document, f"Exported the chain up to height {height} to {file} ({document['bytes']:,} bytes).")
 
@@ -53,7 +53,7 @@ def import_(context: typer.Context, file: File, json: Json = False) -> None:
     Example: lepton chain import cleveland.chain
     """
     with _progress_bar(json, "records") as advance:
-        verified = ask(
+        verified = call_member(
             context.obj, lambda member: member.ledger.import_from(file, progress=lambda done: advance(done, None))
         )
     _print_verified(json, verified, f"Imported {file}")
@@ -94,7 +94,7 @@ def prune(
 
     Example: lepton chain prune --keep 10000
     """
-    old, new = ask(context.obj, lambda member: member.ledger.prune(keep))
+    old, new = call_member(context.obj, lambda member: member.ledger.prune(keep))
     _print_result(
         json,
         {"base": new, "pruned": new - old},
@@ -115,7 +115,9 @@ def repair(
     Example: lepton chain repair
     """
     with _progress_bar(json, "blocks", _height(Folder(context.obj.dir))) as advance:
-        damage = ask(context.obj, lambda member: member.ledger.damage(progress=lambda done: advance(done, None)))
+        damage = call_member(
+            context.obj, lambda member: member.ledger.damage(progress=lambda done: advance(done, None))
+        )
     if damage is None:
         _print_result(json, {"damaged": False}, "The chain is valid. There is nothing to repair.")
         return

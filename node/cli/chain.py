@@ -10,7 +10,7 @@ from node.api import Member
 from node.api.ledger import BlockSummary
 from node.app.common.units import counted
 from node.cli import backup
-from node.cli.common import INTEGER_MAX, Json, ask, console, print_json, print_table, print_text
+from node.cli.common import INTEGER_MAX, Json, call_member, console, print_json, print_table, print_text
 
 commands = typer.Typer(
     no_args_is_help=True,
@@ -35,7 +35,7 @@ def blocks(
     async def newest(member: Member) -> tuple[int, list[BlockSummary]]:
         return await member.ledger.base(), await member.ledger.blocks(last)
 
-    base, summaries = ask(context.obj, newest)
+    base, summaries = call_member(context.obj, newest)
     if json:
         print_json(summaries)
         return
@@ -61,7 +61,7 @@ def block(
 
     Example: lepton chain block 3 --json
     """
-    details = ask(context.obj, lambda member: member.ledger.block(height))
+    details = call_member(context.obj, lambda member: member.ledger.block(height))
     if json:
         print_json(details)
         return
@@ -88,7 +88,7 @@ def tx(
 
     Example: lepton chain tx 9c1f... --json
     """
-    details = ask(context.obj, lambda member: member.ledger.transaction(transaction))
+    details = call_member(context.obj, lambda member: member.ledger.transaction(transaction))
     if json:
         print_json(details)
         return
@@ -115,7 +115,7 @@ def verify(context: typer.Context, json: Json = False) -> None:
             if height % PROGRESS_EVERY == 0:
                 progress.update(task, completed=height, total=top)
 
-        verified = ask(context.obj, lambda member: member.ledger.verify(progress=advance))
+        verified = call_member(context.obj, lambda member: member.ledger.verify(progress=advance))
         progress.update(task, completed=verified.height, total=verified.height)
     if json:
         print_json(backup.verified_json(verified))

@@ -36,7 +36,7 @@ UNWRAPPED_WIDTH_MAX = 48
 INTEGER_MAX = (1 << 63) - 1
 """The largest integer that the ledger and the database can store."""
 
-answered: ContextVar[bool] = ContextVar("answered", default=False)
+json_printed: ContextVar[bool] = ContextVar("answered", default=False)
 """Whether the command has printed its JSON document. A later error goes only to standard error."""
 
 Yes = Annotated[bool, typer.Option("--yes", help="Publish without asking for confirmation.")]
@@ -84,19 +84,21 @@ def _prompt(label: str, *, twice: bool) -> str:
     return answer
 
 
-def ask(member: MemberFolder, call: Callable[[Member], Awaitable[T]], *, yes: bool = False, json: bool = False) -> T:
+def call_member(
+    member: MemberFolder, call: Callable[[Member], Awaitable[T]], *, yes: bool = False, json: bool = False
+) -> T:
     """Run a call on the member's Python client and return its result.
 
     Unless `yes` is set, the user must confirm before anything is published or deleted.
     """
 
-    async def connected() -> T:
-        confirm = partial(consent, yes=yes, json=json)
-        async with Member(member.dir, confirm=confirm, say=say, passphrase=prompt_passphrase) as client:
+    async def connect_and_call() -> T:
+        confirm = partial(require_confirmation, yes=yes, json=json)
+        async with Member(member.dir, confirm=confirm, say=print_note, passphrase=prompt_passphrase) as client:
             return await call(client)
 
     try:
-        return asyncio.run(connected())
+        return asyncio.run(connect_and_call())
     except NotAccepted as error:
         if json:
             report(error.outcome, as_json=True)
@@ -115,14 +117,14 @@ def publish(
 
     `done` says what happened and what comes next; it may be a function of the outcome.
     """
-    outcome = ask(member, call, yes=yes, json=json)
+    outcome = call_member(member, call, yes=yes, json=json)
     report(outcome, as_json=json, done=done if isinstance(done, str) else done(outcome))
     return outcome
 
 
-def say(message: str) -> None:
+def print_note(message: str) -> None:
     """Print a note to standard error, so that it does not mix with output that scripts parse."""
-    typer.echo(f"note: {legible(message, lines=False)}", err=True)
+    typer.echo(f"note: {sanitize(message, keep_newlines=False)}", err=True)
 
 
 def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
@@ -140,7 +142,7 @@ def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
             }
         )
     for note in outcome.notes:
-        say(note)
+        print_note(note)
     if not as_json:
         if done:
             print_text(done)
@@ -166,20 +168,20 @@ def write_out(path: Path, text: str, *, private: bool = False) -> None:
 
 def print_text(text: str) -> None:
     """Print a message verbatim and unwrapped, so that the ids and commands in it can be copied."""
-    console.print(legible(text), markup=False, highlight=False, soft_wrap=True)
+    console.print(sanitize(text), markup=False, highlight=False, soft_wrap=True)
 
 
 def print_json(value: Any) -> None:
     """Print a JSON document to standard output."""
-    answered.set(True)
+    json_printed.set(True)
     typer.echo(json.dumps(value, indent=2))
 
 
 def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
     """Print a table, escaping markup and control characters in its cells."""
     # Other members choose names and values: they must not be interpreted as markup or terminal control codes.
-    table = Table(title=escape(legible(title)), title_justify="left", show_header=any(columns))
-    texts = [["" if cell is None else legible(str(cell)) for cell in row] for row in rows]
+    table = Table(title=escape(sanitize(title)), title_justify="left", show_header=any(columns))
+    texts = [["" if cell is None else sanitize(str(cell)) for cell in row] for row in rows]
     for index, column in enumerate(columns):
         # Users copy the first column into the next command, so it stays on one line; the others are wrapped.
         no_wrap = index == 0 and max((len(row[0]) for row in texts), default=0) <= UNWRAPPED_WIDTH_MAX
@@ -189,21 +191,21 @@ def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[obje
     console.print(table)
 
 
-def legible(text: str, *, lines: bool = True) -> str:
+def sanitize(text: str, *, keep_newlines: bool = True) -> str:
     """Replace the characters that the ledger forbids in text, such as terminal control codes.
 
-    Rejected transactions may contain any character. With `lines=False`, line breaks are replaced too, because text
-    after one could pass for the command's own output.
+    Rejected transactions may contain any character. With `keep_newlines=False`, line breaks are replaced too, because
+    text after one could pass for the command's own output.
     """
-    return "".join(char if is_text(char, 1, lines=lines) else "\N{REPLACEMENT CHARACTER}" for char in text)
+    return "".join(char if is_text(char, 1, lines=keep_newlines) else "\N{REPLACEMENT CHARACTER}" for char in text)
 
 
 def progress_lines(status: Mapping[str, Any]) -> list[str]:
     """Return each member's latest progress message for the current training round, safe to print."""
-    return [legible(f"{org}: {message}", lines=False) for org, message in sorted(status["progress"].items())]
+    return [sanitize(f"{org}: {message}", keep_newlines=False) for org, message in sorted(status["progress"].items())]
 
 
-def consent(question: Question, *, yes: bool, json: bool) -> None:
+def require_confirmation(question: Question, *, yes: bool, json: bool) -> None:
     """Show what will be published and ask for confirmation. Raises `CommandError` unless the user confirms."""
     if yes:
         return
@@ -229,7 +231,7 @@ def interruptible() -> Iterator[None]:
         signal.signal(signal.SIGINT, previous)
 
 
-def say_more(entries: Sequence[Any], command: str) -> None:
+def print_truncation_hint(entries: Sequence[Any], command: str) -> None:
     """Print a hint below a list that may be truncated. `command` shows an older entry."""
     if len(entries) >= LISTED_MAX:
         print_text(f"Showing the newest {LISTED_MAX} only. To see an older entry, run: {command}")

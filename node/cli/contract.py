@@ -17,12 +17,12 @@ from node.cli.common import (
     CommandError,
     Json,
     Yes,
-    ask,
+    call_member,
     print_json,
     print_table,
     print_text,
+    print_truncation_hint,
     publish,
-    say_more,
 )
 from node.ledger.contracts.rules import VARIABLES
 
@@ -183,7 +183,7 @@ def list_contracts(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton contract list
     """
-    listing = ask(context.obj, lambda member: member.contracts.list())
+    listing = call_member(context.obj, lambda member: member.contracts.list())
     if json:
         print_json(listing)
         return
@@ -218,7 +218,7 @@ def show(
 
     Example: lepton contract show patients-access
     """
-    details = ask(context.obj, lambda member: member.contracts.get(contract, version=version))
+    details = call_member(context.obj, lambda member: member.contracts.get(contract, version=version))
     number = version or details["in_force"] or details["versions"]
     selected = next((entry for entry in details["history"] if entry["version"] == number), None)
     if selected is None:
@@ -241,7 +241,7 @@ def history(context: typer.Context, contract: Contract, json: Json = False) -> N
 
     Example: lepton contract history patients-access
     """
-    details = ask(context.obj, lambda member: member.contracts.get(contract))
+    details = call_member(context.obj, lambda member: member.contracts.get(contract))
     if json:
         print_json(details)
         return
@@ -263,7 +263,7 @@ def history(context: typer.Context, contract: Contract, json: Json = False) -> N
     ]
     columns = ["version", "from height", "status", "deployed", "rules", "transaction"]
     print_table(f"{details['contract']} at height {details['height']:,}", columns, rows)
-    say_more(rows, "lepton contract show NAME --version NUMBER")
+    print_truncation_hint(rows, "lepton contract show NAME --version NUMBER")
 
 
 @contextmanager

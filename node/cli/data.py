@@ -15,15 +15,15 @@ from node.cli.common import (
     CommandError,
     Json,
     Yes,
-    ask,
+    call_member,
     console,
     print_json,
     print_table,
+    print_truncation_hint,
     report,
-    say_more,
 )
 from node.cli.progress import byte_bar
-from node.cli.table import print_fit
+from node.cli.table import print_validation
 from node.cli.transfer import show_downloads
 from node.edge.vault import Strays
 
@@ -42,7 +42,7 @@ def add(
     context: typer.Context,
     path: Annotated[Path, typer.Argument(help="A CSV, Parquet, JSON Lines or NPZ file, or a folder of images.")],
     name: Annotated[str, typer.Option(help="The data set name. Reusing one of your names adds a new version.")],
-    label: Annotated[str, typer.Option(help="A short description.")],
+    label: Annotated[str, typer.Option(help="A short description of the data set.")],
     purpose: Annotated[str, typer.Option(help="What the data may be used for.")],
     place: Annotated[
         str | None,
@@ -69,7 +69,7 @@ def add(
     """
     with byte_bar("reading", quiet=json) as bar:
         try:
-            outcome = ask(
+            outcome = call_member(
                 context.obj,
                 lambda member: member.data.add(
                     path,
@@ -86,7 +86,7 @@ def add(
             )
         except DoesNotFit as error:
             if not json:
-                print_fit(error.checked)
+                print_validation(error.checked)
             raise
     report(outcome, as_json=json, done=f"Added {name} to your vault and registered it on the ledger.")
 
@@ -106,16 +106,16 @@ def show(
 
     Example: lepton data show patients
     """
-    described = ask(context.obj, lambda member: member.data.show(name, version))
+    details = call_member(context.obj, lambda member: member.data.show(name, version))
     if json:
-        print_json(described)
+        print_json(details)
         return
-    columns, copies = described.pop("columns"), described.pop("copies")
-    title = f"{name}, version {described['version']}"
-    print_table(title, ["", ""], [(key, str(value)) for key, value in described.items()])
+    columns, replicas = details.pop("columns"), details.pop("copies")
+    title = f"{name}, version {details['version']}"
+    print_table(title, ["", ""], [(key, str(value)) for key, value in details.items()])
     print_table("columns", ["name", "type"], [(column["name"], column["type"]) for column in columns])
-    if copies:
-        print_table("replicas", ["member", "state", "reason"], [(c["holder"], c["state"], c["why"]) for c in copies])
+    if replicas:
+        print_table("replicas", ["member", "state", "reason"], [(c["holder"], c["state"], c["why"]) for c in replicas])
 
 
 @commands.command()
@@ -132,11 +132,11 @@ def verify(
     Example: lepton data verify patients
     """
     with byte_bar("verifying", quiet=json) as bar:
-        result = ask(context.obj, lambda member: member.data.verify(name, progress=bar))
+        result = call_member(context.obj, lambda member: member.data.verify(name, progress=bar))
     if json:
         print_json(asdict(result))
-    for strays in () if json else result.strays:
-        _print_strays(strays)
+    for orphans in () if json else result.strays:
+        _print_orphans(orphans)
     for problem in result.problems:
         typer.echo(problem.reason, err=True)
     if result.problems:
@@ -165,7 +165,7 @@ def extract(
     Example: lepton data extract patients --to restored
     """
     with byte_bar("extracting", quiet=json) as bar:
-        result = ask(context.obj, lambda member: member.data.extract(name, to, version=version, progress=bar))
+        result = call_member(context.obj, lambda member: member.data.extract(name, to, version=version, progress=bar))
     if json:
         print_json({"version": result.version, "files": [str(path) for path in result.files]})
     else:
@@ -188,7 +188,7 @@ def remove(
 
     Example: lepton data remove patients --version 1
     """
-    removed = ask(context.obj, lambda member: member.data.remove(name, version=version), yes=yes)
+    removed = call_member(context.obj, lambda member: member.data.remove(name, version=version), yes=yes)
     console.print(f"Deleted version {removed.version} of {name}.")
     if removed.strays.fault:
         console.print(
@@ -196,10 +196,12 @@ def remove(
             soft_wrap=True,
         )
     if removed.is_damaged:
-        console.print("Its record was damaged, so any chunks stored with --place were not deleted.")
-    for copy in removed.copies:
-        command = f"lepton data release {name} --at {copy['holder']} --version {copy['version']}"
-        console.print(f"{copy['holder']} still has an encrypted replica. To delete it, run: {command}", soft_wrap=True)
+        console.print("Its metadata was corrupt, so any chunks stored with --place were not deleted.")
+    for replica in removed.copies:
+        command = f"lepton data release {name} --at {replica['holder']} --version {replica['version']}"
+        console.print(
+            f"{replica['holder']} still has an encrypted replica. To delete it, run: {command}", soft_wrap=True
+        )
 
 
 @commands.command(name="list")
@@ -210,7 +212,7 @@ def list_data(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton data list --json
     """
-    data_sets = ask(context.obj, lambda member: member.data.list())
+    data_sets = call_member(context.obj, lambda member: member.data.list())
     if json:
         print_json(data_sets)
         return
@@ -219,28 +221,29 @@ def list_data(context: typer.Context, json: Json = False) -> None:
         ["name", "version", "kind", "bytes", "purpose", "authorised", "manual shares", "replicas", "fingerprint"],
         [_data_set_row(data) for data in data_sets],
     )
-    say_more(data_sets, "lepton data request OWNER/NAME")
+    print_truncation_hint(data_sets, "lepton data request OWNER/NAME")
     access.show_grants(data_sets)
-    show_downloads(ask(context.obj, lambda member: member.sharing.arrivals()))
+    show_downloads(call_member(context.obj, lambda member: member.sharing.arrivals()))
 
 
 def _data_set_row(data: DataSet) -> tuple[object, ...]:
     description = data["description"] or {"kind": "", "plain_bytes": None, "purpose": ""}
     size = "" if description["plain_bytes"] is None else f"{description['plain_bytes']:,}"
     shown = (data["data"], data["version"], description["kind"], size, description["purpose"])
-    held = [copy["holder"] for copy in data["history"][-1]["copies"] if copy["state"] == "held"]
-    return (*shown, " ".join(data["authorized"]), len(data["shares"]), " ".join(held), data["commitment"][:16])
+    holders = [replica["holder"] for replica in data["history"][-1]["copies"] if replica["state"] == "held"]
+    return (*shown, " ".join(data["authorized"]), len(data["shares"]), " ".join(holders), data["commitment"][:16])
 
 
-def _print_strays(strays: Strays) -> None:
-    if strays.deleted:
+def _print_orphans(orphans: Strays) -> None:
+    if orphans.deleted:
         console.print(
-            f"Deleted up to {counted(strays.deleted, 'chunk')} left in {strays.place} by an interrupted add or remove.",
+            f"Deleted up to {counted(orphans.deleted, 'chunk')} left in {orphans.place} "
+            "by an interrupted add or remove.",
             soft_wrap=True,
         )
-    if strays.fault:
+    if orphans.fault:
         console.print(
-            f"Could not delete the chunks left by an interrupted add or remove: {strays.fault}",
+            f"Could not delete the chunks left by an interrupted add or remove: {orphans.fault}",
             soft_wrap=True,
         )
 

@@ -11,7 +11,7 @@ from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
 from node.app.admin.doctor.snapshot import DaemonInfo
 from node.app.common.units import counted
 from node.app.folder.settings import SettingsError
-from node.cli.common import CommandError, Json, console, legible, print_json
+from node.cli.common import CommandError, Json, console, print_json, sanitize
 
 CANNOT_RUN = 2
 _COLOURS = {Severity.OK: "green", Severity.NOTE: "cyan", Severity.WARNING: "yellow", Severity.PROBLEM: "bold red"}
@@ -61,7 +61,7 @@ def _print_findings(snapshot: Snapshot, findings: list[Finding]) -> None:
         colour = _COLOURS[finding.severity]
         mark = f"[{colour}]{finding.severity.name.lower()}[/]"
         table.add_row(
-            "" if finding.area == area else finding.area, mark, escape(legible(finding.says)), escape(finding.advice)
+            "" if finding.area == area else finding.area, mark, escape(sanitize(finding.says)), escape(finding.advice)
         )
         area = finding.area
     console.print(table)
@@ -85,7 +85,7 @@ def peers_table(daemon: DaemonInfo) -> Table:
             "" if round_ is None else str(round_),
             "" if peer.clock_ahead_ms is None else f"{peer.clock_ahead_ms:+,} ms",
             # The peer controls this text. Parsed as markup, a stray bracket would crash the command.
-            escape(legible(peer.software or "")),
+            escape(sanitize(peer.software or "")),
         )
     return table
 

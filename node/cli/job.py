@@ -18,14 +18,14 @@ from node.cli.common import (
     CommandError,
     Json,
     MemberFolder,
-    ask,
+    call_member,
     console,
-    legible,
     print_json,
     print_table,
+    print_truncation_hint,
     progress_lines,
     publish,
-    say_more,
+    sanitize,
 )
 from node.cli.jobstatus import Notices, unused_rows
 from node.cli.jobterms import print_job
@@ -241,7 +241,7 @@ def list_jobs(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton job list
     """
-    jobs = ask(context.obj, lambda member: member.jobs.list())
+    jobs = call_member(context.obj, lambda member: member.jobs.list())
     if json:
         print_json(jobs)
         return
@@ -250,16 +250,18 @@ def list_jobs(context: typer.Context, json: Json = False) -> None:
         for job in jobs
     ]
     print_table("jobs", ["id", "name", "state", "round", "reason"], rows)
-    say_more(jobs, "lepton job show ID")
+    print_truncation_hint(jobs, "lepton job show ID")
 
 
 @commands.command()
 def show(context: typer.Context, job: JobId, json: Json = False) -> None:
     """Show a job's terms, participants, recipe and metrics.
 
+    The recipe defines the columns, the model and the training settings.
+
     Example: lepton job show 3f9a --json
     """
-    details = ask(context.obj, lambda member: member.jobs.get(job))
+    details = call_member(context.obj, lambda member: member.jobs.get(job))
     if json:
         print_json(details)
         return
@@ -277,7 +279,7 @@ def compare(context: typer.Context, first: JobId, second: JobId, json: Json = Fa
     async def get_both(member: Member) -> list[Job]:
         return [await member.jobs.get(job) for job in (first, second)]
 
-    jobs = ask(context.obj, get_both)
+    jobs = call_member(context.obj, get_both)
     if json:
         print_json(jobs)
         return
@@ -292,7 +294,7 @@ def watch(context: typer.Context, job: JobId) -> None:
 
     Example: lepton job watch 3f9a
     """
-    ended, status = ask(context.obj, lambda member: _watch_until_ended(member, job))
+    ended, status = call_member(context.obj, lambda member: _watch_until_ended(member, job))
     if not console.is_terminal:
         # In a pipe, `Live` prints no newline after its last table.
         console.print()
@@ -323,7 +325,7 @@ async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
             # Print these at once, so that a user with a bad column can leave before the first round.
             for message in notices.new(current, status):
                 # `typer.echo` bypasses `Live`, whose next refresh would overwrite the line.
-                print(legible(message, lines=False), file=sys.stderr)
+                print(sanitize(message, keep_newlines=False), file=sys.stderr)
             for entry in current["figures"]:
                 if entry["is_complete"] and entry["training_round"] > last_evaluated:
                     last_evaluated = entry["training_round"]
@@ -348,7 +350,7 @@ def _approval_summary(folder: MemberFolder, job: str) -> str:
     summary = f"Approved job {job[:16]}."
     # The approval is already on the ledger, so a failed query must not fail the command.
     with suppress(OperatorError):
-        missing = _missing_approvals(ask(folder, lambda member: member.jobs.get(job)))
+        missing = _missing_approvals(call_member(folder, lambda member: member.jobs.get(job)))
         if missing:
             return f"{summary} Waiting for: {', '.join(missing)}."
     return f"{summary} To follow the training, run: lepton job watch {job[:16]}"
@@ -361,7 +363,7 @@ def _missing_approvals(job: Job) -> list[str]:
 def _progress(job: Job, status: Status) -> Table:
     worked_on = status["worked_on"] == job["id"]
     table = Table(
-        title=escape(legible(f"{job['name']}: {_state(job)}")),
+        title=escape(sanitize(f"{job['name']}: {_state(job)}")),
         caption=escape("\n".join(progress_lines(status))) if worked_on else None,
         caption_justify="left",
     )

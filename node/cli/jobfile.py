@@ -12,9 +12,9 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from node.api import Member
 from node.app.common.units import counted
-from node.cli.common import CommandError, Json, ask, console, print_json, print_table, say, write_out
+from node.cli.common import CommandError, Json, call_member, console, print_json, print_note, print_table, write_out
 from node.cli.progress import byte_bar
-from node.cli.table import ReadingChoices, say_notes
+from node.cli.table import ReadAs, print_notes
 from node.ledger.contracts.training import ROUNDS_MAX
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ def new(
     out: Annotated[Path, typer.Option("--out", "-o", help="The job file to write.")] = Path("job.toml"),
     name: Annotated[str | None, typer.Option(help="The job name that other members see.")] = None,
     purpose: Annotated[str | None, typer.Option(help="What the model will be used for.")] = None,
-    read_as: ReadingChoices = None,
+    read_as: ReadAs = None,
 ) -> None:
     """Draft a job file from a table or a schema.
 
@@ -57,17 +57,17 @@ def new(
     if out.exists():
         raise CommandError(f"{out} already exists; choose another file with --out")
     with byte_bar("reading") as bar:
-        draft = ask(
+        draft = call_member(
             context.obj,
             lambda member: member.jobs.draft(
                 table, label=label, schema=schema or "", read_as=read_as or (), progress=bar
             ),
         )
-    say_notes(draft.job.notes)
+    print_notes(draft.job.notes)
     write_out(out, draft.text(out, name=name or "", purpose=purpose or ""), private=True)
     print_table(f"columns in {out}", ["column", "kind", "notes"], [_draft_row(column) for column in draft.job.inputs])
     # Validate after writing, so that a draft that exceeds a limit is there to be edited.
-    Member(context.obj.dir, say=say).jobs.read(out)
+    Member(context.obj.dir, say=print_note).jobs.read(out)
     data = "FILE" if table is None else table
     console.print(f"Wrote {out}. Review it, then test it with: lepton job check {out} --data {data}", soft_wrap=True)
 
@@ -89,9 +89,9 @@ def check(
     Example: lepton job check job.toml --data rows.csv
     """
     with trial_progress(quiet=json) as show:
-        tried = ask(context.obj, lambda member: member.jobs.try_out(file, data, rounds=rounds, progress=show))
+        tried = call_member(context.obj, lambda member: member.jobs.try_out(file, data, rounds=rounds, progress=show))
     terms, trial = tried.terms, tried.trial
-    say_notes(trial.notes)
+    print_notes(trial.notes)
     if json:
         print_json(trial_as_json(terms.recipe, terms.rounds, trial))
         return

@@ -37,9 +37,9 @@ class Notices:
         self._polls = self._polls + 1 if wait == self._wait else 1
         self._wait = wait
         if job["awaited"] and self._polls >= WAITING_POLLS:
-            away = {peer["org"] for peer in status["peers"] if not peer["connected"]}
+            offline = {peer["org"] for peer in status["peers"] if not peer["connected"]}
             message = f"Training round {job['training_round']} is waiting for: {', '.join(job['awaited'])}."
-            if disconnected := [org for org in job["awaited"] if org in away]:
+            if disconnected := [org for org in job["awaited"] if org in offline]:
                 message += f" Not connected: {', '.join(disconnected)}."
             messages.append(message)
             if job["upgrade_helps"]:

@@ -1,4 +1,4 @@
-"""Prints a job's terms, participants and full recipe, for review before approval."""
+"""Prints a job's settings, participants and recipe (columns, model and training), for review before approval."""
 
 import json
 from typing import Any

@@ -1,4 +1,4 @@
-"""`lepton network invite`, `join`, `discover` and `applicants`, and sending a card to a member's join port."""
+"""`lepton network invite`, `join`, `discover` and `applicants`, and the delivery of an applicant's public keys."""
 
 import asyncio
 from dataclasses import asdict
@@ -9,12 +9,12 @@ from typing import Annotated
 import typer
 
 from node.api import Member
-from node.api.joining import LOOK_S
+from node.api.joining import DISCOVERY_S
 from node.app.folder.settings import read_settings
 from node.app.formats.invites import DAYS_MAX, code_of
 from node.base.codec import encode
 from node.base.types import Card
-from node.cli.common import Json, ask, legible, print_json, print_table, print_text, say
+from node.cli.common import Json, call_member, print_json, print_note, print_table, print_text, sanitize
 from node.edge.storage import read_card, readable_card
 from node.edge.transport import show_card
 
@@ -31,15 +31,15 @@ def invite(
 
     Example: lepton network invite
     """
-    invited = ask(context.obj, lambda member: member.network.invite(days=days))
+    invited = call_member(context.obj, lambda member: member.network.invite(days=days))
     if json:
         print_json(asdict(invited))
         return
     typer.echo(invited.line)
-    say("To join, run: lepton network join INVITE")
-    say(f"The applicant must be able to reach {' or '.join(invited.addresses)}.")
+    print_note("To join, run: lepton network join INVITE")
+    print_note(f"The applicant must be able to reach {' or '.join(invited.addresses)}.")
     if not invited.is_open:
-        say(f"Nothing is listening there yet. Start the daemon: lepton --dir {context.obj.dir} run")
+        print_note(f"Nothing is listening there yet. Start the daemon: lepton --dir {context.obj.dir} run")
 
 
 def join(
@@ -49,23 +49,23 @@ def join(
 ) -> None:
     """Apply to join a network with an invite.
 
-    Installs the network's genesis file and sends your card to the inviting member. You become a member once the members
-    vote to admit you.
+    Installs the network's genesis file and sends your card (public keys and addresses) to the inviting member. You
+    become a member once the members vote to admit you.
 
     Example: lepton network join lepton-Uk1v...
     """
-    joined = ask(context.obj, lambda member: member.network.join(invite))
+    joined = call_member(context.obj, lambda member: member.network.join(invite))
     if json:
         print_json(asdict(joined))
         return
-    print_text(f"Applied to join network {legible(joined.network, lines=False)}, chain {joined.chain}.")
+    print_text(f"Applied to join network {sanitize(joined.network, keep_newlines=False)}, chain {joined.chain}.")
     print_text(f"Give the members your verification code, for example by phone: {joined.own_code}")
     print_text(f"Start the daemon, which joins once they admit you: lepton --dir {context.obj.dir} run")
 
 
 def discover(
     context: typer.Context,
-    seconds: Annotated[float, typer.Option(min=0.1, max=60.0, help="How long to search.")] = LOOK_S,
+    seconds: Annotated[float, typer.Option(min=0.1, max=60.0, help="How long to search.")] = DISCOVERY_S,
     interface: Annotated[
         list[str] | None, typer.Option(help="Search only the interface with this IP address. Repeatable.")
     ] = None,
@@ -78,7 +78,9 @@ def discover(
 
     Example: lepton network discover
     """
-    nearby = ask(context.obj, lambda member: member.network.discover(seconds=seconds, interfaces=interface or ()))
+    nearby = call_member(
+        context.obj, lambda member: member.network.discover(seconds=seconds, interfaces=interface or ())
+    )
     if json:
         print_json([asdict(entry) for entry in nearby])
         return
@@ -86,7 +88,9 @@ def discover(
     print_table("On the local network", ["organisation", "code", "network", "network code"], rows)
     for entry in nearby:
         if entry.invite:
-            print_text(f"To join {legible(entry.network, lines=False)}, run: lepton network join {entry.invite}")
+            print_text(
+                f"To join {sanitize(entry.network, keep_newlines=False)}, run: lepton network join {entry.invite}"
+            )
 
 
 def applicants(context: typer.Context, json: Json = False) -> None:

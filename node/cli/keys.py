@@ -1,4 +1,4 @@
-"""`lepton keys`: show and rotate a member's keys, and publish its new card."""
+"""`lepton keys`: show and rotate a member's keys, and publish its new card (public keys and addresses)."""
 
 import enum
 import json
@@ -17,7 +17,7 @@ from node.app.folder.settings import Settings, read_settings
 from node.cli.common import (
     CommandError,
     Json,
-    ask,
+    call_member,
     print_json,
     print_table,
     print_text,
@@ -53,7 +53,7 @@ def show(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton keys show
     """
-    keys = ask(context.obj, lambda member: member.keys.show())
+    keys = call_member(context.obj, lambda member: member.keys.show())
     if json:
         print_json(keys)
         return
@@ -86,7 +86,7 @@ def rotate(
     Example: lepton keys rotate node tls --card-out renewed.json
     """
     kinds = [kind.value for kind in keys]
-    renewed = ask(
+    renewed = call_member(
         context.obj, lambda member: member.keys.rotate(kinds, tls_days=tls_days, card_out=card_out), json=json
     )
     done = f"Rotated the {', '.join(kinds)} {'key' if len(kinds) == 1 else 'keys'} and published the new card."
@@ -155,7 +155,9 @@ def address(
 
     Example: lepton keys address north.example:7400 203.0.113.7:7400
     """
-    renewed = ask(context.obj, lambda member: member.keys.change_addresses(addresses, card_out=card_out), json=json)
+    renewed = call_member(
+        context.obj, lambda member: member.keys.change_addresses(addresses, card_out=card_out), json=json
+    )
     _print_new_card(renewed, card_out, as_json=json, done=f"Peers now connect to {', '.join(addresses)}.")
 
 
@@ -165,7 +167,7 @@ def take(context: typer.Context) -> None:
 
     Example: lepton keys take
     """
-    loaded = ask(context.obj, lambda member: member.keys.take())
+    loaded = call_member(context.obj, lambda member: member.keys.take())
     print_text(f"Loaded {', '.join(loaded)}." if loaded else "The daemon has already loaded every key in this folder.")
 
 
@@ -177,24 +179,28 @@ def present(
         str | None, typer.Option(help="Send the card to a member at this host:port (its `join_listen` setting).")
     ] = None,
     member: Annotated[
-        Path | None, typer.Option(help="The recipient's card file, to authenticate it. Required with --to.")
+        Path | None,
+        typer.Option(
+            help="The card file (public keys) of the member at --to, to verify its identity. Required with --to."
+        ),
     ] = None,
     json: Json = False,
 ) -> None:
     """Publish a new card on behalf of another member.
 
-    Use this when that member can no longer connect with its old keys.
+    A card lists a member's public keys and addresses. Use this when that member can no longer connect with its old
+    keys.
 
     Example: lepton keys present east-card.json
     """
     if (to is None) != (member is None):
         raise CommandError("--to and --member must be used together: pass the recipient's address and its card file")
     if to is not None and member is not None:
-        answer = send_card(read_card(card), to, member)
+        reply = send_card(read_card(card), to, member)
         if json:
-            print_json({"answer": answer})
+            print_json({"answer": reply})
         else:
-            print_text(answer)
+            print_text(reply)
         return
     publish(context.obj, lambda client: client.keys.present(card), json=json, done=f"Published the card in {card}.")
 

@@ -11,9 +11,9 @@ import typer
 
 import node
 from node.base.errors import EXPLAINED
-from node.cli.common import MemberFolder, answered, legible, print_json
+from node.cli.common import MemberFolder, json_printed, print_json, sanitize
 from node.cli.lazy_commands import HELP_OPTIONS, MARKUP, LazyGroup
-from node.cli.owner import explain_import, explain_refusal, work_as_owner
+from node.cli.owner import explain_import, explain_permission_error, work_as_owner
 
 lepton = typer.Typer(
     name="lepton",
@@ -80,9 +80,9 @@ def main() -> None:
     try:
         lepton()
     except EXPLAINED as error:
-        # The message may quote a file or another member, hence `legible`.
-        advice = explain_refusal(error)
-        _fail(legible(_describe(error) + ("" if advice is None else f"; {advice}")))
+        # The message may quote a file or another member, so it is sanitized.
+        advice = explain_permission_error(error)
+        _fail(sanitize(_describe(error) + ("" if advice is None else f"; {advice}")))
     except ImportError as error:
         if (message := explain_import(error)) is None:
             raise
@@ -97,8 +97,8 @@ def main() -> None:
         if isinstance(cause, typer.Abort):
             _print_json_error("cancelled: a prompt was not answered; most commands accept --yes to skip it")
         elif (format_message := getattr(cause, "format_message", None)) is not None:
-            _print_json_error(legible(format_message()))
-            if (advice := explain_refusal(exit_error)) is not None:
+            _print_json_error(sanitize(format_message()))
+            if (advice := explain_permission_error(exit_error)) is not None:
                 print(f"lepton: {advice}", file=sys.stderr)
         raise
 
@@ -125,7 +125,7 @@ def _fail(message: str) -> NoReturn:
 
 def _print_json_error(message: str) -> None:
     """With --json, also print the error as a JSON document, unless the command has printed one."""
-    if "--json" not in sys.argv or answered.get():
+    if "--json" not in sys.argv or json_printed.get():
         return
     try:
         print_json({"error": message})

@@ -14,15 +14,15 @@ from node.app.folder.creation import TLS_DAYS, create_member, member_passphrase
 from node.app.folder.settings import Folder, read_settings
 from node.cli.common import (
     Json,
-    ask,
+    call_member,
     console,
-    legible,
     print_json,
     print_table,
     print_text,
     progress_lines,
     prompt_new_passphrase,
     prompt_passphrase,
+    sanitize,
 )
 from node.cli.doctor import doctor, peers_table
 from node.edge.storage import read_card, readable_card
@@ -116,7 +116,7 @@ def status(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton status --json
     """
-    report = ask(context.obj, lambda member: member.status())
+    report = call_member(context.obj, lambda member: member.status())
     if json:
         print_json(report)
         return
@@ -155,7 +155,7 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
         if working := progress_lines(status):
             rows.append(("progress", "\n".join(working)))
     job_id = (status["worked_on"] or "")[:16]
-    rows += [("note", legible(f"job {job_id}: {note}")) for note in status["notes"]]
+    rows += [("note", sanitize(f"job {job_id}: {note}")) for note in status["notes"]]
     if status["trouble"]:
         rows.append(("error", f"job {job_id}: {status['trouble']}"))
     if daemon.silent_because is not None:

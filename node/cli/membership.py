@@ -15,7 +15,7 @@ from node.cli.common import (
     INTEGER_MAX,
     CommandError,
     Json,
-    ask,
+    call_member,
     print_json,
     print_table,
     print_text,
@@ -39,13 +39,17 @@ def apply(
         str | None, typer.Option(help="Send the card to a member at this host:port (its `join_listen` setting).")
     ] = None,
     member: Annotated[
-        Path | None, typer.Option(help="The recipient's card file, to authenticate it. Required with --to.")
+        Path | None,
+        typer.Option(
+            help="The card file (public keys) of the member at --to, to verify its identity. Required with --to."
+        ),
     ] = None,
     json: Json = False,
 ) -> None:
     """Apply to join a network by sending your card.
 
-    Shows your card and the next steps. If you have an invite, use `lepton network join` instead.
+    Shows your card (public keys and addresses) and the next steps. If you have an invite, use `lepton network join`
+    instead.
 
     Example: lepton network apply --out south.json
     """
@@ -59,12 +63,12 @@ def apply(
             raise CommandError(f"{out} already exists; choose another file with --out")
         shutil.copyfile(file, out)
         file = out
-    answer = None if to is None or member is None else send_card(read_card(Folder(root).card), to, member)
+    reply = None if to is None or member is None else send_card(read_card(Folder(root).card), to, member)
     if json:
-        print_json({**fields, "file": str(file), "answer": answer})
+        print_json({**fields, "file": str(file), "answer": reply})
         return
-    if answer is not None:
-        print_text(answer)
+    if reply is not None:
+        print_text(reply)
     print_table(f"Card of {fields['org']}", ["field", "value"], list(fields.items()))
     print_text("Next steps:")
     print_text(f"1. Send {file} to a member, and confirm your organisation key over another channel.")
@@ -171,7 +175,7 @@ def upgrade(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton network upgrade
     """
-    result = ask(context.obj, _vote_to_upgrade, json=json)
+    result = call_member(context.obj, _vote_to_upgrade, json=json)
     if isinstance(result, Vote):
         passed = f"The motion passed: the network now uses protocol version {protocol.LATEST}."
         _print_vote(result, as_json=json, passed=passed)
@@ -226,7 +230,7 @@ def members(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton network members
     """
-    membership = ask(context.obj, lambda member: member.network.members())
+    membership = call_member(context.obj, lambda member: member.network.members())
     if json:
         print_json(membership)
         return
@@ -254,7 +258,7 @@ def motions(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton network motions
     """
-    membership = ask(context.obj, lambda member: member.network.members())
+    membership = call_member(context.obj, lambda member: member.network.members())
     if json:
         print_json(membership["motions"])
     elif membership["motions"]:
@@ -291,7 +295,7 @@ def _vote(
     context: typer.Context, vote: Callable[[Member], Awaitable[Vote]], *, as_json: bool, passed: str = PASSED
 ) -> None:
     """Cast a vote and print the tally, or `passed` if this vote decided the motion."""
-    _print_vote(ask(context.obj, vote, json=as_json), as_json=as_json, passed=passed)
+    _print_vote(call_member(context.obj, vote, json=as_json), as_json=as_json, passed=passed)
 
 
 def _print_vote(vote: Vote, *, as_json: bool, passed: str) -> None:

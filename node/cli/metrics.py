@@ -70,16 +70,16 @@ def print_metrics(job: Mapping[str, Any]) -> None:
         print_table(title, ["", ""], local_metric_rows(result["here"]))
 
 
-def local_metric_rows(here: Mapping[str, Any]) -> list[tuple[str, str]]:
+def local_metric_rows(local: Mapping[str, Any]) -> list[tuple[str, str]]:
     """This member's metrics, with confidence intervals where they can be computed."""
     rows = [
-        ("AUC", _with_interval(here["auc"], here["auc_error"])),
-        ("accuracy", _with_interval(here["accuracy"], proportion_error(here["accuracy"], here["rows"]))),
-        ("F1", number(here["f1"])),
-        ("log loss", number(here["log_loss"])),
-        ("calibration error", number(here["calibration_error"])),
-        ("R²", number(here["r_squared"])),
-        ("mean absolute error", "" if here["mean_error"] is None else f"{here['mean_error']:.4g}"),
+        ("AUC", _with_interval(local["auc"], local["auc_error"])),
+        ("accuracy", _with_interval(local["accuracy"], proportion_error(local["accuracy"], local["rows"]))),
+        ("F1", number(local["f1"])),
+        ("log loss", number(local["log_loss"])),
+        ("calibration error", number(local["calibration_error"])),
+        ("R²", number(local["r_squared"])),
+        ("mean absolute error", "" if local["mean_error"] is None else f"{local['mean_error']:.4g}"),
     ]
     return [(name, text) for name, text in rows if text]
 
@@ -97,7 +97,7 @@ def comparison_rows(jobs: Sequence[Mapping[str, Any]]) -> list[tuple[str, ...]]:
         next((entry for entry in job["figures"] if entry["training_round"] == job["model_round"]), None) for job in jobs
     ]
     orgs = sorted({org for entry in results if entry is not None for org in entry["members"]})
-    here = [
+    local = [
         {} if entry is None or entry["here"] is None else dict(local_metric_rows(entry["here"])) for entry in results
     ]
     lines = [
@@ -109,8 +109,8 @@ def comparison_rows(jobs: Sequence[Mapping[str, Any]]) -> list[tuple[str, ...]]:
         ("overall", *(number(None if entry is None else entry["together"]) for entry in results)),
         *((org, *(number(None if entry is None else entry["members"].get(org)) for entry in results)) for org in orgs),
     ]
-    names = dict.fromkeys(name for own in here for name in own)
-    return [*lines, *((f"{name} (your data)", *(own.get(name, "") for own in here)) for name in names)]
+    names = dict.fromkeys(name for own in local for name in own)
+    return [*lines, *((f"{name} (your data)", *(own.get(name, "") for own in local)) for name in names)]
 
 
 def number(value: float | None) -> str:

@@ -9,9 +9,20 @@ import typer
 from node.api.models import Predictions
 from node.api.shapes import ModelVersion
 from node.app.common.units import counted
-from node.cli.common import CommandError, Json, ask, console, legible, print_json, print_table, say, say_more, write_out
+from node.cli.common import (
+    CommandError,
+    Json,
+    call_member,
+    console,
+    print_json,
+    print_note,
+    print_table,
+    print_truncation_hint,
+    sanitize,
+    write_out,
+)
 from node.cli.metrics import number
-from node.cli.table import ReadingChoices
+from node.cli.table import ReadAs
 
 commands = typer.Typer(no_args_is_help=True, help="Run, inspect and export trained models.")
 
@@ -56,7 +67,7 @@ def predict(
         ),
     ] = None,
     accept_range: AcceptedRanges = None,
-    read_as: ReadingChoices = None,
+    read_as: ReadAs = None,
 ) -> None:
     """Predict a probability, class or number for each row of a file.
 
@@ -68,7 +79,7 @@ def predict(
     Example: lepton model predict --model model.safetensors --data patients.csv --out predicted.xlsx
     """
     formats, source = read_as or [], _model_source(model, version)
-    predictions = ask(
+    predictions = call_member(
         context.obj,
         lambda member: member.models.predict(source, data, accept_range=accept_range or (), read_as=formats),
     )
@@ -77,7 +88,7 @@ def predict(
         console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {json}")
     if out is not None:
         for note in predictions.write(data, out, read_as=formats):
-            say(note)
+            print_note(note)
         console.print(f"Wrote {counted(len(predictions.answers), 'row')} to {out}. Added columns:", soft_wrap=True)
         _print_meanings(predictions)
     if json is None and out is None:
@@ -98,14 +109,16 @@ def list_models(
     Example: lepton model list 3f9a
     """
     if job:
-        versions = ask(context.obj, lambda member: member.models.list(job))
+        versions = call_member(context.obj, lambda member: member.models.list(job))
         if json:
             print_json(versions)
             return
         print_table(f"models of job {job[:16]}", _VERSION_COLUMNS, [_version_row(version) for version in versions])
         return
     with_model = [
-        summary for summary in ask(context.obj, lambda member: member.jobs.list()) if summary["model"] is not None
+        summary
+        for summary in call_member(context.obj, lambda member: member.jobs.list())
+        if summary["model"] is not None
     ]
     if json:
         print_json(with_model)
@@ -115,7 +128,7 @@ def list_models(
         for entry in with_model
     ]
     print_table("models", ["job", "name", "state", "round", "file"], rows)
-    say_more(with_model, "lepton model list JOB")
+    print_truncation_hint(with_model, "lepton model list JOB")
 
 
 @commands.command()
@@ -133,7 +146,7 @@ def show(
 
     Example: lepton model show --model model.safetensors
     """
-    info = ask(context.obj, lambda member: member.models.show(_model_source(model, version)))
+    info = call_member(context.obj, lambda member: member.models.show(_model_source(model, version)))
     record = info.version
     described: dict[str, object] = {
         **({} if record is None else record),
@@ -184,7 +197,7 @@ def export(
 
     Example: lepton model export --model model.safetensors --out model.onnx
     """
-    ask(context.obj, lambda member: member.models.export(_model_source(model, version), out, data=data))
+    call_member(context.obj, lambda member: member.models.export(_model_source(model, version), out, data=data))
     console.print(f"Exported the model to {out}", soft_wrap=True, markup=False)
 
 
@@ -194,7 +207,7 @@ def restore(context: typer.Context, version: VersionArgument, json: Json = False
 
     Example: lepton model restore 3f9a/7
     """
-    path = str(ask(context.obj, lambda member: member.models.restore(version)))
+    path = str(call_member(context.obj, lambda member: member.models.restore(version)))
     if json:
         print_json({"path": path})
         return
@@ -209,7 +222,7 @@ def remove(context: typer.Context, version: VersionArgument, json: Json = False)
 
     Example: lepton model remove 3f9a/7
     """
-    path = str(ask(context.obj, lambda member: member.models.remove(version)))
+    path = str(call_member(context.obj, lambda member: member.models.remove(version)))
     if json:
         print_json({"path": path})
         return
@@ -225,14 +238,14 @@ def _print_first_rows(predictions: Predictions) -> None:
     rows = [(number, *cells) for number, cells in enumerate(zip(*shown, strict=True), 1)]
     columns = f", {len(names)} of {len(predictions.columns)} columns" if len(names) < len(predictions.columns) else ""
     title = f"{len(rows)} of {len(predictions.answers)} rows{columns} (use --out FILE to save all)"
-    print_table(title, ["row", *map(legible, names)], rows)
+    print_table(title, ["row", *map(sanitize, names)], rows)
 
 
 def _print_meanings(predictions: Predictions) -> None:
     lines = [f"  {name}: {meaning}" for name, meaning in predictions.meanings.items()]
     if len(lines) > EXPLAINED_COLUMNS + 1:
         lines[EXPLAINED_COLUMNS:] = [f"  … and {len(lines) - EXPLAINED_COLUMNS} more classes"]
-    console.print(legible("\n".join(lines)), soft_wrap=True, markup=False)
+    console.print(sanitize("\n".join(lines)), soft_wrap=True, markup=False)
 
 
 _VERSION_COLUMNS = ["round", "overall metric", "your metric", "contributors", "digest", "file"]

@@ -17,12 +17,12 @@ from node.cli.common import (
     INTEGER_MAX,
     CommandError,
     Json,
-    ask,
-    legible,
+    call_member,
     print_json,
     print_table,
     print_text,
     prompt_passphrase,
+    sanitize,
 )
 from node.edge.storage import GenesisDraft, read_genesis_draft, readable_card
 
@@ -62,7 +62,7 @@ def found(
     if not cards:
         if out is not None:
             raise CommandError("--out is only for a joint founding: list the card files of all founders, or omit it")
-        chain = ask(context.obj, lambda member: member.network.found(name, parameters=parameters))
+        chain = call_member(context.obj, lambda member: member.network.found(name, parameters=parameters))
         print_text(f"Founded network {name}, chain {chain.hex()}.")
         print_text(f"Start the daemon: lepton --dir {context.obj.dir} run")
         print_text(f"Then invite others: lepton --dir {context.obj.dir} network invite")
@@ -109,7 +109,7 @@ def install(
         return
     installed, chain, founder = install_network(root, genesis)
     # The name comes from an untrusted file.
-    name = legible(installed.body.name, lines=False)
+    name = sanitize(installed.body.name, keep_newlines=False)
     print_text(f"Installed network {name}, chain {chain.hex()} ({counted(len(installed.body.cards), 'founder')}).")
     if not founder:
         print_text("This organisation is not a founder, so its daemon will wait until the members admit it.")

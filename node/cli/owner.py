@@ -31,7 +31,7 @@ class Owner:
     """The shell command that makes root the owner of the member's folder."""
 
 
-acting: ContextVar[Owner | None] = ContextVar("acting", default=None)
+current_owner: ContextVar[Owner | None] = ContextVar("acting", default=None)
 """Set once this process has dropped its privileges, which is irreversible."""
 
 PROGRAMS = (os.__file__, node.__file__)
@@ -67,9 +67,9 @@ def work_as_owner(folder: Path, *, is_named: bool, is_new: bool, programs: Seque
     return folder if real == folder.absolute() else real
 
 
-def explain_refusal(error: BaseException) -> str | None:
+def explain_permission_error(error: BaseException) -> str | None:
     """Return advice for a permission error caused by dropping privileges, or None for any other error."""
-    owner, cause = acting.get(), error
+    owner, cause = current_owner.get(), error
     # Click reports an unreadable file as `BadParameter`.
     while not isinstance(cause, PermissionError | typer.BadParameter):
         if (earlier := cause.__cause__ or cause.__context__) is None:
@@ -87,7 +87,7 @@ def explain_refusal(error: BaseException) -> str | None:
 
 def explain_import(error: ImportError) -> str | None:
     """Explain an import error caused by dropping privileges. Returns None if privileges were not dropped."""
-    owner = acting.get()
+    owner = current_owner.get()
     return None if owner is None else _cannot_read(owner, error.path or error.name or node.__file__)
 
 
@@ -114,7 +114,7 @@ def _become_owner(folder: Path, as_root: str) -> Owner:
         # Libraries look for their settings in the home folder.
         os.environ.update(HOME=entry.pw_dir, USER=entry.pw_name, LOGNAME=entry.pw_name)
     owner = Owner(str(uid) if entry is None else entry.pw_name, folder, as_root)
-    acting.set(owner)
+    current_owner.set(owner)
     return owner
 
 

@@ -10,9 +10,9 @@ from node.api import Member
 from node.api.programs import ROUNDS, functions_in
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
-from node.cli.common import CommandError, Json, ask, console, legible, print_json, print_table, write_out
+from node.cli.common import CommandError, Json, call_member, console, print_json, print_table, sanitize, write_out
 from node.cli.jobfile import print_trial, trial_as_json, trial_progress
-from node.cli.table import say_notes
+from node.cli.table import print_notes
 from node.learning.program.catalog import builtin_programs, is_builtin
 from node.learning.spec.recipe import Program
 from node.programs.sandbox import describe_sandbox
@@ -66,13 +66,13 @@ def check(
     """
     names = classes.split(",") if classes else []
     with trial_progress(quiet=json) as show:
-        content, trial = ask(
+        content, trial = call_member(
             context.obj,
             lambda member: member.programs.try_out(
                 file, data, label=label, classes=names, rounds=rounds, progress=show
             ),
         )
-    say_notes(trial.notes)
+    print_notes(trial.notes)
     if json:
         print_json(trial_as_json(content, rounds, trial))
         return
@@ -92,7 +92,7 @@ def show(context: typer.Context, which: ProgramSource, json: Json = False) -> No
 
     Example: lepton program show 3f9a
     """
-    program = ask(context.obj, lambda member: member.programs.get(which))
+    program = call_member(context.obj, lambda member: member.programs.get(which))
     programs = Member(context.obj.dir).programs
     is_allowed = programs.is_allowed(program)
     previous = next((path for path in programs.allowed() if path.stem != program.digest), None)
@@ -100,11 +100,11 @@ def show(context: typer.Context, which: ProgramSource, json: Json = False) -> No
         print_json({"digest": program.digest, "allowed": is_allowed, "files": program.files, "source": program.source})
         return
     functions = functions_in(Path("program.py"), program.source)
-    typer.echo(legible(program.source, lines=True))
+    typer.echo(sanitize(program.source, keep_newlines=True))
     if previous is not None and not is_allowed:
         typer.echo(f"# Changes since {previous.name}, the last program that you allowed:")
         lines = difflib.unified_diff(previous.read_text().splitlines(), program.source.splitlines(), lineterm="", n=1)
-        typer.echo(legible("\n".join(lines), lines=True))
+        typer.echo(sanitize("\n".join(lines), keep_newlines=True))
     reads = "the whole data file that you approve the job with" if "load_data" in functions else "the job's columns"
     shares = "one model update per round. A malicious program can hide data in it, so review the source"
     overrides = ", ".join(sorted({"load_data", "loss", "predict", "train"} & functions))
@@ -133,7 +133,7 @@ def allow(context: typer.Context, which: ProgramSource) -> None:
 
     Example: lepton program allow 3f9a
     """
-    program = ask(context.obj, lambda member: member.programs.allow(which))
+    program = call_member(context.obj, lambda member: member.programs.allow(which))
     console.print(f"Allowed program {program.digest}")
 
 

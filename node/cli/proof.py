@@ -7,12 +7,13 @@ from typing import Annotated
 
 import typer
 
+from node.api.audit_wording import display_text
 from node.app.common.units import counted
 from node.app.formats.auditfile import FORMAT as AUDIT_FORMAT
 from node.app.formats.auditfile import audit_in, check_readable, readable_audit
 from node.app.formats.prooffile import proof_in, read_proof_json, readable
 from node.cli.audit import show_audit
-from node.cli.common import Json, ask, legible, print_json, print_table, print_text, say, write_out
+from node.cli.common import Json, call_member, print_json, print_note, print_table, print_text, sanitize, write_out
 from node.edge.storage import read_genesis
 from node.ledger.audit import Audit, joined, verify_audit
 from node.ledger.inclusion import Proof, StateKeyProof, verify_proof
@@ -42,7 +43,7 @@ def tx(
 
     Example: lepton prove tx 9c1f... > proof.json
     """
-    _write_proof(ask(context.obj, lambda member: member.ledger.prove_transaction(transaction)), out)
+    _write_proof(call_member(context.obj, lambda member: member.ledger.prove_transaction(transaction)), out)
 
 
 @commands.command()
@@ -57,7 +58,7 @@ def state(
 
     Example: lepton prove state sharing/data/cleveland/rows > proof.json
     """
-    _write_proof(ask(context.obj, lambda member: member.ledger.prove_state(key)), out)
+    _write_proof(call_member(context.obj, lambda member: member.ledger.prove_state(key)), out)
 
 
 def verify(
@@ -101,7 +102,7 @@ def _what_is_proven(proof: Proof) -> str:
             return f"{fields['key']} has no value"
         return f"{fields['key']} has a value of {counted(len(proof.value), 'byte')}"
     outcome = f"{'accepted' if fields['accepted'] else 'refused'} ({fields['code']})"
-    return legible(f"{fields['org']} called {fields['contract']}.{fields['method']}, {outcome}", lines=False)
+    return sanitize(f"{fields['org']} called {fields['contract']}.{fields['method']}, {outcome}", keep_newlines=False)
 
 
 def _verified_audit(path: Path, genesis: Path) -> Audit:
@@ -128,7 +129,7 @@ def show_verified(audit: Audit, *, as_json: bool) -> None:
     print_text(
         f"The audit is valid: verified {counted(count, 'transaction')} in {counted(len(audit.blocks), 'block')}."
     )
-    missing = ", ".join(claim["what"] for claim in fields["whole"] if not claim["whole"])
+    missing = ", ".join(display_text(claim["what"]) for claim in fields["whole"] if not claim["whole"])
     if missing:
         print_text(
             f"It is NOT complete: its entries are authentic, but it omits {missing} recorded on the ledger. "
@@ -141,4 +142,4 @@ def _write_proof(text: str, out: Path | None) -> None:
         typer.echo(text, nl=False)
     else:
         write_out(out, text)
-        say(f"Wrote {out}. To verify it, run: lepton verify {out} --genesis genesis.json")
+        print_note(f"Wrote {out}. To verify it, run: lepton verify {out} --genesis genesis.json")

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from node.cli.common import INTEGER_MAX, CommandError, Json, ask, print_json, print_text
+from node.cli.common import INTEGER_MAX, CommandError, Json, call_member, print_json, print_text
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -39,7 +39,7 @@ def recover(
         raise CommandError(
             "recovery can make this member sign conflicting votes: read `lepton recover --help`, then add --yes"
         )
-    recovery = ask(context.obj, lambda member: member.recover())
+    recovery = call_member(context.obj, lambda member: member.recover())
     if json:
         print_json(recovery)
     else:
@@ -69,7 +69,7 @@ def halt_at(
     """
     if (height is not None) + show + off != 1:
         raise CommandError("specify exactly one of HEIGHT, --show and --off")
-    halt = ask(context.obj, lambda member: member.halt(height, off=off))
+    halt = call_member(context.obj, lambda member: member.halt(height, off=off))
     if json:
         print_json(halt)
     elif halt["halt_at"] is None:

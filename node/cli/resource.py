@@ -8,7 +8,7 @@ import typer
 from node.api.shapes import Amount, Offer
 from node.app.common.units import counted, format_duration, format_mb
 from node.app.folder.settings import read_settings
-from node.cli.common import CommandError, Json, ask, console, print_json, print_table, publish
+from node.cli.common import CommandError, Json, call_member, console, print_json, print_table, publish
 from node.cli.top import top
 
 commands = typer.Typer(no_args_is_help=True, help="Offer compute and storage to other members, or lease theirs.")
@@ -54,7 +54,7 @@ def list_offers(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton resource list
     """
-    resources = ask(context.obj, lambda member: member.resources.get())
+    resources = call_member(context.obj, lambda member: member.resources.get())
     if json:
         print_json(resources)
         return
@@ -103,7 +103,7 @@ def lease(
 
     Example: lepton resource lease --cpu 4 --memory 16GB --for 2h
     """
-    granted = ask(
+    granted = call_member(
         context.obj,
         lambda member: member.resources.lease(length, cpu=cpu, gpu=gpu, memory=memory, storage=storage, wait=wait),
         json=json,
@@ -157,7 +157,7 @@ def usage(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton resource usage
     """
-    accounts = ask(context.obj, lambda member: member.resources.get())["accounts"]
+    accounts = call_member(context.obj, lambda member: member.resources.get())["accounts"]
     if json:
         print_json(accounts)
         return

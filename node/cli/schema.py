@@ -13,18 +13,18 @@ from node.cli.common import (
     CommandError,
     Json,
     Yes,
-    ask,
+    call_member,
     console,
-    legible,
     print_json,
+    print_note,
     print_table,
+    print_truncation_hint,
     publish,
-    say,
-    say_more,
+    sanitize,
     write_out,
 )
 from node.cli.progress import byte_bar
-from node.cli.table import ReadingChoices
+from node.cli.table import ReadAs
 from node.ledger.contracts.schemas import SchemaColumn
 
 commands = typer.Typer(
@@ -40,7 +40,7 @@ def new(
     table: Annotated[Path, typer.Argument(help="A CSV, Excel, Parquet or JSON Lines file with valid rows.")],
     out: Annotated[Path, typer.Option("--out", "-o", help="The schema file to write.")] = Path("schema.toml"),
     name: Annotated[str | None, typer.Option(help="The schema name. Default: derived from the file name.")] = None,
-    read_as: ReadingChoices = None,
+    read_as: ReadAs = None,
 ) -> None:
     """Draft a schema file from a table.
 
@@ -52,7 +52,7 @@ def new(
         raise CommandError(f"{out} already exists; choose another file with --out")
     with byte_bar("reading") as bar:
         draft = asyncio.run(
-            Member(Path(), say=say).schemas.draft(table, name=name or "", read_as=read_as or (), progress=bar)
+            Member(Path(), say=print_note).schemas.draft(table, name=name or "", read_as=read_as or (), progress=bar)
         )
     columns = draft.columns
     write_out(out, draft.text, private=True)
@@ -74,7 +74,7 @@ def new(
     if with_rare:
         console.print(
             f"Categories with fewer than {RARE_ROWS} rows could identify individuals, so they are commented out for: "
-            f"{legible(', '.join(with_rare), lines=False)}. Add back those that are safe to publish. "
+            f"{sanitize(', '.join(with_rare), keep_newlines=False)}. Add back those that are safe to publish. "
             "Rows with an unlisted category fail validation.",
             markup=False,
             soft_wrap=True,
@@ -119,7 +119,7 @@ def list_schemas(
 
     Example: lepton schema list
     """
-    schemas = ask(context.obj, lambda member: member.schemas.list(owner or ""))
+    schemas = call_member(context.obj, lambda member: member.schemas.list(owner or ""))
     if json:
         print_json(schemas)
         return
@@ -128,7 +128,7 @@ def list_schemas(
         ["schema", "columns", "description"],
         [(schema["schema"], schema["columns"], schema["about"]) for schema in schemas],
     )
-    say_more(schemas, "lepton schema show OWNER/NAME")
+    print_truncation_hint(schemas, "lepton schema show OWNER/NAME")
 
 
 @commands.command()
@@ -141,7 +141,7 @@ def show(
 
     Example: lepton schema show cleveland/heart
     """
-    details = ask(context.obj, lambda member: member.schemas.get(schema))
+    details = call_member(context.obj, lambda member: member.schemas.get(schema))
     if json:
         shown = asdict(details)
         print_json({"schema": shown.pop("name"), **shown})
@@ -162,5 +162,5 @@ def _column_row(column: SchemaColumn) -> tuple[Any, ...]:
     from node.tables import describe_ranges
 
     allowed = [text for text in (describe_ranges(column), ", ".join(column.categories)) if text]
-    constraints = ("required" if column.required else "") + ("" if column.nullable else ", not null")
+    constraints = ("column required" if column.required else "") + ("" if column.nullable else ", no missing values")
     return (column.name, column.type, column.unit, "; ".join(allowed), constraints.removeprefix(", "), column.meaning)

@@ -10,7 +10,7 @@ import typer
 from node.api.converting import NotConverted
 from node.api.tables import Checked
 from node.app.common.units import counted
-from node.cli.common import INTEGER_MAX, CommandError, Json, ask, console, print_json, print_table, say
+from node.cli.common import INTEGER_MAX, CommandError, Json, call_member, console, print_json, print_note, print_table
 from node.cli.progress import byte_bar
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ READ_AS_HELP = (
     "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
     "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers). May be repeated."
 )
-ReadingChoices = Annotated[list[str] | None, typer.Option("--read-as", help=READ_AS_HELP)]
+ReadAs = Annotated[list[str] | None, typer.Option("--read-as", help=READ_AS_HELP)]
 
 Schema = Annotated[str, typer.Option(help="OWNER/NAME for the latest version, OWNER/NAME/VERSION, or a schema file.")]
 
@@ -45,7 +45,7 @@ def check(
     examples: Annotated[
         int, typer.Option(min=0, max=1_000, help="Number of example rows to show per column and rule.")
     ] = 3,
-    read_as: ReadingChoices = None,
+    read_as: ReadAs = None,
     json: Json = False,
 ) -> None:
     """Validate a table against a schema.
@@ -56,16 +56,16 @@ def check(
     Example: lepton data check rows.csv --schema cleveland/heart
     """
     with byte_bar("checking", quiet=json) as bar:
-        checked = ask(
+        checked = call_member(
             context.obj,
             lambda member: member.data.check(
                 table, schema, version=version, examples=examples, read_as=read_as or (), progress=bar
             ),
         )
     if json:
-        print_json({"table": checked.table, "schema": checked.schema, **_fit_json(checked.fit)})
+        print_json({"table": checked.table, "schema": checked.schema, **_validation_json(checked.fit)})
     else:
-        print_fit(checked)
+        print_validation(checked)
     if checked.fit.misfits:
         raise CommandError(
             f"{checked.table} does not match {checked.schema}: {counted(checked.fit.misfits, 'violation')} in "
@@ -92,7 +92,7 @@ def convert(
     version: Annotated[
         int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
     ] = None,
-    read_as: ReadingChoices = None,
+    read_as: ReadAs = None,
 ) -> None:
     """Convert a table to another format, units or column names.
 
@@ -104,15 +104,15 @@ def convert(
 
     Example: lepton data convert rows.csv --with conversions.toml --out heart.csv
     """
-    declared = "" if conversions is None else _read_text(conversions)
+    rules = "" if conversions is None else _read_text(conversions)
     with byte_bar("converting") as bar:
         try:
-            result = ask(
+            result = call_member(
                 context.obj,
                 lambda member: member.data.convert(
                     table,
                     out,
-                    conversions=declared,
+                    conversions=rules,
                     schema=schema,
                     version=version,
                     read_as=read_as or (),
@@ -120,7 +120,7 @@ def convert(
                 ),
             )
         except NotConverted as error:
-            _print_misfits("values that could not be converted", error.shown)
+            _print_violations("values that could not be converted", error.shown)
             raise
     for title, preview in (("before", result.before), ("after", result.after)):
         if result.before.names or result.after.names:
@@ -131,7 +131,7 @@ def convert(
         return
     console.print(f"Wrote {counted(result.rows, 'row')} to {out}", soft_wrap=True)
     if result.checked is not None:
-        print_fit(result.checked)
+        print_validation(result.checked)
         if result.checked.fit.misfits:
             raise CommandError(
                 f"wrote {out}, but it does not match {result.checked.schema}: "
@@ -139,7 +139,7 @@ def convert(
             )
 
 
-def print_fit(checked: Checked) -> None:
+def print_validation(checked: Checked) -> None:
     """Print the validation counts per column, and examples of violations."""
     schema, fit, columns = checked.schema, checked.fit, checked.columns
     types = {column.name: f"{column.type} {column.unit}".strip() for column in columns}
@@ -158,39 +158,39 @@ def print_fit(checked: Checked) -> None:
         ],
     )
     if fit.examples:
-        _print_misfits("example violations (visible only to you)", fit.examples)
+        _print_violations("example violations (visible only to you)", fit.examples)
     if fit.broken_rows:
         console.print(f"{counted(fit.broken_rows, 'row')} could not be parsed.")
     if not fit.misfits:
         console.print(f"Checked {counted(fit.rows, 'row')} against {schema}: no violations.")
 
 
-def _print_misfits(title: str, misfits: "Sequence[Misfit]") -> None:
+def _print_violations(title: str, violations: "Sequence[Misfit]") -> None:
     print_table(
         title,
         ["row", "column", "value", "reason"],
-        [(misfit.row, misfit.column, misfit.value, misfit.words) for misfit in misfits],
+        [(violation.row, violation.column, violation.value, violation.words) for violation in violations],
     )
 
 
-def say_notes(notes: Iterable[str]) -> None:
+def print_notes(notes: Iterable[str]) -> None:
     """Print notes on how a file was read to standard error."""
     for note in notes:
-        say(note)
+        print_note(note)
 
 
 def _cell(value: Any) -> str:
     return "" if value is None else repr(value) if isinstance(value, str) else str(value)
 
 
-def _fit_json(fit: "Fit") -> dict[str, Any]:
+def _validation_json(fit: "Fit") -> dict[str, Any]:
     return {
         "fits": not fit.misfits,
         "rows": fit.rows,
         "misfits": fit.misfits,
         "broken_rows": fit.broken_rows,
         "columns": [asdict(column) for column in fit.columns],
-        "examples": [asdict(misfit) for misfit in fit.examples],
+        "examples": [asdict(violation) for violation in fit.examples],
     }
 
 

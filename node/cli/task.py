@@ -18,16 +18,16 @@ from node.app.folder.settings import read_settings
 from node.cli.common import (
     CommandError,
     Json,
-    ask,
-    consent,
+    call_member,
     console,
-    legible,
     print_json,
+    print_note,
     print_table,
+    print_truncation_hint,
     publish,
     report,
-    say,
-    say_more,
+    require_confirmation,
+    sanitize,
 )
 
 commands = typer.Typer(no_args_is_help=True, help="Run a program over many items on the members' machines.")
@@ -58,11 +58,11 @@ def run(
 
     Example: lepton task run task.toml
     """
-    sharing = ask(context.obj, lambda member: member.tasks.sharing(file))
+    sharing = call_member(context.obj, lambda member: member.tasks.sharing(file))
     if sharing.files:
         _print_sharing(sharing)
-        consent(Question(words="Share these files?"), yes=yes or not _is_interactive(), json=json)
-    outcome = ask(context.obj, lambda member: member.tasks.run(file), json=json)
+        require_confirmation(Question(words="Share these files?"), yes=yes or not _is_interactive(), json=json)
+    outcome = call_member(context.obj, lambda member: member.tasks.run(file), json=json)
     if detach or not json:
         hint = f" To follow it, run: lepton task watch {outcome.id[:12]}" if detach else ""
         report(outcome, as_json=json, done=f"Started task {outcome.id[:12]}.{hint}")
@@ -85,7 +85,7 @@ def list_tasks(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton task list
     """
-    tasks = ask(context.obj, lambda member: member.tasks.list())
+    tasks = call_member(context.obj, lambda member: member.tasks.list())
     if json:
         print_json(tasks)
         return
@@ -94,7 +94,7 @@ def list_tasks(context: typer.Context, json: Json = False) -> None:
         for task in tasks
     ]
     print_table("tasks", ["task", "name", "owner", "state", "items"], rows)
-    say_more(tasks, "lepton task show TASK")
+    print_truncation_hint(tasks, "lepton task show TASK")
 
 
 @commands.command()
@@ -105,7 +105,7 @@ def show(context: typer.Context, task: TaskId, json: Json = False) -> None:
 
     Example: lepton task show 3f9a
     """
-    details = ask(context.obj, lambda member: member.tasks.get(task))
+    details = call_member(context.obj, lambda member: member.tasks.get(task))
     end = Member(context.obj.dir).tasks.end(details["id"])
     if json:
         print_json({**details, "result": end})
@@ -148,9 +148,11 @@ def review(
     task: Annotated[
         str, typer.Argument(help="The task id, or a prefix of it. Default: all tasks awaiting review.")
     ] = "",
-    release: Annotated[bool, typer.Option("--release", help="Send the results to the task's owner.")] = False,
+    release: Annotated[
+        bool, typer.Option("--release", help="Send the results to the member that submitted the task.")
+    ] = False,
     withhold: Annotated[
-        bool, typer.Option("--withhold", help="Do not send the results. The owner is told that you refused.")
+        bool, typer.Option("--withhold", help="Do not send the results. The submitter is told that you refused.")
     ] = False,
     json: Json = False,
 ) -> None:
@@ -171,19 +173,19 @@ def review(
         return
     for entry in held:
         typer.echo(f"Results for task {entry.task[:12]}:")
-        typer.echo(legible(jsonlib.dumps(entry.results, indent=1, ensure_ascii=False)))
+        typer.echo(sanitize(jsonlib.dumps(entry.results, indent=1, ensure_ascii=False)))
     verb = "released" if release else "withheld" if withhold else "awaiting review"
     console.print(f"{counted(len(held), 'result')} {verb}")
 
 
 def _follow(context: typer.Context, task: str, *, json: bool) -> None:
     """Show progress until the task ends. Ctrl-C leaves the task running."""
-    details = ask(context.obj, lambda member: member.tasks.get(task))
+    details = call_member(context.obj, lambda member: member.tasks.get(task))
     if details["owner"] != read_settings(context.obj.dir).org:
         raise CommandError("only the task's owner can get its results; to see its progress, run: lepton task show")
     id_ = details["id"]
     try:
-        end = ask(context.obj, lambda member: _until_ended(member, id_, quiet=json))
+        end = call_member(context.obj, lambda member: _until_ended(member, id_, quiet=json))
     except KeyboardInterrupt:
         typer.echo(
             f"\nThe task is still running.\nTo follow it, run: lepton task watch {id_[:12]}\n"
@@ -196,7 +198,7 @@ def _follow(context: typer.Context, task: str, *, json: bool) -> None:
     else:
         _print_result(context, id_, end)
     if end["error"] is not None:
-        raise CommandError(legible(end["error"], lines=False))
+        raise CommandError(sanitize(end["error"], keep_newlines=False))
 
 
 def _print_sharing(sharing: Sharing) -> None:
@@ -205,7 +207,7 @@ def _print_sharing(sharing: Sharing) -> None:
         members = f"any member that takes items (lending to you now: {members or 'nobody'})"
     typer.echo(f"These files will be shared with {members}:", err=True)
     for path, size in sharing.files.items():
-        typer.echo(legible(f"  {path} ({size:,} bytes)", lines=False), err=True)
+        typer.echo(sanitize(f"  {path} ({size:,} bytes)", keep_newlines=False), err=True)
     typer.echo("Recipients can read and copy them. To keep rows on your machine, use `data` instead.", err=True)
 
 
@@ -230,7 +232,7 @@ async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:
             for org, why in task["left_out"].items():
                 if reported.get(org) != why:
                     reported[org] = why
-                    typer.echo(legible(f"Not using {org}: {why}", lines=False), err=True)
+                    typer.echo(sanitize(f"Not using {org}: {why}", keep_newlines=False), err=True)
             await asyncio.sleep(WATCH_INTERVAL_S)
         by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
         progress.update(bar, total=end["items"]["all"], completed=end["items"]["done"], by=by)
@@ -240,19 +242,20 @@ async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:
 def _print_result(context: typer.Context, id_: str, end: TaskResult) -> None:
     if end["value"] is not None:
         lines = jsonlib.dumps(end["value"], indent=1, ensure_ascii=False).splitlines()
-        typer.echo(legible("\n".join(lines[:LINES_SHOWN_MAX])))
+        typer.echo(sanitize("\n".join(lines[:LINES_SHOWN_MAX])))
         if len(lines) > LINES_SHOWN_MAX:
             typer.echo(f"… {len(lines) - LINES_SHOWN_MAX} more lines")
     if end["combining_failed"]:
-        typer.echo(legible(f"Failed to combine the results: {end['combining_failed']}"), err=True)
+        typer.echo(sanitize(f"Failed to combine the results: {end['combining_failed']}"), err=True)
     for failure in end["failures"][:FAILURES_SHOWN_MAX]:
         typer.echo(
-            legible(f"Item {failure['item']} failed on {failure['runner']}: {failure['why']}", lines=False), err=True
+            sanitize(f"Item {failure['item']} failed on {failure['runner']}: {failure['why']}", keep_newlines=False),
+            err=True,
         )
     if end["failed"] > FAILURES_SHOWN_MAX:
         typer.echo(f"… and {end['failed'] - FAILURES_SHOWN_MAX} more: result.json lists all failures", err=True)
     if end["unreproducible"]:
-        say("the program is not deterministic, so other members' results were not verified")
+        print_note("the program is not deterministic, so other members' results were not verified")
     by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
     summary = f"{end['items']['done']} of {counted(end['items']['all'], 'item')} succeeded"
     summary += f", {end['failed']} failed" if end["failed"] else ""

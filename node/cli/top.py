@@ -8,7 +8,7 @@ from rich.live import Live
 from rich.markup import escape
 from rich.table import Table
 
-from node.cli.common import Json, ask, console, legible, print_json
+from node.cli.common import Json, call_member, console, print_json, sanitize
 from node.operator import OperatorError
 
 POLL_INTERVAL_S = 1.0
@@ -27,7 +27,7 @@ def top(context: typer.Context, json: Json = False) -> None:
     """
     if json:
         # The daemon measures only while a client is polling.
-        while (load := ask(context.obj, lambda client: client.status())["load"]) is None:
+        while (load := call_member(context.obj, lambda client: client.status())["load"]) is None:
             time.sleep(POLL_INTERVAL_S)
         print_json(load)
         return
@@ -35,7 +35,7 @@ def top(context: typer.Context, json: Json = False) -> None:
     with Live(console=console, auto_refresh=False) as live:
         while True:
             try:
-                last = ask(context.obj, lambda client: client.status())["load"] or last
+                last = call_member(context.obj, lambda client: client.status())["load"] or last
             except OperatorError:
                 if last is None:
                     raise
@@ -54,7 +54,7 @@ def load_table(load: dict[str, Any], now_s: float) -> Table:
     capacity = f" of {load['cores']}", f" of {_size(load['memory_bytes'])}"
     table.add_row("machine", *_cells(load["machine"], *capacity))
     for name, usage in sorted(load["pools"].items()):
-        table.add_row(escape(legible(POOLS.get(name, f"lease {name[:12]}"))), *_cells(usage))
+        table.add_row(escape(sanitize(POOLS.get(name, f"lease {name[:12]}"))), *_cells(usage))
     return table
 
 

@@ -10,7 +10,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextC
 from node.api import Member
 from node.api.shapes import Arrival
 from node.app.common.units import counted
-from node.cli.common import INTEGER_MAX, CommandError, Json, Yes, ask, console, print_json, print_table, publish
+from node.cli.common import INTEGER_MAX, CommandError, Json, Yes, call_member, console, print_json, print_table, publish
 
 Name = Annotated[str, typer.Argument(help="The name of the data set, without its owner.")]
 Version = Annotated[
@@ -51,22 +51,22 @@ def fetch(
     Example: lepton data fetch cleveland/patients
     """
 
-    async def fetched(member: Member) -> Arrival:
-        begun = download = await member.sharing.fetch(name, basis=basis or "", version=version)
+    async def run_fetch(member: Member) -> Arrival:
+        started = download = await member.sharing.fetch(name, basis=basis or "", version=version)
         if not background:
             with _bar(json) as (bar, task):
-                async for download in member.sharing.until_here(begun):
+                async for download in member.sharing.until_here(started):
                     _advance(bar, task, download)
         return download
 
-    download = ask(context.obj, fetched, yes=yes, json=json)
+    download = call_member(context.obj, run_fetch, yes=yes, json=json)
     if json:
         print_json(download)
     if download["state"] == "stopped":
         raise CommandError(f"cannot fetch version {download['version']} of {name}: {download['why']}")
     if not json:
-        here = download["state"] == "here"
-        status = "is in your vault." if here else "is downloading. Run this command again to see the progress."
+        is_downloaded = download["state"] == "here"
+        status = "is in your vault." if is_downloaded else "is downloading. Run this command again to see the progress."
         console.print(f"Version {download['version']} of {name} {status}")
 
 
@@ -114,14 +114,14 @@ def restore(context: typer.Context, name: Name, version: Version = 0, json: Json
     Example: lepton data restore patients
     """
 
-    async def restored(member: Member) -> dict[str, Any]:
+    async def run_restore(member: Member) -> dict[str, Any]:
         state: dict[str, Any] = {}
         with _bar(json) as (bar, task):
             async for state in member.sharing.restore(name, version=version):
                 _advance(bar, task, state)
         return state
 
-    state = ask(context.obj, restored)
+    state = call_member(context.obj, run_restore)
     if json:
         print_json(state)
     else:

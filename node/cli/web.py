@@ -4,7 +4,7 @@ import typer
 
 from node.app.folder.login import LINK_S, login_of
 from node.app.folder.settings import Folder
-from node.cli.common import Json, ask, console, print_json
+from node.cli.common import Json, call_member, console, print_json
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -21,7 +21,7 @@ def web(context: typer.Context, json: Json = False) -> None:
     Example: lepton --dir north web
     """
     # Check that the daemon is running: after a crash, the published address is stale.
-    ask(context.obj, lambda client: client.status())
+    call_member(context.obj, lambda client: client.status())
     link = login_of(Folder(context.obj.dir)).link()
     if json:
         print_json({"link": link, "valid_s": LINK_S})

@@ -20,7 +20,7 @@ from node.local.comparison import Comparison, measure
 from node.local.plan import Scenario, member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import Ended, allow_unsandboxed_programs, propose_and_approve, settle, watch
-from node.local.screen import Screen, counted, print_line, short_path, show_figures
+from node.local.screen import Screen, counted, print_line, short_path, show_comparison
 from node.local.signals import until_signalled
 
 
@@ -37,9 +37,9 @@ class SpawnOptions:
     json: Path | None
 
 
-def spawn(wanted: SpawnOptions) -> int:
+def spawn(options: SpawnOptions) -> int:
     """Create the network, train, and show the results. Returns the exit code. Raises `ExplainedError`."""
-    return asyncio.run(until_signalled(_run(wanted), "spawn"))
+    return asyncio.run(until_signalled(_run(options), "spawn"))
 
 
 async def _run(options: SpawnOptions) -> int:
@@ -74,8 +74,10 @@ async def _run(options: SpawnOptions) -> int:
             await watch(cluster, job, rounds, screen)
             ended = await settle(cluster, job)
             screen.say(f"Finished {counted(ended.job['training_round'], 'round')} of federated training.")
-            figures = await asyncio.to_thread(measure, scenario, shares, rounds, ended.model, screen.step, screen.say)
-        _report(console, options, scenario, rounds, cluster, ended, figures, time.monotonic() - started)
+            comparison = await asyncio.to_thread(
+                measure, scenario, shares, rounds, ended.model, screen.step, screen.say
+            )
+        _report(console, options, scenario, rounds, cluster, ended, comparison, time.monotonic() - started)
         return 0
     finally:
         if options.keep and approved:
@@ -124,7 +126,7 @@ def _report(
     rounds: int,
     cluster: ProcessCluster,
     ended: Ended,
-    figures: Comparison,
+    comparison: Comparison,
     seconds: float,
 ) -> None:
     head = next(iter(ended.statuses.values()))
@@ -134,20 +136,20 @@ def _report(
     print_line(console, f"Time:    {seconds:.0f} s")
     if not options.keep:
         print_line(console, "Next:    add --keep to leave the network running and try other commands")
-    show_figures(console, figures)
+    show_comparison(console, comparison)
     if options.json is not None:
-        content = as_json(scenario.name, options.seed, rounds, cluster, ended, figures, seconds)
+        content = as_json(scenario.name, options.seed, rounds, cluster, ended, comparison, seconds)
         options.json.write_text(json.dumps(content, indent=2) + "\n")
 
 
 def as_json(
-    scenario: str, seed: int, rounds: int, cluster: ProcessCluster, ended: Ended, figures: Comparison, seconds: float
+    scenario: str, seed: int, rounds: int, cluster: ProcessCluster, ended: Ended, comparison: Comparison, seconds: float
 ) -> dict[str, Any]:
     """The contents of the file that `--json` writes."""
-    aucs = figures.alone_aucs
+    aucs = comparison.alone_aucs
     head = max(ended.statuses.values(), key=lambda status: int(status["height"]))
     members = []
-    for member in figures.members:
+    for member in comparison.members:
         status: Mapping[str, Any] = ended.statuses.get(member.org) or {}
         members.append(
             {
@@ -179,12 +181,12 @@ def as_json(
         "overall": {
             "auc_alone_mean": sum(aucs) / len(aucs) if aucs else None,
             "auc_alone_best": max(aucs) if aucs else None,
-            "auc_together": figures.together.auc,
-            "auc_pooled": figures.pooled.auc,
-            "auc_macro": figures.auc_macro,
-            "accuracy_together": figures.together.accuracy,
-            "r_squared_together": figures.together.r_squared,
-            "r_squared_pooled": figures.pooled.r_squared,
-            "mean_error_together": figures.together.mean_error,
+            "auc_together": comparison.together.auc,
+            "auc_pooled": comparison.pooled.auc,
+            "auc_macro": comparison.auc_macro,
+            "accuracy_together": comparison.together.accuracy,
+            "r_squared_together": comparison.together.r_squared,
+            "r_squared_pooled": comparison.pooled.r_squared,
+            "mean_error_together": comparison.together.mean_error,
         },
     }

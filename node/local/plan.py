@@ -146,11 +146,16 @@ def member_names(scenario: Scenario, count: int | None) -> list[tuple[str, str]]
     named = []
     for index in range(count):
         org, file = files[index % len(files)]
-        turn = index // len(files)
-        named.append((org if turn == 0 else f"{org}-{turn + 1}", file))
-    invalid = [org for at, (org, _) in enumerate(named) if not is_org_id(org) or org in dict(named[:at])]
-    if invalid:
-        raise ClusterError(f"cannot name {count} members: {invalid[0]!r} is taken or too long; rename the data files")
+        repeat = index // len(files)
+        named.append((org if repeat == 0 else f"{org}-{repeat + 1}", file))
+    for index, (org, file) in enumerate(named):
+        if not is_org_id(org):
+            problem = "is longer than 63 characters"
+        elif org in dict(named[:index]):
+            problem = "is already in use"
+        else:
+            continue
+        raise ClusterError(f"cannot create {count} members: the generated name {org!r} {problem}; rename {file}")
     return named
 
 

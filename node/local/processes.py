@@ -78,7 +78,7 @@ class ProcessCluster:
     ) -> None:
         """Create the members' folders and the genesis, like `lepton init` and `lepton network`.
 
-        `addresses` are the addresses on the members' cards, if they differ from those on which the members listen.
+        `addresses` are the addresses that the members publish, if they differ from those on which the members listen.
         Raises `FileError`, `OSError`.
         """
         for org in self.orgs:
@@ -92,7 +92,7 @@ class ProcessCluster:
             install_network(self.folder(org), genesis)
 
     def enrol(self, org: str) -> None:
-        """Create the folder of an organisation that is not a founder. The members must vote to admit its card.
+        """Create the folder of an organisation that is not a founder. The members must vote to admit it.
 
         Raises `FileError`, `OSError`.
         """

@@ -103,9 +103,9 @@ async def watch(cluster: ProcessCluster, job: bytes, rounds: int, screen: Screen
                 raise ClusterError(f"the job did not finish ({summary['state']}): {summary['reason']}")
             return summary
         now = asyncio.get_running_loop().time()
-        seen = json.dumps([[s["height"], s["phase"], s["loss"]] for s in statuses.values()])
-        if seen != last:
-            last, since = seen, now
+        state = json.dumps([[s["height"], s["phase"], s["loss"]] for s in statuses.values()])
+        if state != last:
+            last, since = state, now
         elif now - since > SILENCE_S_MAX:
             raise ClusterError(
                 f"training made no progress for {SILENCE_S_MAX:.0f} s; see the logs in {cluster.root}/*/{LOG}"
@@ -115,10 +115,12 @@ async def watch(cluster: ProcessCluster, job: bytes, rounds: int, screen: Screen
 
 async def observe(cluster: ProcessCluster, job: bytes) -> tuple[dict[str, Status], JobSummary | None]:
     """The statuses of the reachable members, and the job as seen by the one with the greatest height."""
-    answers = await asyncio.gather(*(_query(cluster.folder(org), job) for org in cluster.orgs))
-    up = {str(org): answer for org, answer in zip(cluster.orgs, answers, strict=True) if answer is not None}
-    ahead = max(up.values(), key=lambda answer: int(answer[0]["height"]), default=None)
-    return {org: answer[0] for org, answer in up.items()}, None if ahead is None else ahead[1]
+    responses = await asyncio.gather(*(_query(cluster.folder(org), job) for org in cluster.orgs))
+    reachable = {
+        str(org): response for org, response in zip(cluster.orgs, responses, strict=True) if response is not None
+    }
+    most_recent = max(reachable.values(), key=lambda response: int(response[0]["height"]), default=None)
+    return {org: response[0] for org, response in reachable.items()}, None if most_recent is None else most_recent[1]
 
 
 async def _query(folder: Path, job: bytes) -> tuple[Status, JobSummary] | None:

@@ -93,34 +93,34 @@ def short_path(path: Path) -> Path:
     return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
 
 
-def show_figures(console: Console, figures: Comparison) -> None:
+def show_comparison(console: Console, comparison: Comparison) -> None:
     """Print the test metrics per member, then those of all models on the combined test set."""
-    metric = "AUC" if figures.pooled.mean_error is None else "R²"
+    metric = "AUC" if comparison.pooled.mean_error is None else "R²"
     print_line(console, f"\n{metric} on each member's own test set (higher is better)")
-    console.print(_member_table(figures))
-    print_line(console, f"\n{metric} on the combined test set ({counted(figures.together.rows, 'row')})")
-    console.print(_model_table(figures, metric))
+    console.print(_member_table(comparison))
+    print_line(console, f"\n{metric} on the combined test set ({counted(comparison.together.rows, 'row')})")
+    console.print(_model_table(comparison, metric))
 
 
-def _member_table(figures: Comparison) -> Table:
-    is_binary = figures.together.negatives is not None
+def _member_table(comparison: Comparison) -> Table:
+    is_binary = comparison.together.negatives is not None
     counts = ("Test rows", "Positives") if is_binary else ("Test rows",)
     table = _table(("Member",), (*counts, "Local-only", "Federated"))
-    for member in figures.members:
+    for member in comparison.members:
         positives = [str(member.together.positives)] if is_binary else []
         rows = str(member.together.rows)
         table.add_row(member.org, rows, *positives, _metric(member.alone), _metric(member.together))
     return table
 
 
-def _model_table(figures: Comparison, metric: str) -> Table:
-    has_error = figures.together.auc_error is not None
+def _model_table(comparison: Comparison, metric: str) -> Table:
+    has_error = comparison.together.auc_error is not None
     table = _table(("Model", "Trained on"), (f"{metric} ± std. error" if has_error else metric,))
-    for member in figures.members:
+    for member in comparison.members:
         table.add_row("Local-only", member.org, _metric_with_error(member.alone_everywhere))
     table.add_section()
-    table.add_row("Federated", "all members, data stays local", _metric_with_error(figures.together), style="bold")
-    table.add_row("Centralized", "all data copied to one place", _metric_with_error(figures.pooled))
+    table.add_row("Federated", "all members, data stays local", _metric_with_error(comparison.together), style="bold")
+    table.add_row("Centralized", "all data copied to one place", _metric_with_error(comparison.pooled))
     return table
 
 

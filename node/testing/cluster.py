@@ -49,19 +49,20 @@ from node.edge.storage.identity import make_tls_secret, sign_card
 from node.edge.telemetry import SystemClock
 from node.edge.transport import LinkHealth, TlsKey, Traffic, TransportHealth, free_port
 from node.engine.sync import Terms
-from node.testing.network import MemoryNetwork, MemoryTransport, Shaped
+from node.testing.network import MemoryNetwork, MemoryTransport, ShapedTransport
 
 WAIT_S = 30.0
 NO_SNAPSHOTS = Terms(every=0, behind_max=1_000_000)
 POLL_S = 0.01
 REPLICA_BYTES = 96 << 20
 
-Refuses = Callable[[OrgId, OrgId, bool], bool]
-"""Called with (sender, receiver, bulk); returns whether to block that traffic now."""
+TrafficFilter = Callable[[OrgId, OrgId, bool], bool]
+"""Called with the sender, the receiver, and whether the traffic is a bulk transfer (such as a model or a data set)
+rather than a control message. Returns whether to block that traffic now."""
 
 
 class AheadClock:
-    """The machine's clock with its wall time shifted by `ahead_ms`. Implements the port `Clock`."""
+    """The machine's clock with its wall time shifted by `ahead_ms`. Implements the `Clock` interface."""
 
     def __init__(self) -> None:
         self.ahead_ms = 0
@@ -81,9 +82,10 @@ class ClusterMember:
         self.org = org
         self.folder = Folder(folder)
         self.listen = f"127.0.0.1:{free_port()}"
-        organisation, node_seed = Ed25519Signer(secrets.token_bytes(32)), secrets.token_bytes(32)
+        org_signer, node_seed = Ed25519Signer(secrets.token_bytes(32)), secrets.token_bytes(32)
         data_key, tls = X25519PrivateKey.generate(), make_tls_secret(org)
-        self.organisation = organisation
+        self.organisation = org_signer
+        """Signs with the organisation key."""
         self.keys = MemberKeys(
             [
                 held_key(KeyName.NODE, 1, node_seed),
@@ -92,11 +94,11 @@ class ClusterMember:
             ]
         )
         self.card: Card = sign_card(
-            organisation,
+            org_signer,
             CardBody(
                 org=org,
                 sequence=1,
-                organisation_key=PublicKey(organisation.public_key),
+                organisation_key=PublicKey(org_signer.public_key),
                 node_key=PublicKey(Ed25519Signer(node_seed).public_key),
                 data_key=PublicKey(data_key.public_key().public_bytes_raw()),
                 tls_certificate=tls.certificate,
@@ -104,8 +106,10 @@ class ClusterMember:
                 addresses=(self.listen,),
             ),
         )
+        """The member's signed public keys and addresses."""
         self.node: MemberNode | None = None
         self.work: asyncio.Task[None] | None = None
+        """The asyncio task that runs the node."""
 
     @property
     def up(self) -> MemberNode:
@@ -134,7 +138,7 @@ class Cluster:
         *,
         network: Literal["grpc", "memory"] = "grpc",
         parameters: Parameters | None = None,
-        refuses: Refuses | None = None,
+        refuses: TrafficFilter | None = None,
         snapshots: Terms = NO_SNAPSHOTS,
         tls_until_ms: int | None = None,
         settings: Mapping[str, Any] | None = None,
@@ -144,7 +148,7 @@ class Cluster:
 
         `refuses` blocks traffic between members. `tls_until_ms` is when the founders' TLS certificates expire.
         `settings` are extra entries for every member's `node.toml`, such as `{"learning": {"threads": 1}}`.
-        `protocol` is the ledger's protocol version at the genesis.
+        `snapshots` is the policy for state snapshots. `protocol` is the ledger's protocol version at the genesis.
         """
         names = [f"m{number}" for number in range(1, members + 1)] if isinstance(members, int) else list(members)
         self._scratch = tempfile.TemporaryDirectory(prefix="lepton-")
@@ -240,12 +244,12 @@ class Cluster:
         member.work = asyncio.create_task(node.run())
 
     async def _stop(self, member: ClusterMember) -> None:
-        node, work = member.up, member.work
+        node, run_task = member.up, member.work
         member.node = member.work = None
-        assert work is not None, "a running member has a task"
-        work.cancel()
+        assert run_task is not None, "a running member has a task"
+        run_task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
-            await work
+            await run_task
         await node.close()
 
     async def _close(self) -> None:
@@ -277,11 +281,11 @@ class _InMemoryTransport:
 
     async def start(self) -> None:
         wiring = self._wiring
-        self._network.know(self._org, wiring.members.orgs())
+        self._network.set_peers(self._org, wiring.members.orgs())
         self._inner = self._network.join(self._org, wiring.on_message, wiring.on_link, wiring.bulk_server)
 
     def recheck(self) -> None:
-        self._network.know(self._org, self._wiring.members.orgs())
+        self._network.set_peers(self._org, self._wiring.members.orgs())
 
     async def close(self) -> None:
         self._network.take_down(self._org)
@@ -305,22 +309,35 @@ class _InMemoryTransport:
 
     def health(self) -> TransportHealth:
         """Reports only which members are connected."""
-        up = self.connected()
+        connected = self.connected()
         links = (
-            LinkHealth(org, org in up, org in up, None, None, None, None, None, None, None, {}, Traffic())
+            LinkHealth(
+                org,
+                connected=org in connected,
+                bulk=org in connected,
+                dialled=None,
+                version=None,
+                software=None,
+                since_s=None,
+                heard_s=None,
+                clock_ahead_ms=None,
+                failure=None,
+                refused={},
+                traffic=Traffic(),
+            )
             for org in self._wiring.members.orgs()
             if org != self._org
         )
-        return TransportHealth(0, 0, {}, tuple(links))
+        return TransportHealth(listening=0, calls=0, refused={}, links=tuple(links))
 
     def cut(self, peer: OrgId, seconds: float, reason: str) -> None:
         self._joined.cut(peer, seconds, reason)
 
 
-class _FilteredTransport(Shaped):
+class _FilteredTransport(ShapedTransport):
     """A member's transport that blocks some traffic."""
 
-    def __init__(self, inner: RunningTransport, org: OrgId, refuses: Refuses) -> None:
+    def __init__(self, inner: RunningTransport, org: OrgId, refuses: TrafficFilter) -> None:
         super().__init__(inner, lambda peer, bulk: refuses(org, peer, bulk))
         self._running = inner
 

@@ -1,8 +1,10 @@
-"""An in-memory network that implements the `Transport` port, without sockets or TLS, and with links that tests can cut.
+"""An in-memory network that implements the `Transport` interface without sockets or TLS. Tests can cut its links.
 
 As with the real transport, messages between two members arrive in order, messages to an offline peer are dropped, and a
 link is announced before its first message. A bulk fetch raises `PeerRefused` with the reason if the peer refuses it,
 and `LinkError` if the peer disconnects.
+
+Control traffic is the small one-way messages, such as votes. Bulk traffic is the streamed responses, such as models.
 """
 
 import asyncio
@@ -32,7 +34,7 @@ class MemoryNetwork:
         self._no_control: set[frozenset[OrgId]] = set()
         self._no_bulk: set[tuple[OrgId, OrgId]] = set()
         self._cut_until: dict[frozenset[OrgId], float] = {}
-        self._known: dict[OrgId, frozenset[OrgId]] = {}
+        self._allowed_peers: dict[OrgId, frozenset[OrgId]] = {}
         self._moved: Counter[tuple[OrgId, OrgId, bool]] = Counter()
 
     def join(self, org: OrgId, on_message: OnMessage, on_link: OnLink, bulk_server: BulkServer) -> "MemoryTransport":
@@ -80,9 +82,9 @@ class MemoryNetwork:
         loop.call_later(seconds, self._update_links)
         self._update_links()
 
-    def know(self, org: OrgId, peers: Iterable[OrgId]) -> None:
+    def set_peers(self, org: OrgId, peers: Iterable[OrgId]) -> None:
         """Restrict the member's links to these peers."""
-        self._known[org] = frozenset(peers)
+        self._allowed_peers[org] = frozenset(peers)
         self._update_links()
 
     def deliver(self, source: "MemoryTransport", peer: OrgId, message: bytes) -> None:
@@ -93,19 +95,21 @@ class MemoryNetwork:
         self._moved[source.org, peer, False] += len(message)
         asyncio.get_running_loop().call_soon(self._arrive, source, target, message)
 
-    async def answer(self, asker: "MemoryTransport", peer: OrgId, request: bytes) -> AsyncIterator[bytes | memoryview]:
+    async def serve_fetch(
+        self, requester: "MemoryTransport", peer: OrgId, request: bytes
+    ) -> AsyncIterator[bytes | memoryview]:
         """Yield the chunks of the peer's response. Raises `LinkError`."""
         target = self._members.get(peer)
-        if target is None or not self._is_connected(asker, target):
+        if target is None or not self._is_connected(requester, target):
             raise LinkError(f"{peer} is not connected")
-        self._check_bulk(peer, asker)
-        chunks = target.bulk_server(asker.org, request)
+        self._check_bulk(peer, requester)
+        chunks = target.bulk_server(requester.org, request)
         try:
-            while (chunk := await self._next(chunks, asker, target)) is not None:
+            while (chunk := await self._next(chunks, requester, target)) is not None:
                 if len(chunk) > CHUNK_BYTES_MAX:
                     raise ValueError(f"a chunk of {len(chunk)} bytes exceeds the limit of {CHUNK_BYTES_MAX}")
-                self._check_bulk(peer, asker)
-                self._moved[peer, asker.org, True] += len(chunk)
+                self._check_bulk(peer, requester)
+                self._moved[peer, requester.org, True] += len(chunk)
                 # Copy, because the sender may reuse its buffer.
                 yield bytes(chunk)
         except BulkRefused as refusal:
@@ -115,15 +119,15 @@ class MemoryNetwork:
                 await chunks.aclose()
 
     async def _next(
-        self, chunks: AsyncIterator[bytes | memoryview], asker: "MemoryTransport", target: "MemoryTransport"
+        self, chunks: AsyncIterator[bytes | memoryview], requester: "MemoryTransport", target: "MemoryTransport"
     ) -> bytes | memoryview | None:
         """The next chunk, None at the end. Raises `LinkError` if either member goes down first."""
         loop = asyncio.get_running_loop()
         chunk = loop.create_task(_next_or_none(chunks))
-        ends = [loop.create_task(asker.ended.wait()), loop.create_task(target.ended.wait())]
+        ends = [loop.create_task(requester.ended.wait()), loop.create_task(target.ended.wait())]
         try:
             await asyncio.wait([chunk, *ends], return_when=asyncio.FIRST_COMPLETED)
-            if asker.ended.is_set() or target.ended.is_set():
+            if requester.ended.is_set() or target.ended.is_set():
                 raise LinkError(f"{target.org} disconnected")
             return chunk.result()
         finally:
@@ -131,8 +135,8 @@ class MemoryNetwork:
                 task.cancel()
             await asyncio.gather(chunk, *ends, return_exceptions=True)
 
-    def _check_bulk(self, source: OrgId, asker: "MemoryTransport") -> None:
-        if (source, asker.org) in self._no_bulk:
+    def _check_bulk(self, source: OrgId, requester: "MemoryTransport") -> None:
+        if (source, requester.org) in self._no_bulk:
             raise LinkError(f"{source} is unreachable for bulk transfers: the link is cut")
 
     def _is_connected(self, source: "MemoryTransport", target: "MemoryTransport") -> bool:
@@ -154,8 +158,8 @@ class MemoryNetwork:
         self._linked = wanted
 
     def _may_link(self, a: OrgId, b: OrgId) -> bool:
-        """Whether each member accepts the other. One that never called `know` accepts all peers."""
-        return all(peer in self._known.get(org, {peer}) for org, peer in ((a, b), (b, a)))
+        """Whether each member accepts the other. One that never called `set_peers` accepts all peers."""
+        return all(peer in self._allowed_peers.get(org, {peer}) for org, peer in ((a, b), (b, a)))
 
     def _announce(self, links: Iterable[frozenset[OrgId]], up: bool) -> None:
         loop = asyncio.get_running_loop()
@@ -165,7 +169,7 @@ class MemoryNetwork:
 
 
 class MemoryTransport:
-    """One member's endpoint; implements the port `Transport`."""
+    """One member's endpoint; implements the `Transport` interface."""
 
     def __init__(
         self, network: MemoryNetwork, org: OrgId, on_message: OnMessage, on_link: OnLink, bulk_server: BulkServer
@@ -183,7 +187,7 @@ class MemoryTransport:
 
     def fetch(self, peer: OrgId, request: bytes) -> AsyncIterator[bytes | memoryview]:
         """Send a bulk request and yield the response's chunks. Raises `LinkError`."""
-        return self._network.answer(self, peer, request)
+        return self._network.serve_fetch(self, peer, request)
 
     def connected(self) -> frozenset[OrgId]:
         """The peers with a live link."""
@@ -194,8 +198,8 @@ class MemoryTransport:
         self._network.cut(self.org, peer, seconds)
 
 
-class Shaped:
-    """Wraps a transport and blocks some of its traffic; implements the port `Transport`.
+class ShapedTransport:
+    """Wraps a transport and blocks some of its traffic; implements the `Transport` interface.
 
     Blocked messages are dropped, and blocked fetches raise `LinkError`.
     """

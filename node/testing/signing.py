@@ -11,7 +11,7 @@ from node.base.types import PublicKey
 
 
 class HashSigner:
-    """Implements the port `Signer` with BLAKE2b keyed by the public key."""
+    """Implements the `Signer` interface with BLAKE2b keyed by the public key."""
 
     def __init__(self, seed: bytes) -> None:
         self._public = blake2b(seed, digest_size=32).digest()
@@ -27,7 +27,7 @@ class HashSigner:
 
 
 class HeldSigners:
-    """Implements the port `Keyring` with a fixed set of signers."""
+    """Implements the `Keyring` interface with a fixed set of signers."""
 
     def __init__(self, signers: Iterable[Signer]) -> None:
         self._signers = {signer.public_key: signer for signer in signers}

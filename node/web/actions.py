@@ -62,15 +62,15 @@ class Actions:
         self._pages = pages
         self._uploads = uploads
 
-    async def act(self, request: Request) -> Response:
+    async def submit(self, request: Request) -> Response:
         """Handle a form submission."""
         fields = await _fields(request)
-        seen, back = dict(fields).get(SEEN, ""), _local(dict(fields).get(BACK, "/"))
+        confirmed_digest, back = dict(fields).get(SEEN, ""), _local(dict(fields).get(BACK, "/"))
         remarks: list[str] = []
         finished_uploads = [value for name, value in fields if name.endswith(UPLOAD)]
 
         def confirm(question: Question) -> None:
-            if digest_of(question) != seen:
+            if digest_of(question) != confirmed_digest:
                 raise Unconfirmed(question)
             # These were already shown with the prompt.
             remarks.clear()
@@ -78,26 +78,32 @@ class Actions:
         try:
             async with Member(self._folder, confirm=confirm, say=remarks.append) as member:
                 outcome = await _call(member, request.path_params["action"], self._arguments(fields))
-        except Unconfirmed as asked:
+        except Unconfirmed as unconfirmed:
             # Keep the uploads for the confirmed submission.
             finished_uploads.clear()
-            kept = [field for field in fields if field[0] != SEEN]
-            facts = {"question": asked.question, "fields": [*kept, (SEEN, digest_of(asked.question))], "back": back}
-            return self._pages.answer(request, "question.html", asked.question.words, {**facts, "remarks": remarks})
+            resubmitted = [field for field in fields if field[0] != SEEN]
+            facts = {
+                "question": unconfirmed.question,
+                "fields": [*resubmitted, (SEEN, digest_of(unconfirmed.question))],
+                "back": back,
+            }
+            return self._pages.render(
+                request, "question.html", unconfirmed.question.words, {**facts, "remarks": remarks}
+            )
         except EXPLAINED as error:
-            return self._pages.answer(
+            return self._pages.render(
                 request, "outcome.html", "Action failed", {"why": str(error), "remarks": remarks, "back": back}, 422
             )
         finally:
             self._uploads.remove(finished_uploads)
-        self._pages.forget()
+        self._pages.clear_cache()
         if isinstance(outcome, Outcome):
             remarks += outcome.notes
             back = back.replace("{id}", outcome.id)
         if isinstance(outcome, Invited):
             remarks += [outcome.line, f"To join, run: lepton network join INVITE. Verification code: {outcome.code}"]
         if remarks:
-            return self._pages.answer(request, "outcome.html", "Done", {"why": "", "remarks": remarks, "back": back})
+            return self._pages.render(request, "outcome.html", "Done", {"why": "", "remarks": remarks, "back": back})
         return RedirectResponse(back, 303)
 
     def _arguments(self, fields: list[tuple[str, str]]) -> dict[str, Any]:

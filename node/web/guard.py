@@ -54,8 +54,8 @@ class Guard:
             await send(message)
 
         request = Request(scope)
-        answer = self._refusal(request) or self._log_in(request) or self._app
-        await answer(scope, receive, send_with_headers)
+        handler = self._refusal(request) or self._log_in(request) or self._app
+        await handler(scope, receive, send_with_headers)
 
     def _refusal(self, request: Request) -> Response | None:
         host = request.headers.get("host", "")

@@ -21,6 +21,7 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response, StreamingResponse
 
 from node.api import Member
+from node.api.audit_wording import display_text
 from node.app.common.timestamps import iso
 from node.base.errors import ExplainedError
 from node.ledger.contracts.contract import is_text
@@ -77,33 +78,39 @@ class Pages:
             finalize=_sanitize,
             auto_reload=False,
         )
-        self._templates.filters.update(utc=_utc, readable=partial(json.dumps, indent=1, ensure_ascii=False))
-        self.faults = {ExplainedError: self._refused, HTTPException: self._missing, Exception: self._internal_error}
+        self._templates.filters.update(
+            utc=_utc, audit_wording=display_text, readable=partial(json.dumps, indent=1, ensure_ascii=False)
+        )
+        self.exception_handlers = {
+            ExplainedError: self._explained_error,
+            HTTPException: self._not_found,
+            Exception: self._internal_error,
+        }
 
-    def shown(self, view: View) -> Callable[[Request], Awaitable[Response]]:
+    def endpoint(self, view: View) -> Callable[[Request], Awaitable[Response]]:
         """Wrap `view` as an HTTP endpoint."""
 
-        async def answer(request: Request) -> Response:
+        async def handle(request: Request) -> Response:
             if (language := request.query_params.get("language")) in LANGUAGES:
                 return _set_language(request, str(language))
             if "live" in request.query_params:
                 return StreamingResponse(self._changes(view, request), media_type="text/event-stream")
             return self._full_page(request, await self._content(view, request))
 
-        return answer
+        return handle
 
-    def answer(
+    def render(
         self, request: Request, template: str, title: str, facts: Mapping[str, Any], status: int = 200
     ) -> Response:
         """Render an uncached page."""
-        shown = PageData(template, title, facts, is_live=False)
-        return self._full_page(request, self._rendered(shown, language_of(request)), status)
+        page = PageData(template, title, facts, is_live=False)
+        return self._full_page(request, self._render_content(page, language_of(request)), status)
 
     def notice(self, request: Request, status: int, text: str) -> Response:
         """Render an error page."""
-        return self.answer(request, "notice.html", text, {}, status)
+        return self.render(request, "notice.html", text, {}, status)
 
-    def forget(self) -> None:
+    def clear_cache(self) -> None:
         """Clear the cache, so that pages reflect an action that was just taken."""
         self._cache.clear()
 
@@ -131,13 +138,13 @@ class Pages:
         return await asyncio.shield(rendering)
 
     async def _read(self, view: View, request: Request, language: str) -> _Content:
-        return self._rendered(await view(self._member, request), language)
+        return self._render_content(await view(self._member, request), language)
 
-    def _rendered(self, shown: PageData, language: str) -> _Content:
+    def _render_content(self, page: PageData, language: str) -> _Content:
         translate = Translations(language)
-        title = translate(shown.title)
-        main = self._templates.get_template(shown.template).render(_=translate, title=title, **shown.facts)
-        return _Content(title, main, shown.is_live)
+        title = translate(page.title)
+        main = self._templates.get_template(page.template).render(_=translate, title=title, **page.facts)
+        return _Content(title, main, page.is_live)
 
     def _full_page(self, request: Request, content: _Content, status: int = 200) -> Response:
         language = language_of(request)
@@ -155,10 +162,10 @@ class Pages:
         )
         return HTMLResponse(text, status)
 
-    def _refused(self, request: Request, error: Exception) -> Response:
+    def _explained_error(self, request: Request, error: Exception) -> Response:
         return self.notice(request, 404, str(error))
 
-    def _missing(self, request: Request, error: Exception) -> Response:
+    def _not_found(self, request: Request, error: Exception) -> Response:
         assert isinstance(error, HTTPException)
         return self.notice(request, error.status_code, "Page not found.")
 

@@ -11,20 +11,20 @@ from node.web.pages import PageData
 
 async def resources(member: Member, request: Request) -> PageData:
     """The page `/resources`."""
-    status, lent, tasks, held = await asyncio.gather(
+    status, lending, tasks, held = await asyncio.gather(
         member.status(), member.resources.get(), member.tasks.list(), asyncio.to_thread(member.tasks.waiting)
     )
-    most = max((max(account["gave"], account["used"]) for account in lent["accounts"].values()), default=0)
+    largest = max((max(account["gave"], account["used"]) for account in lending["accounts"].values()), default=0)
     return PageData(
         "resources.html",
         "Resources",
         {
             "org": status["org"],
             "status": status,
-            "lent": lent,
+            "resources": lending,
             "tasks": tasks,
             "held": held,
-            "most": most,
+            "largest": largest,
             "size": format_mb,
             "time": format_duration,
         },

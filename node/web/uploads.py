@@ -18,7 +18,7 @@ from starlette.responses import PlainTextResponse, Response
 from node.api import InvalidArgument
 from node.web.staging import StagingDirectory
 
-KEPT_MAX = 8
+PENDING_MAX = 8
 """The limit on uploads awaiting confirmation. Beyond it, the oldest is deleted."""
 KEPT_S = 3_600.0
 """How long an upload is kept without confirmation."""
@@ -44,9 +44,9 @@ class Uploads:
     def __init__(self, bytes_max: int) -> None:
         """`bytes_max` limits the size of each file."""
         self._bytes_max = bytes_max
-        self._kept: dict[str, _Upload] = {}
+        self._pending: dict[str, _Upload] = {}
 
-    async def take(self, request: Request) -> Response:
+    async def upload(self, request: Request) -> Response:
         """The endpoint `/uploads/NAME`: stores the raw request body and responds with its token, or with an error."""
         name = request.path_params["name"]
         if name in (".", "..") or "\0" in name or len(name.encode()) > NAME_BYTES_MAX:
@@ -66,7 +66,7 @@ class Uploads:
 
     def path(self, token: str) -> Path:
         """The file with this token, which is kept for another `KEPT_S`. Raises `InvalidArgument` if it is gone."""
-        upload = self._kept.get(token)
+        upload = self._pending.get(token)
         if upload is None:
             raise InvalidArgument("the upload has expired; choose the file again")
         upload.expiry.cancel()
@@ -76,13 +76,13 @@ class Uploads:
     def remove(self, tokens: Iterable[str]) -> None:
         """Delete the files with these tokens."""
         for token in tokens:
-            if (upload := self._kept.pop(token, None)) is not None:
+            if (upload := self._pending.pop(token, None)) is not None:
                 upload.expiry.cancel()
                 upload.directory.remove()
 
     def close(self) -> None:
         """Delete all files."""
-        self.remove(list(self._kept))
+        self.remove(list(self._pending))
 
     async def _store(self, request: Request, name: str) -> str:
         """Keep the request's body and return its token. Nothing remains if that fails or is cancelled."""
@@ -95,8 +95,8 @@ class Uploads:
             on_failure.callback(directory.remove)
             await self._receive(request, directory.path / name)
             on_failure.pop_all()
-        self._kept[token] = _Upload(directory, directory.path / name, self._expiry(token))
-        self.remove(list(self._kept)[:-KEPT_MAX])
+        self._pending[token] = _Upload(directory, directory.path / name, self._expiry(token))
+        self.remove(list(self._pending)[:-PENDING_MAX])
         return token
 
     async def _receive(self, request: Request, path: Path) -> None:

@@ -127,7 +127,7 @@ def test_more_members_than_files_get_names_of_their_own(own):
     (own / "north-2.csv").write_text("km,late\n1,0\n")
 
     assert [org for org, _ in member_names(scenario, 4)] == ["north", "south", "north-2", "south-2"]
-    with pytest.raises(ExplainedError, match="'north-2' is taken"):
+    with pytest.raises(ExplainedError, match="'north-2' is already in use"):
         member_names(read_scenario(str(own)), 4)
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from node.base.ports import BulkRefused, LinkError
 from node.base.types import OrgId
-from node.testing.network import MemoryNetwork, Shaped
+from node.testing.network import MemoryNetwork, ShapedTransport
 
 A, B, C = OrgId("a"), OrgId("b"), OrgId("c")
 
@@ -156,7 +156,7 @@ async def test_a_refusal_comes_in_words():
 async def test_shaped_cuts_in_front_of_any_transport():
     _, a, b = await members(A, B)
     cut: set[bool] = set()
-    shaped = Shaped(a.transport, lambda peer, bulk: peer == B and bulk in cut)
+    shaped = ShapedTransport(a.transport, lambda peer, bulk: peer == B and bulk in cut)
 
     assert await collect(shaped.fetch(B, b"")) == [b"\x00", b"\x01", b"\x02"]
     fetch = shaped.fetch(B, b"")

@@ -23,7 +23,7 @@ def english():
             r"Need\(\s*",
             r'PageData\(\s*"[^"]+",\s*',
             r"notice\(request, [\w.]+, ",
-            r'answer\(\s*request,\s*"[^"]+",\s*',
+            r'render\(\s*request,\s*"[^"]+",\s*',
         ):
             found |= set(re.findall(call + TEXT, text))
     return found

@@ -1,0 +1,32 @@
+"""Display wording for the texts in an audit.
+
+The original texts are part of the audit file format, so files and JSON output keep them.
+"""
+
+import re
+
+from node.ledger.audit import UNPROVEN
+
+_UNCOUNTED, _OUTSIDE_NETWORK = UNPROVEN
+_TIME_RANGE = "Only the times that were asked for are here; nothing is said of what was before or after them."
+_PRUNED = re.compile(r"The member that exported this holds no block below height (\d+): all of it is missing\.")
+
+_DISPLAY_TEXTS = {
+    _UNCOUNTED: (
+        "that the audit lists every ungranted request, refused attempt, agreement and training job. The ledger does "
+        "not count these, so the exporting member could have omitted some. To check, compare with another member's "
+        "audit."
+    ),
+    _OUTSIDE_NETWORK: (
+        "what recipients did with the data, or anything else outside the network. The ledger does not record it."
+    ),
+    _TIME_RANGE: "anything before or after the requested time range.",
+    "records of how things stand": "final states",
+}
+
+
+def display_text(text: str) -> str:
+    """Reword an entry of an audit's `not_proven`, or a `what` in its `whole`. Returns other texts unchanged."""
+    if match := _PRUNED.fullmatch(text):
+        return f"anything before block {match[1]}. The exporting member stores no earlier blocks."
+    return _DISPLAY_TEXTS.get(text, text)
