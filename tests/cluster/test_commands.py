@@ -232,7 +232,7 @@ def test_copies_are_asked_for_held_declined_and_released(pair):
     assert "west was asked to keep a copy" in added
     assert "nothing was published" in unasked
     assert "To see its state, run: lepton data show large" in asked
-    limit = f"this member keeps {REPLICA_BYTES} bytes for others at most"
+    limit = f"not enough space: this member stores at most {REPLICA_BYTES} bytes for other members"
     assert copies(pair, "large") == {"west": ("dropped", limit)}
     assert limit in pair.lepton("east", "data", "show", "large").stdout
     assert [copy["state"] for copy in listed["history"][-1]["copies"]] == ["held"]

@@ -293,7 +293,7 @@ async def test_what_was_sealed_before_its_owner_left_is_fetched_from_copies(tmp_
         own = await say(cluster, "m3", "access", "request", Ask(DATA, "tests", Operation.DOWNLOAD, None, ""))
         await say(cluster, "m1", "access", "grant", Grant(own))
         await cluster.until(lambda: store.sealed(view(cluster["m3"].up.store.state, "access"), own, 1) is not None)
-        for org, basis, why in (("m3", own, "stored a copy"), ("m4", request, "sealed no key to m4")):
+        for org, basis, why in (("m3", own, "stored a copy"), ("m4", request, "issued no key to m4")):
             with pytest.raises(LinkError, match=f"refused: .*{why}"):
                 await anext(cluster[org].up.transport.fetch(M1, encode(ask_for(KeyRequest(basis, 1)))))
 

@@ -133,8 +133,8 @@ class Village:
     def _look(self, org: OrgId, machine: Machine) -> None:
         ledger, time_ms = self.bench.state, int(self.now_ms)
         parts = pools(ledger, org, Amount(machine.cores, 1_000_000), time_ms=time_ms)
-        worked = machine.worker.look(ledger, parts, lambda _id, _task: None, time_ms=time_ms)
-        for effect in [*worked, *machine.owner.look(ledger, parts[0], time_ms=time_ms)]:
+        worked = machine.worker.poll(ledger, parts, lambda _id, _task: None, time_ms=time_ms)
+        for effect in [*worked, *machine.owner.poll(ledger, parts[0], time_ms=time_ms)]:
             match effect:
                 case RunRange():
                     self._run(machine, effect)
@@ -151,7 +151,7 @@ class Village:
 
     def _run(self, machine: Machine, what: RunRange) -> None:
         """Each item goes to the core that is free first."""
-        place, last_ms = what.place, self.now_ms
+        place, last_ms = what.range_id, self.now_ms
         for item in range(place.start, place.start + what.count):
             spent_ms = 1.0 if machine.lies == 1 else self.work_ms[place.task][item] / machine.speed
             last_ms = max(last_ms, self._spend(machine, spent_ms, lambda ms=spent_ms: self._item(machine, place, ms)))  # type: ignore[misc]
@@ -167,11 +167,11 @@ class Village:
         machine.worker.item_ended(place, int(spent_ms))
 
     def _range(self, machine: Machine, what: RunRange) -> None:
-        items = range(what.place.start, what.place.start + what.count)
+        items = range(what.range_id.start, what.range_id.start + what.count)
         false = frozenset(item for item in items if self.random.random() < machine.lies)
-        result = Digest(digest(repr((machine.worker.org, what.place, sorted(false)))))
+        result = Digest(digest(repr((machine.worker.org, what.range_id, sorted(false)))))
         self.lies[result] = false
-        machine.worker.range_ended(what.place, result)
+        machine.worker.range_ended(what.range_id, result)
         machine.has_news = True
 
     def _collect(self, org: OrgId, machine: Machine, what: Collect) -> None:

@@ -307,7 +307,7 @@ BUGS: tuple[Bug, ...] = (
         "if not verify(members.keys[signed.org], message, signed.signature):",
         "if False:",
     ),
-    Bug("strangers may sign a certificate", _CERTIFICATES, "if strangers:", "if False:"),
+    Bug("strangers may sign a certificate", _CERTIFICATES, "if non_members:", "if False:"),
     Bug(
         "no signature is checked",
         "engine/signature_cache.py",
@@ -394,8 +394,8 @@ BUGS: tuple[Bug, ...] = (
     ),
     # Membership and evidence
     Bug("one member decides", _MOTIONS, "if counted >= context.members.quorum:", "if counted >= 1:"),
-    Bug("the last member may go", _MOTIONS, "if len(coming) == 1:", "if False:"),
-    Bug("a candidate is ready with any state", _ENTERING, "if known != call.state_root:", "if False:"),
+    Bug("the last member may go", _MOTIONS, "if len(upcoming_keys) == 1:", "if False:"),
+    Bug("a candidate is ready with any state", _ENTERING, "if expected_root != call.state_root:", "if False:"),
     Bug(
         "a halt is passed by",
         "engine/signing_permit.py",
@@ -418,7 +418,7 @@ BUGS: tuple[Bug, ...] = (
     Bug(
         "statements of different rounds suspend",
         _EVIDENCE,
-        "if place != (second.org, second.kind, second.height, second.round) or first.round < 0:",
+        "if slot != (second.org, second.kind, second.height, second.round) or first.round < 0:",
         "if False:",
     ),
     Bug(
