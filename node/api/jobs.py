@@ -14,8 +14,8 @@ from node.api.shapes import Job, JobSummary, Status
 from node.api.tables import find_schema
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import proposal, proposing, terms_from_file
-from node.app.tasks.allowlist import own_learner
-from node.learning.spec.recipe import program_in
+from node.app.tasks.allowlist import local_learner
+from node.learning.spec.recipe import custom_program_in
 from node.ledger.contracts import training
 from node.operator import Outcome
 
@@ -141,9 +141,9 @@ class Jobs:
         def show(done: int) -> None:
             progress(done, terms.rounds)
 
-        if program_in(terms.recipe) is None:
+        if custom_program_in(terms.recipe) is None:
             return Tried(terms, await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show)))
-        learner = own_learner(session.folder, file.parent)
+        learner = local_learner(session.folder, file.parent)
         return Tried(
             terms, await run_in_thread(lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show))
         )
@@ -199,7 +199,7 @@ class Jobs:
             deadline_ms=deadline_ms,
             warn=session.say,
         )
-        if program_in(terms.recipe) is not None:
+        if custom_program_in(terms.recipe) is not None:
             # Imported lazily: loads torch.
             from node.app.jobs.proposal import ready_to_propose
 

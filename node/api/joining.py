@@ -126,10 +126,10 @@ async def join(session: Session, line: str) -> Joined:
 async def discover(seconds: float = DISCOVERY_S, interfaces: tuple[str, ...] = ()) -> list[Nearby]:
     """List the organisations that announce themselves on the local network (`announce` in node.toml)."""
     # Imported lazily: few commands need it.
-    from node.edge.discovery import look_around
+    from node.edge.discovery import discover_peers
 
     now_ms = time.time_ns() // 1_000_000
-    organisations = [_nearby(announcement, now_ms) for announcement in await look_around(seconds, interfaces)]
+    organisations = [_nearby(announcement, now_ms) for announcement in await discover_peers(seconds, interfaces)]
     return [nearby for nearby in organisations if nearby is not None]
 
 

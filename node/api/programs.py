@@ -11,13 +11,13 @@ from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import read_toml
 from node.app.tasks.allowlist import Programs as Allowed
-from node.app.tasks.allowlist import own_learner
+from node.app.tasks.allowlist import local_learner
 from node.app.tasks.builtin import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.base.types import Digest
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
-from node.learning.spec.recipe import Program, parse_recipe, program_in
+from node.learning.spec.recipe import Program, custom_program_in, parse_recipe
 from node.operator import topics
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ class Programs:
         if tasks := await self._session.client.query(topics.IDS, kind="task", begin=str(which)):
             return await self._of_task(tasks)
         job = await self._session.client.job(await self._session.find("job", str(which)))
-        program = program_in(json.dumps(job["recipe"]).encode())
+        program = custom_program_in(json.dumps(job["recipe"]).encode())
         if program is None:
             raise InvalidArgument(f"job {which} has no custom program")
         return program
@@ -127,7 +127,7 @@ class Programs:
             recipe = await run_in_thread(lambda: _draft_recipe(rows, label))
         content = json.dumps({**recipe, "model": {"kind": "program", "source": source}}).encode()
         parse_recipe(content)
-        learner = own_learner(self._session.folder, path.parent)
+        learner = local_learner(self._session.folder, path.parent)
         trial = await run_in_thread(
             lambda: one_shot.try_program(learner, content, rows, rounds, lambda done: progress(done, rounds))
         )

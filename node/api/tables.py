@@ -9,7 +9,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
 from node.app.formats.schemafile import read_schema_file
 from node.base.table_formats import TABLE_KINDS
-from node.edge.vault import NotKept
+from node.edge.vault import VersionNotFound
 from node.ledger.contracts.schemas import SchemaColumn
 from node.operator import topics
 
@@ -79,7 +79,7 @@ async def open_table(session: Session, table: str, version: int | None) -> "Tabl
     vault = await session.vault()
     try:
         stored = vault.records.version(table, version)
-    except NotKept as error:
+    except VersionNotFound as error:
         raise InvalidArgument(f"there is no file {table}, and {error}") from error
     if stored.kind not in TABLE_KINDS.values():
         raise InvalidArgument(f"{table} is not a table: its kind is {stored.kind}")

@@ -11,7 +11,7 @@ PRIVATE = 0o600
 
 
 @contextmanager
-def draft_of(path: Path, *, mode: int = PRIVATE) -> Iterator[BinaryIO]:
+def atomic_write(path: Path, *, mode: int = PRIVATE) -> Iterator[BinaryIO]:
     """Write `path` atomically: yield a temporary file that replaces it on exit, or is deleted after an error.
 
     To survive a power loss, the file must be synced before exit. Its attribute `name` is the temporary path. Raises

@@ -19,7 +19,7 @@ from rich.markup import escape
 from rich.table import Table
 
 from node.api import LISTED_MAX, Member, NotAccepted, Outcome, Question
-from node.base.atomic_files import PRIVATE, draft_of
+from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.errors import ExplainedError
 from node.ledger.contracts.contract import is_text
 
@@ -160,7 +160,7 @@ def write_out(path: Path, text: str, *, private: bool = False) -> None:
         # Devices such as /dev/stdout must not be replaced by a file.
         path.write_text(text)
         return
-    with draft_of(path, mode=PRIVATE if private else 0o666) as file:
+    with atomic_write(path, mode=PRIVATE if private else 0o666) as file:
         file.write(text.encode())
         file.flush()
         os.fsync(file.fileno())

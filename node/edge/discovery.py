@@ -50,7 +50,7 @@ class Announcer:
         await self._zeroconf.async_close()
 
 
-async def look_around(seconds: float, interfaces: Sequence[str]) -> list[Announcement]:
+async def discover_peers(seconds: float, interfaces: Sequence[str]) -> list[Announcement]:
     """Browse for `seconds`, and return at most `ANNOUNCEMENTS_MAX` announcements, sorted by name. Raises `OSError`."""
     names: set[str] = set()
 

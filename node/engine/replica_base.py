@@ -220,7 +220,7 @@ class ReplicaBase(ABC):
     @property
     def is_halted(self) -> bool:
         """Whether this member accepts no further blocks, because of the operator's halt or an unsupported version."""
-        return self._permit.is_halted(self._head.height) or self.why_unfit is not None
+        return self._permit.is_halted(self._head.height) or self.why_incompatible is not None
 
     @property
     def protocol(self) -> int:
@@ -228,9 +228,9 @@ class ReplicaBase(ABC):
         return self._head.protocol
 
     @property
-    def why_unfit(self) -> str | None:
+    def why_incompatible(self) -> str | None:
         """Why this software cannot execute the next block, for the operator; None if it can."""
-        return self._permit.why_unfit(self._head.cel_version, self._head.protocol)
+        return self._permit.why_incompatible(self._head.cel_version, self._head.protocol)
 
     def _tell_consensus(self, item: consensus.Input) -> None:
         self._queue.append(partial(self._step_consensus, item))

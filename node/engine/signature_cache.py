@@ -1,6 +1,6 @@
 """Remembers valid signatures, so that each is verified only once."""
 
-from node.base.crypto import signature_mark
+from node.base.crypto import signature_cache_key
 from node.base.ports import Keyring, Signer, Verifier
 from node.base.types import PublicKey
 
@@ -20,7 +20,7 @@ class VerifiedSignatures:
         # The mark is unique only for parts of fixed size, so check the sizes first.
         if len(public_key) != 32 or len(signature) != 64:
             return False
-        mark = signature_mark(public_key, message, signature)
+        mark = signature_cache_key(public_key, message, signature)
         if mark in self._valid:
             return True
         if not self._verify(public_key, message, signature):
@@ -30,7 +30,7 @@ class VerifiedSignatures:
 
     def signed_here(self, public_key: bytes, message: bytes, signature: bytes) -> None:
         """Cache a signature that this member has just made."""
-        self._remember(signature_mark(public_key, message, signature))
+        self._remember(signature_cache_key(public_key, message, signature))
 
     def _remember(self, mark: bytes) -> None:
         if len(self._valid) >= REMEMBERED_MAX and mark not in self._valid:

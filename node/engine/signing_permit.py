@@ -52,7 +52,7 @@ class SigningPermit:
         """Whether the operator's halt forbids a block after this height."""
         return self.halt_at is not None and head >= self.halt_at
 
-    def why_unfit(self, cel_version: str, protocol: int) -> str | None:
+    def why_incompatible(self, cel_version: str, protocol: int) -> str | None:
         """Why this member cannot execute blocks with these versions of CEL and of the protocol; None if it can."""
         if protocol > LATEST:
             return (

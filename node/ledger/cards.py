@@ -11,7 +11,7 @@ TIME_MS_LIMIT = 1 << 46
 """About the year 4200. Times below it can be added without exceeding 64 bits."""
 
 
-def card_fault(card: Card, time_ms: int, verify: Verifier) -> tuple[str, str] | None:
+def card_error(card: Card, time_ms: int, verify: Verifier) -> tuple[str, str] | None:
     """Code and reason if the card is not acceptable at `time_ms`; None if it is."""
     body = card.body
     if body.sequence < 1:

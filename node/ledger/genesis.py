@@ -15,7 +15,7 @@ from node.base.types import (
     is_cel_version,
 )
 from node.ledger import protocol
-from node.ledger.cards import TIME_MS_LIMIT, card_fault
+from node.ledger.cards import TIME_MS_LIMIT, card_error
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import WritableView
 from node.ledger.errors import InvalidGenesis
@@ -40,7 +40,7 @@ def verify_genesis(genesis: Genesis, verify: Verifier = crypto.verify) -> None:
 
     - the name, the time and the parameters are within their limits, and this software supports the protocol version;
     - there is at least one card, the cards are sorted by organisation, and no key is used twice;
-    - each card is valid (`card_fault`);
+    - each card is valid (`card_error`);
     - each card's organisation key signed the genesis, in the order of the cards.
     """
     body = genesis.body
@@ -59,7 +59,7 @@ def verify_genesis(genesis: Genesis, verify: Verifier = crypto.verify) -> None:
     if any(first.body.org >= second.body.org for first, second in pairwise(body.cards)):
         raise InvalidGenesis("the cards are not in ascending order of organisation, or contain duplicates")
     for card in body.cards:
-        if error := card_fault(card, body.time_ms, verify):
+        if error := card_error(card, body.time_ms, verify):
             raise InvalidGenesis(error[1])
     for kind in ("organisation_key", "node_key", "data_key", "tls_certificate"):
         if len({getattr(card.body, kind) for card in body.cards}) < len(body.cards):

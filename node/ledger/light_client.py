@@ -75,11 +75,11 @@ def build_path(
         if first > target:
             break
         if in_force is not None:
-            steps.append(Step(kept_header(header_at, Height(first - 1), in_force), members))
+            steps.append(Step(minimal_header(header_at, Height(first - 1), in_force), members))
         in_force = members
     if in_force is None:
         raise Unprovable(f"there is no member set for height {target}")
-    return TrustPath(tuple(steps), kept_header(header_at, target, in_force))
+    return TrustPath(tuple(steps), minimal_header(header_at, target, in_force))
 
 
 def verify_path(genesis: Genesis, path: TrustPath, verify: Verifier = crypto.verify) -> Trusted:
@@ -126,7 +126,7 @@ def verify_headers(
     return trusted
 
 
-def kept_header(
+def minimal_header(
     header_at: Callable[[Height], CertifiedHeader | None], height: Height, members: MemberSet
 ) -> CertifiedHeader:
     """The header of this height with exactly as many signatures as needed. Raises `Unprovable`."""

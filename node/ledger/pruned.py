@@ -34,7 +34,7 @@ from node.ledger.stored import StoredChain, Verified, check_counts, check_rows, 
 from node.ledger.tree import tree_rows, updated
 
 
-def verify_based(
+def verify_pruned(
     genesis: Genesis,
     stored: StoredChain,
     verify: Verifier = crypto.verify,
@@ -160,6 +160,6 @@ class _StoredBlocks:
 
     def _check_index(self, height: int, certified: CertifiedBlock, receipts: tuple[Receipt, ...]) -> None:
         for index, transaction in enumerate(certified.block.transactions):
-            position = read_stored(height, lambda id_=transaction.id: self.stored.stored_place(id_))  # type: ignore[misc]
+            position = read_stored(height, lambda id_=transaction.id: self.stored.stored_position(id_))  # type: ignore[misc]
             if position != (height, index) or receipts[index].transaction != transaction.id:
                 raise ChainBroken(height, "the transaction index does not match the block")

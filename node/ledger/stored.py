@@ -50,7 +50,7 @@ class StoredChain(Protocol):
         """What is stored for `height`."""
         ...
 
-    def stored_place(self, id_: Digest) -> tuple[int, int] | None:
+    def stored_position(self, id_: Digest) -> tuple[int, int] | None:
         """Height and position of a transaction, from the index of transactions."""
         ...
 

@@ -13,7 +13,7 @@ from node.base.types import CEL_VERSION, Block, Certificate, CertifiedBlock, Dig
 from node.ledger.errors import ChainBroken, InvalidGenesis
 from node.ledger.genesis import genesis_writes, verify_genesis
 from node.ledger.memory import MemoryState
-from node.ledger.pruned import verify_based
+from node.ledger.pruned import verify_pruned
 from node.ledger.replay import follow
 from node.ledger.stored import StoredBlock, StoredChain, Verified, check_counts, check_rows, read_stored, stored_as
 from node.ledger.tree import state_root, tree_rows
@@ -41,14 +41,14 @@ def verify_chain(
     if read_stored(0, stored.chain_id) != replay.chain:
         raise ChainBroken(0, "the database belongs to another genesis file")
     if read_stored(0, stored.base) != 1:
-        return verify_based(genesis, stored, verify, progress)
+        return verify_pruned(genesis, stored, verify, progress)
     height = read_stored(0, stored.height)
     for at in range(1, height + 1):
         stored_block = read_stored(at, partial(stored.stored_block, at))
         if stored_block is None:
             raise ChainBroken(at, "the block is missing")
         for index, id_ in enumerate(replay.execute(at, stored_block)):
-            if read_stored(at, partial(stored.stored_place, id_)) != (at, index):
+            if read_stored(at, partial(stored.stored_position, id_)) != (at, index):
                 raise ChainBroken(at, "the transaction index does not match the block")
         progress(at)
     check_counts(height, read_stored(height, stored.stored_counts), height, replay.transactions)

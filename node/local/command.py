@@ -15,7 +15,7 @@ from rich.console import Console
 import node
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
-from node.learning.spec.recipe import program_in
+from node.learning.spec.recipe import custom_program_in
 from node.local.comparison import Comparison, measure
 from node.local.plan import Scenario, member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
@@ -60,7 +60,7 @@ async def _run(options: SpawnOptions) -> int:
             scenario, job_file = write_job(scenario, root, options.seed)
             shares = await asyncio.to_thread(partition_rows, scenario, members, root, options.seed)
             await asyncio.to_thread(cluster.found, scenario.name)
-            if program_in(json.dumps(scenario.recipe).encode()) is not None:
+            if custom_program_in(json.dumps(scenario.recipe).encode()) is not None:
                 allow_unsandboxed_programs(cluster)
             screen.step("Starting the members")
             await cluster.start()

@@ -9,7 +9,7 @@ from node.app.folder.settings import Folder
 from node.app.formats.jobfile import proposal, terms_from_file
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
-from node.learning.spec.recipe import program_in
+from node.learning.spec.recipe import custom_program_in
 from node.local.plan import Share
 from node.local.processes import LOG, ClusterError, ProcessCluster
 from node.local.screen import Screen, counted
@@ -53,7 +53,7 @@ async def propose_and_approve(
         count=len(shares),
         deadline_ms=None,
     )
-    if (program := program_in(terms.recipe)) is not None:
+    if (program := custom_program_in(terms.recipe)) is not None:
         # The user runs every member and supplied the program, so it needs no review.
         for org in cluster.orgs:
             Programs(Folder(cluster.folder(org))).allow(program)

@@ -12,7 +12,7 @@ from node.operator.shapes import JobSummary, ModelVersion, Status
 from node.operator.types import OperatorRefusal
 
 
-class InsideClient(OperatorClient):
+class InProcessClient(OperatorClient):
     """Calls the backend directly for reads, and uses the socket otherwise. Use it on the daemon's event loop."""
 
     def __init__(self, folder: Path, backend: OperatorBackend) -> None:

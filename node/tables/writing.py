@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 from openpyxl import Workbook
 from pyarrow import csv, parquet
 
-from node.base.atomic_files import draft_of
+from node.base.atomic_files import atomic_write
 from node.base.table_formats import TABLE_KINDS
 from node.tables.errors import TableError
 from node.tables.excel import excel_cell
@@ -57,7 +57,7 @@ def open_writer(path: Path, *, escape: bool = True) -> Iterator[TableWriter]:
         raise TableError(f"{path} has an unsupported extension: it must end in {', '.join(TABLE_KINDS)}")
     if path.exists():
         raise TableError(f"{path} already exists: choose another name")
-    with draft_of(path) as file:
+    with atomic_write(path) as file:
         writer = _writer(path, kind, file, escape=escape)
         try:
             yield writer

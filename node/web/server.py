@@ -16,7 +16,7 @@ from node.api import Member
 from node.app.folder.login import Login
 from node.app.folder.settings import Folder, read_settings
 from node.operator import OperatorBackend
-from node.operator.in_process import InsideClient
+from node.operator.in_process import InProcessClient
 from node.web import data, files, history, jobs, members, overview, resources
 from node.web.actions import Actions
 from node.web.guard import Guard
@@ -73,7 +73,7 @@ async def serve(
     """Serve the dashboard until cancelled."""
     uploads = Uploads(upload_bytes_max)
     try:
-        async with Member(folder.root, connect=lambda root: InsideClient(root, backend)) as member:
+        async with Member(folder.root, connect=lambda root: InProcessClient(root, backend)) as member:
             org = read_settings(folder.root).org
             config = uvicorn.Config(
                 application(member, org, folder.root, login, uploads),

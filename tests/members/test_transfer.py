@@ -464,7 +464,9 @@ async def test_a_copy_stays_whole_when_another_of_the_same_chunks_is_released(tm
         version = await add(cluster, tmp_path, chunks=4)
         # Whoever has fetched a data set can say that it is his own.
         shutil.copytree(vault(cluster["m1"]).default_place, vault(cluster["m2"]).default_place)
-        claimed = replace(version, owner=M2, sealed_key=vault(cluster["m2"]).sealed_to_self(b"", "m2/rows", version.id))
+        claimed = replace(
+            version, owner=M2, sealed_key=vault(cluster["m2"]).encrypt_version_key(b"", "m2/rows", version.id)
+        )
         vault(cluster["m2"]).records.keep(claimed)
         await say(cluster, "m2", "sharing", "register", registration(claimed))
         for owner in ("m1", "m2"):

@@ -22,7 +22,7 @@ from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
 from node.base.codec import encode
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.recipe import program_in
+from node.learning.spec.recipe import custom_program_in
 from node.local.plan import SCENARIOS
 from node.testing.processes import ProcessCluster
 
@@ -83,7 +83,7 @@ async def trained(cluster, job_file, write, data):
     assert proposed.accepted, proposed.reason
     await cluster.until(lambda found: all(one["height"] >= proposed.height for one in found.values()), "the job", 60)
     for org in ORGS:
-        Programs(Folder(cluster.folder(org))).allow(program_in(terms.recipe))
+        Programs(Folder(cluster.folder(org))).allow(custom_program_in(terms.recipe))
         write(org, cluster.folder(org) / data)
         async with cluster.client(org) as client:
             assert (await client.approve(proposed.transaction, data)).accepted

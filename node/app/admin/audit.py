@@ -11,11 +11,11 @@ from node.base.codec import encode
 from node.base.types import CertifiedBlock, Digest, Height, MemberSet, Receipt
 from node.edge.storage import SqliteReader
 from node.ledger import system
-from node.ledger.audit import AUDITED, Audit, AuditedBlock, Concern, ProvenEntry, Subject, rows, standing_keys
-from node.ledger.audit.proof import STANDINGS_MAX
+from node.ledger.audit import AUDITED, Audit, AuditedBlock, Concern, ProvenEntry, Subject, rows, status_keys
+from node.ledger.audit.proof import STATUSES_MAX
 from node.ledger.errors import Unprovable
 from node.ledger.inclusion import entries_of
-from node.ledger.light_client import build_path, kept_header
+from node.ledger.light_client import build_path, minimal_header
 from node.ledger.tree import prove_key
 
 PART_BYTES_MAX = 3 << 20
@@ -43,8 +43,8 @@ def gather(
 
     def part(since_ms: int, before_ms: int | None, blocks: Sequence[AuditedBlock]) -> Audit:
         audit = Audit(subject, since_ms, before_ms, reader.base(), path.steps, tuple(blocks), path.target, ())
-        keys = list(standing_keys(subject, rows(audit), _members_at(members, head).orgs))
-        statuses = tuple(ProvenEntry(key, reader.get(key), prove_key(reader, key)) for key in keys[:STANDINGS_MAX])
+        keys = list(status_keys(subject, rows(audit), _members_at(members, head).orgs))
+        statuses = tuple(ProvenEntry(key, reader.get(key), prove_key(reader, key)) for key in keys[:STATUSES_MAX])
         return replace(audit, statuses=statuses)
 
     since_ms, blocks, size = from_ms, list[AuditedBlock](), 0
@@ -58,7 +58,9 @@ def gather(
         if blocks and size + block_bytes > PART_BYTES_MAX:
             yield part(since_ms, time_ms, blocks)
             since_ms, blocks, size = time_ms, [], 0
-        blocks.append(AuditedBlock(kept_header(reader.certified_header, height, _members_at(members, height)), entries))
+        blocks.append(
+            AuditedBlock(minimal_header(reader.certified_header, height, _members_at(members, height)), entries)
+        )
         size += block_bytes
     yield part(since_ms, until_ms, blocks)
 

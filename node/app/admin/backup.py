@@ -30,7 +30,7 @@ from node.edge.storage import (
 from node.ledger.errors import ChainBroken, OtherCel, Untrusted
 from node.ledger.genesis import genesis_writes, verify_genesis
 from node.ledger.memory import MemoryState
-from node.ledger.pruned import verify_based
+from node.ledger.pruned import verify_pruned
 from node.ledger.replay import follow
 from node.ledger.snapshot import SnapshotHead, all_writes, decode_head, verify_head
 from node.ledger.stored import Verified
@@ -140,7 +140,7 @@ def find_damage(folder: Folder, genesis: Genesis, progress: Progress) -> ChainBr
             verify_chain(genesis, reader, progress=progress, cel_version=installed_cel_version())
         except OtherCel:
             # Blocks decided by another version of CEL cannot be executed here, but everything else can be verified.
-            verify_based(genesis, reader, progress=progress)
+            verify_pruned(genesis, reader, progress=progress)
             raise
     except ChainBroken as broken:
         return broken

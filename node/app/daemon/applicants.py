@@ -13,7 +13,7 @@ from node.base.ports import StateReader
 from node.base.types import Card, OrgId, PublicKey
 from node.edge.storage import FileError, check_card, make_private_folder, read_card, write_card
 from node.edge.transport import JoinRefused, select_evictions
-from node.ledger.cards import card_fault
+from node.ledger.cards import card_error
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
 
@@ -110,7 +110,7 @@ def _parse_card(raw: bytes) -> Card:
         check_card(card)
     except (DecodeError, FileError) as error:
         raise JoinRefused(f"this card cannot be used: {error}") from error
-    fault = card_fault(card, time.time_ns() // 1_000_000, verify)
+    fault = card_error(card, time.time_ns() // 1_000_000, verify)
     if fault is not None:
         raise JoinRefused(fault[1])
     return card

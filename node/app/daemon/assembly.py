@@ -419,10 +419,10 @@ class MemberNode:
 
     def _log_if_not_voting(self) -> None:
         replica = self.engine.replica
-        unfit = replica.why_unfit or replica.why_silent
+        unfit = replica.why_incompatible or replica.why_silent
         if unfit is not None and unfit != self._unfit:
             # Silence after a lost vote log usually ends by itself; a wrong version of CEL needs the operator.
-            emit = self._log.warning if replica.why_unfit is None else self._log.error
+            emit = self._log.warning if replica.why_incompatible is None else self._log.error
             emit("not voting", reason=unfit)
         self._unfit = unfit
 

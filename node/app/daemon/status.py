@@ -74,7 +74,7 @@ class StatusReader:
             "silent_because": replica.why_silent,
             "halt_at": replica.halt_at,
             "halted": replica.is_halted,
-            "unfit_because": replica.why_unfit,
+            "unfit_because": replica.why_incompatible,
             **self._capability_status(),
             "failures": {part: repr(error)[:FAILURE_CHARACTERS_MAX] for part, error in self._failures.items()},
             "peers": self._peers(health),

@@ -131,7 +131,7 @@ class Transfers:
         return next(_open_requests(self._state, self._org, data, State.WAITING), None)
 
     def _is_valid(self, basis: Basis) -> bool:
-        return access.refusal_of_basis(self._state, basis.id, time_ms=head(self._state).time_ms) is None
+        return access.grant_refusal(self._state, basis.id, time_ms=head(self._state).time_ms) is None
 
 
 def _not_fetchable(grant: Basis) -> OperatorRefusal:

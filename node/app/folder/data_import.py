@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.app.folder.approved_data import OPEN_BYTES_MAX
-from node.base.atomic_files import draft_of
-from node.edge.vault import AlreadyKept, Vault, open_source
+from node.base.atomic_files import atomic_write
+from node.edge.vault import DuplicateVersion, Vault, open_source
 from node.edge.vault.sources import KINDS
 from node.operator import DaemonRefused
 
@@ -90,7 +90,7 @@ def _add_to_vault(
     name = f"{stem or 'rows'}-{fingerprint}"
     try:
         version = vault.add(open_source(local), name, label="", purpose="", now_ms=time.time_ns() // 1_000_000)
-    except AlreadyKept as duplicate:
+    except DuplicateVersion as duplicate:
         yield Readable(data_set=vault.records.version(name, duplicate.version).data)
         return
     say(f"Encrypted {local} into your vault as {name}. To remove it after the job: lepton data remove {name}")
@@ -110,7 +110,7 @@ def _copy_to_folder(local: Path, fingerprint: str, say: Callable[[str], None], r
         yield Readable(name)
         return
     copy.parent.mkdir(mode=0o700, exist_ok=True)
-    with local.open("rb") as source, draft_of(copy) as draft:
+    with local.open("rb") as source, atomic_write(copy) as draft:
         shutil.copyfileobj(source, draft, 1 << 20)
     say(f"Copied {local} to {copy}, because the daemon only reads its own folder. Keep it until the job ends.")
     try:

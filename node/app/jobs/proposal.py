@@ -4,12 +4,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from node.app.folder.settings import Folder
-from node.app.tasks.allowlist import Programs, own_learner
+from node.app.tasks.allowlist import Programs, local_learner
 from node.base.types import Digest
 from node.edge.storage import PUBLIC_MODE, make_private_folder, write_atomically
 from node.engine.training.files import start_path
 from node.learning.spec.modelfile import start_of
-from node.learning.spec.recipe import canonical_json, parse_recipe, program_in
+from node.learning.spec.recipe import canonical_json, custom_program_in, parse_recipe
 from node.learning.worker import one_shot
 from node.ledger.contracts.training import JobTerms
 
@@ -19,7 +19,7 @@ def ready_to_propose(terms: JobTerms, folder: Folder, beside: Path | None = None
 
     `beside` is the folder with the program's other files. Blocking. Raises `LearnerError`, `OSError`.
     """
-    program = program_in(terms.recipe)
+    program = custom_program_in(terms.recipe)
     if program is None:
         return terms
     if not Programs(folder).is_allowed(program):
@@ -27,7 +27,7 @@ def ready_to_propose(terms: JobTerms, folder: Folder, beside: Path | None = None
     recipe = parse_recipe(terms.recipe)
     if recipe.start is not None:
         return terms
-    file = one_shot.build_start_file(own_learner(folder.root, beside), terms.recipe)
+    file = one_shot.build_start_file(local_learner(folder.root, beside), terms.recipe)
     start = start_of(file)
     path = start_path(folder.models, Digest(bytes.fromhex(start.sha256)))
     make_private_folder(path.parent)

@@ -14,7 +14,7 @@ from node.base.machine import usable_cores
 from node.base.types import OrgId
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.learning.program.catalog import is_builtin
-from node.learning.spec.recipe import Program, program_in
+from node.learning.spec.recipe import Program, custom_program_in
 from node.learning.worker.learner import ProcessLearner
 
 
@@ -55,7 +55,7 @@ class Programs:
 
     def require_allowed(self, recipe: bytes, job: str) -> None:
         """Raises `ProgramRefused` for a recipe with a program that the operator has not allowed."""
-        program = program_in(recipe)
+        program = custom_program_in(recipe)
         if program is None or self.is_allowed(program):
             return
         raise ProgramRefused(
@@ -101,7 +101,7 @@ def _learner(folder: Folder, settings: Settings, files: str | None, **options: A
     )
 
 
-def own_learner(root: Path, beside: Path | None = None) -> ProcessLearner:
+def local_learner(root: Path, beside: Path | None = None) -> ProcessLearner:
     """The learner for a command. It uses the member's settings if `root` is a member's folder.
 
     `beside` is the folder with a program's extra files, unless the settings name one. Raises `SettingsError`.

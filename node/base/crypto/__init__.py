@@ -16,7 +16,7 @@ from node.base.crypto.merkle import (
     verify_range,
 )
 from node.base.crypto.sealing import SealError, open_sealed, open_sealed_with_any, seal
-from node.base.crypto.signing import Ed25519Signer, signature_mark, verify
+from node.base.crypto.signing import Ed25519Signer, signature_cache_key, verify
 
 __all__ = [
     "Ed25519Signer",
@@ -32,7 +32,7 @@ __all__ = [
     "prove",
     "prove_sides",
     "seal",
-    "signature_mark",
+    "signature_cache_key",
     "verify",
     "verify_range",
 ]

@@ -37,6 +37,6 @@ def verify(public_key: bytes, message: bytes, signature: bytes) -> bool:
     return True
 
 
-def signature_mark(public_key: bytes, message: bytes, signature: bytes) -> bytes:
+def signature_cache_key(public_key: bytes, message: bytes, signature: bytes) -> bytes:
     """A 32-byte hash that identifies a key (32 bytes), message and signature (64 bytes), for use in caches."""
     return blake2b(public_key + signature + message, digest_size=32).digest()

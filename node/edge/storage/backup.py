@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from node.base.atomic_files import draft_of
+from node.base.atomic_files import atomic_write
 from node.base.codec import decode, encode
 from node.base.machine import sync_file
 from node.base.types import CertifiedBlock, Digest, Height
@@ -51,7 +51,7 @@ def write_backup(
     if path.exists():
         raise FileExistsError(f"{path} already exists: choose another name")
     count = 0
-    with draft_of(path, mode=PUBLIC_MODE) as file:
+    with atomic_write(path, mode=PUBLIC_MODE) as file:
         file.write(_TAG + chain)
         for kind, content in _contents(Path(file.name), reader, progress):
             file.write(_FRAME.pack(kind, len(content), zlib.crc32(content)) + content)

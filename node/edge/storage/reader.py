@@ -223,7 +223,7 @@ class SqliteReader:
         """The heights of pruned blocks with stored headers, ascending."""
         yield from (int(row[0]) for row in self._rows("SELECT height FROM headers ORDER BY height", ()))
 
-    def stored_place(self, id_: Digest) -> tuple[int, int] | None:
+    def stored_position(self, id_: Digest) -> tuple[int, int] | None:
         """Height and position of a transaction, according to the index of transactions."""
         rows = self._rows("SELECT height, idx FROM transactions WHERE id = ?", (id_,))
         return rows[0] if rows else None

@@ -1,35 +1,35 @@
 """Encrypted storage for a member's own and received data sets. The entry point is `vault.Vault`."""
 
-from node.edge.vault.backends import ChunkPlace
+from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import chunk_digest, chunks_root, sealed_bytes_max
 from node.edge.vault.downloads import Copies, Copy, Download, Downloads, Envelopes
-from node.edge.vault.errors import AlreadyKept, Busy, NotKept, SourceRefused, VaultError, VersionDamaged
-from node.edge.vault.journal import Strays
+from node.edge.vault.errors import Busy, DuplicateVersion, SourceRefused, VaultError, VersionDamaged, VersionNotFound
+from node.edge.vault.journal import OrphanCleanup
 from node.edge.vault.records import Damage, Received, Version
 from node.edge.vault.sources import Column, Source, open_source
 from node.edge.vault.vault import Problem, Vault
 
 __all__ = [
-    "AlreadyKept",
     "Busy",
-    "ChunkPlace",
+    "ChunkStorage",
     "Column",
     "Copies",
     "Copy",
     "Damage",
     "Download",
     "Downloads",
+    "DuplicateVersion",
     "Envelopes",
-    "NotKept",
+    "OrphanCleanup",
     "Problem",
     "Received",
     "Source",
     "SourceRefused",
-    "Strays",
     "Vault",
     "VaultError",
     "Version",
     "VersionDamaged",
+    "VersionNotFound",
     "chunk_digest",
     "chunks_root",
     "open_source",

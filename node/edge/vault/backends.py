@@ -34,7 +34,7 @@ S3_CONFIG = {"connect_timeout": 10, "read_timeout": 30, "retries": {"total_max_a
 _TRANSIENT_STATUSES = frozenset({500, 502, 503, 504})
 
 
-class ChunkPlace:
+class ChunkStorage:
     """A storage location for chunks: a folder or URL. Methods raise `OSError`."""
 
     def __init__(self, url: str) -> None:

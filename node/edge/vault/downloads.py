@@ -11,7 +11,7 @@ from threading import Lock
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.types import Digest, data_owner
-from node.edge.vault.backends import ChunkPlace
+from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import split_digests
 from node.edge.vault.errors import VaultError, VersionDamaged
 from node.edge.vault.records import CHUNKS_MAX, RECORD_BYTES_MAX, WriteFile
@@ -178,7 +178,7 @@ class Copies:
         """All incomplete replicas as (data set, version), sorted."""
         return sorted(self._incomplete)
 
-    def let_go(self, data: str, version: int, sweep: Callable[[Digest], None]) -> None:
+    def delete_replica(self, data: str, version: int, sweep: Callable[[Digest], None]) -> None:
         """Delete a replica. Calls `sweep` to delete each chunk that no other replica contains. Raises `OSError`."""
         base = self._base(data, version)
         with self._chunk_lists_lock:
@@ -207,7 +207,7 @@ class Copies:
         with chunks.open("rb") as file:
             first = file.read(32)
         try:
-            return ChunkPlace(self.place).size(split_digests(first))
+            return ChunkStorage(self.place).size(split_digests(first))
         except FileNotFoundError:
             return 0
 

@@ -19,7 +19,7 @@ class SourceRefused(VaultError):
     """The file or folder cannot be added."""
 
 
-class NotKept(VaultError):
+class VersionNotFound(VaultError):
     """The vault has no such data set or version."""
 
 
@@ -27,7 +27,7 @@ class Busy(VaultError):
     """Another command is writing to the vault. Retry when it has finished."""
 
 
-class AlreadyKept(VaultError):
+class DuplicateVersion(VaultError):
     """The vault has a version with exactly the same data."""
 
     def __init__(self, name: str, version: int) -> None:

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from node.base.atomic_files import draft_of
-from node.edge.vault.backends import ChunkPlace
+from node.base.atomic_files import atomic_write
+from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import (
     CHUNK_BYTES,
     MANIFEST_BYTES_MAX,
@@ -33,7 +33,7 @@ class VersionReader:
     key: AESGCM
     data: str
     version: Version
-    chunks: ChunkPlace
+    chunks: ChunkStorage
 
     def chunk(self, index: int) -> bytes:
         """Read and decrypt a chunk. Raises `VersionDamaged`."""
@@ -85,7 +85,7 @@ class VersionReader:
             if os.path.lexists(path):
                 raise FileExistsError(f"{path} already exists: choose another folder")
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            with draft_of(path) as file:
+            with atomic_write(path) as file:
                 for piece in pieces.take(entry.size_bytes):
                     file.write(piece)
                     progress(len(piece))

@@ -14,14 +14,14 @@ from pathlib import Path
 
 from node.base.machine import sync_file
 from node.base.types import Digest
-from node.edge.vault.backends import ChunkPlace
+from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.errors import VaultError
 
 _DIGEST = re.compile(r"[0-9a-f]{64}\Z")
 
 
 @dataclass(frozen=True, slots=True)
-class Strays:
+class OrphanCleanup:
     """The result of deleting orphaned chunks from one storage location."""
 
     place: str
@@ -57,7 +57,7 @@ class ChunkJournal:
         sync_file(self._file)
 
 
-def sweep(path: Path, wanted: Container[Digest]) -> Strays:
+def sweep(path: Path, wanted: Container[Digest]) -> OrphanCleanup:
     """Delete the listed chunks, except those in `wanted`, and then the list. Raises `OSError` if it cannot be read."""
     first, *lines = path.read_text(errors="replace").split("\n")
     # After a power loss, the last line may be incomplete. Then its chunk was not stored yet.
@@ -68,15 +68,15 @@ def sweep(path: Path, wanted: Container[Digest]) -> Strays:
         place = None
     if not isinstance(place, str):
         path.unlink()
-        return Strays("", 0, "")
+        return OrphanCleanup("", 0, "")
     deleted = 0
     try:
-        chunks = ChunkPlace(place)
+        chunks = ChunkStorage(place)
         for digest in digests:
             if digest not in wanted:
                 chunks.sweep(digest)
                 deleted += 1
     except (VaultError, OSError) as error:
-        return Strays(place, deleted, str(error))
+        return OrphanCleanup(place, deleted, str(error))
     path.unlink()
-    return Strays(place, deleted, "")
+    return OrphanCleanup(place, deleted, "")

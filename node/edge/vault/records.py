@@ -15,7 +15,7 @@ from typing import Any
 from node.base.documents import read_object
 from node.base.types import Digest, OrgId
 from node.edge.vault.chunks import chunks_root, split_digests
-from node.edge.vault.errors import NotKept, VersionDamaged
+from node.edge.vault.errors import VersionDamaged, VersionNotFound
 from node.edge.vault.sources import Column
 
 RECORD_BYTES_MAX = 4 << 20
@@ -119,13 +119,15 @@ class Records:
         return versions, damages
 
     def version(self, name: str, number: int | None = None) -> Version:
-        """A version; by default the newest. Raises `NotKept`, `VersionDamaged`."""
+        """A version; by default the newest. Raises `VersionNotFound`, `VersionDamaged`."""
         numbers = self._numbers(name)
         if not numbers:
-            raise NotKept(f"the vault has no data set {name!r}; to see its data sets, run: lepton data list")
+            raise VersionNotFound(f"the vault has no data set {name!r}; to see its data sets, run: lepton data list")
         wanted = numbers[-1] if number is None else number
         if wanted not in numbers:
-            raise NotKept(f"the vault has no version {wanted} of {name} (available: {', '.join(map(str, numbers))})")
+            raise VersionNotFound(
+                f"the vault has no version {wanted} of {name} (available: {', '.join(map(str, numbers))})"
+            )
         return self._read(name, wanted)
 
     def find(self, name: str, root: Digest) -> Version | None:
@@ -136,7 +138,7 @@ class Records:
         """A number for a restored version: `wanted` if it is free, else the next one."""
         try:
             self.version(name, wanted)
-        except (NotKept, VersionDamaged):
+        except (VersionNotFound, VersionDamaged):
             return wanted
         return self.next_number(name)
 

@@ -19,11 +19,11 @@ from node.base.crypto import SealError, open_sealed_with_any, seal
 from node.base.locks import take_lock
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId, PublicKey, is_org_id
-from node.edge.vault.backends import ChunkPlace
+from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import CHUNK_BYTES, chunks_root
-from node.edge.vault.errors import AlreadyKept, Busy, NotKept, VaultError, VersionDamaged
+from node.edge.vault.errors import Busy, DuplicateVersion, VaultError, VersionDamaged, VersionNotFound
 from node.edge.vault.extraction import VersionReader
-from node.edge.vault.journal import ChunkJournal, Strays, sweep
+from node.edge.vault.journal import ChunkJournal, OrphanCleanup, sweep
 from node.edge.vault.reading import ChunkReader
 from node.edge.vault.records import Damage, Records, Version, WriteFile
 from node.edge.vault.sources import Source, SourceFile
@@ -96,21 +96,23 @@ class Vault:
 
     def delete_received(self, digests: Iterable[Digest]) -> None:
         """Delete the chunks of a fetch that was stopped. Raises `OSError`, `VersionDamaged`."""
-        chunks, others = ChunkPlace(self.received_place), self._referenced()
+        chunks, others = ChunkStorage(self.received_place), self._referenced()
         for digest in digests:
             if digest not in others:
                 chunks.delete(digest)
 
     def records_of(self, data: str) -> tuple[Records, str]:
-        """Find the records for `name` (own) or `owner/name`. Returns them with the name alone. Raises `NotKept`."""
+        """Find the records for `name` (own) or `owner/name`. Returns them with the name alone. Raises `VersionNotFound`."""
         owner, slash, name = data.rpartition("/")
         if not slash or owner == self._org:
             return self.records, name
         if not is_org_id(owner):
-            raise NotKept(f"invalid data set name {data!r}: use NAME for your own, OWNER/NAME for a received one")
+            raise VersionNotFound(
+                f"invalid data set name {data!r}: use NAME for your own, OWNER/NAME for a received one"
+            )
         return self.received(OrgId(owner)), name
 
-    def sealed_to_self(self, key: bytes, data: str, id_: bytes) -> bytes:
+    def encrypt_version_key(self, key: bytes, data: str, id_: bytes) -> bytes:
         """Encrypt a version's key for its record."""
         return seal(self._data_public, key, _key_context(data, id_))
 
@@ -153,15 +155,15 @@ class Vault:
     ) -> Version:
         """Encrypt and store a new version.
 
-        Raises `AlreadyKept` if a version has exactly the same data, `SourceRefused`, `VaultError`, `OSError`.
+        Raises `DuplicateVersion` if a version has exactly the same data, `SourceRefused`, `VaultError`, `OSError`.
         """
-        chunks = ChunkPlace(place or self.default_place)
+        chunks = ChunkStorage(place or self.default_place)
         # Locked until the end, or another command would delete these chunks, which are in no record yet.
         with self.alone():
             return self._add(source, name, label, purpose, now_ms, chunks, progress)
 
     def _add(
-        self, source: Source, name: str, label: str, purpose: str, now_ms: int, chunks: ChunkPlace, progress: Progress
+        self, source: Source, name: str, label: str, purpose: str, now_ms: int, chunks: ChunkStorage, progress: Progress
     ) -> Version:
         # If a record is damaged, its chunks are unknown, so nothing may be deleted.
         with suppress(VersionDamaged):
@@ -174,7 +176,7 @@ class Vault:
             fingerprint = writer.write(source, progress)
             for existing in self.records.look(name)[0]:
                 if existing.fingerprint == fingerprint:
-                    raise AlreadyKept(name, existing.number)
+                    raise DuplicateVersion(name, existing.number)
             writer.finish(source.files)
             version = Version(
                 owner=self._org,
@@ -189,7 +191,7 @@ class Vault:
                 sealed_bytes=writer.sealed_bytes,
                 root=chunks_root(writer.digests),
                 digests=tuple(writer.digests),
-                sealed_key=self.sealed_to_self(key, writer.data, id_),
+                sealed_key=self.encrypt_version_key(key, writer.data, id_),
                 place=chunks.url,
                 fingerprint=fingerprint,
                 added_ms=now_ms,
@@ -213,7 +215,7 @@ class Vault:
             journal.path.unlink()
         return version
 
-    def sweep(self) -> list[Strays]:
+    def sweep(self) -> list[OrphanCleanup]:
         """Delete orphaned chunks from storage outside the vault's folder. Returns one result per location.
 
         Raises `OSError`, and `Busy` while another command is adding data.
@@ -270,7 +272,7 @@ class Vault:
             )
         return self._reader(version).extract(folder, progress)
 
-    def remove(self, version: Version) -> Strays:
+    def remove(self, version: Version) -> OrphanCleanup:
         """Delete a version with its record, key and chunks.
 
         If some chunks cannot be deleted now, the result says so, and the next `sweep` tries again. Raises `Busy` while
@@ -279,12 +281,14 @@ class Vault:
         records = self.records if version.received is None else self.received(version.owner)
         return self._remove(records, version, version.place, version.digests)
 
-    def remove_damaged(self, damage: Damage) -> Strays:
+    def remove_damaged(self, damage: Damage) -> OrphanCleanup:
         """Like `remove`, for a damaged version. Deletes those chunks in the vault that its list still names."""
         records, _ = self.records_of(damage.data)
         return self._remove(records, damage, records.home, records.listed(damage))
 
-    def _remove(self, records: Records, version: Version | Damage, place: str, digests: Iterable[Digest]) -> Strays:
+    def _remove(
+        self, records: Records, version: Version | Damage, place: str, digests: Iterable[Digest]
+    ) -> OrphanCleanup:
         with self.alone():
             journal = ChunkJournal(self._folder / JOURNALS, place)
             try:
@@ -295,7 +299,7 @@ class Vault:
             try:
                 wanted = self._referenced()
             except VersionDamaged as error:
-                return Strays(place, 0, str(error))
+                return OrphanCleanup(place, 0, str(error))
             return sweep(journal.path, wanted)
 
     def _secret(self) -> bytes:
@@ -305,7 +309,7 @@ class Vault:
             self._write(path, self._sealer.seal(SECRET, secrets.token_bytes(KEY_BYTES)))
         return self._sealer.open(SECRET, path.read_bytes())
 
-    def _sweep(self, chunks: ChunkPlace) -> None:
+    def _sweep(self, chunks: ChunkStorage) -> None:
         """Delete the chunks that interrupted commands left."""
         self._sweep_listed()
         if chunks.url != self.default_place or not Path(chunks.url).exists():
@@ -316,7 +320,7 @@ class Vault:
         folder = self._folder / JOURNALS
         return sorted(folder.iterdir()) if folder.is_dir() else []
 
-    def _sweep_listed(self) -> list[Strays]:
+    def _sweep_listed(self) -> list[OrphanCleanup]:
         """Delete journaled chunks that belong to no version. Unreachable storage is retried on the next call."""
         journals = self._journals()
         wanted = self._referenced() if journals else set()
@@ -333,7 +337,7 @@ class Vault:
         return {digest for version in (*own, *self.all_received()) for digest in version.digests}
 
     def _reader(self, version: Version) -> VersionReader:
-        return VersionReader(AESGCM(self.key_of(version)), version.data, version, ChunkPlace(version.place))
+        return VersionReader(AESGCM(self.key_of(version)), version.data, version, ChunkStorage(version.place))
 
 
 def _key_context(data: str, id_: bytes) -> bytes:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from node.base.types import Digest
-from node.edge.vault.backends import ChunkPlace
+from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import MANIFEST_BYTES_MAX, ChunkBuffer, ChunkPosition, chunk_digest, seal_chunk
 from node.edge.vault.errors import VaultError
 from node.edge.vault.journal import ChunkJournal
@@ -41,7 +41,7 @@ class VersionWriter:
     """Writes the chunks of one version."""
 
     def __init__(
-        self, key: AESGCM, secret: bytes, data: str, id_: bytes, chunks: ChunkPlace, journal: ChunkJournal | None
+        self, key: AESGCM, secret: bytes, data: str, id_: bytes, chunks: ChunkStorage, journal: ChunkJournal | None
     ) -> None:
         """`secret` is the key of the fingerprint. `journal`, if there is one, lists each chunk before it is stored."""
         self.data = data

@@ -13,7 +13,7 @@ from node.base.codec import encode
 from node.base.crypto import SealError, open_sealed_with_any
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
-from node.edge.vault import ChunkPlace, Copies, Copy, Vault, Version, VersionDamaged
+from node.edge.vault import ChunkStorage, Copies, Copy, Vault, Version, VersionDamaged
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.edge.vault.records import RECORD_BYTES_MAX, from_bytes
 from node.engine.exchange import RELAYS_MAX, CorruptSources, Fetcher
@@ -119,7 +119,7 @@ class CopyKeeper:
     async def get(self, data: str, number: int) -> DownloadTarget:
         """Fetch a whole copy. Raises `OSError`, `CorruptSources`."""
         registered = _registered(self._state, data, number)
-        claim, place = Keeping(data, number), ChunkPlace(self._copies.place)
+        claim, place = Keeping(data, number), ChunkStorage(self._copies.place)
         digests = await ask_digests(
             self._fetcher, lambda: self._holders(data, number), claim, registered.commitment, _chunks(registered)
         )
@@ -161,7 +161,7 @@ class CopyKeeper:
 
     async def _forget(self, data: str, number: int) -> None:
         self._library.forget(data, number)
-        await asyncio.to_thread(self._copies.let_go, data, number, ChunkPlace(self._copies.place).sweep)
+        await asyncio.to_thread(self._copies.delete_replica, data, number, ChunkStorage(self._copies.place).sweep)
 
     def _bytes_held(self, data: str, number: int) -> int:
         """An upper bound on a stored copy's size, counting its actual manifest, which may exceed the other chunks."""
@@ -204,7 +204,7 @@ class Restorer:
         version = await asyncio.to_thread(self._library.own, data, registered)
         if version is None:
             version = await self._record(name, registered)
-        place = ChunkPlace(version.place)
+        place = ChunkStorage(version.place)
         target = DownloadTarget(
             Keeping(data, number), version.digests, place, lambda: holders(self._state, data, number)
         )
@@ -257,7 +257,7 @@ class Restorer:
 
         Anyone can seal a forged record to the owner, but only the authentic one decrypts the manifest.
         """
-        place = ChunkPlace(version.place)
+        place = ChunkStorage(version.place)
         target = DownloadTarget(
             Keeping(version.data, number),
             version.digests[:1],

@@ -19,7 +19,7 @@ from node.base.types.envelopes import (
     read_envelope,
 )
 from node.edge.vault import (
-    ChunkPlace,
+    ChunkStorage,
     Column,
     Download,
     Downloads,
@@ -150,7 +150,7 @@ class VersionFetcher:
             progress.doing = "requesting the chunk list"
             digests = await self._digests(download, registered, version_key)
             await asyncio.to_thread(self._downloads.keep_digests, download.fetch, digests)
-        place = ChunkPlace(self._vault().received_place)
+        place = ChunkStorage(self._vault().received_place)
         progress.doing = "checking for existing chunks"
         target = DownloadTarget(Fetching(download.fetch), digests, place, lambda: self._holders(download))
         await target.find_missing()
@@ -220,7 +220,7 @@ class VersionFetcher:
         registered: DataSet,
         version_key: VersionKey,
         digests: tuple[Digest, ...],
-        place: ChunkPlace,
+        place: ChunkStorage,
     ) -> None:
         place.settle(digests)
         vault, description = self._vault(), registered.description
@@ -238,7 +238,7 @@ class VersionFetcher:
             sealed_bytes=place.size(digests),
             root=registered.commitment,
             digests=digests,
-            sealed_key=vault.sealed_to_self(version_key.key, download.data, version_key.id),
+            sealed_key=vault.encrypt_version_key(version_key.key, download.data, version_key.id),
             place=place.url,
             fingerprint=b"",
             added_ms=self._clock.now().wall_ms,

@@ -78,7 +78,7 @@ class Keys:
     def _is_authorized(self, basis: access.Basis, number: int) -> bool:
         """Whether the owner would serve the key now. A holder of the chunks gets it only with a fetch on the ledger."""
         time_ms = later_ms(self._state, self._clock.now().wall_ms)
-        if access.refusal_of_release(self._state, basis, time_ms=time_ms) is not None:
+        if access.download_refusal(self._state, basis, time_ms=time_ms) is not None:
             return False
         return not replicas.may_have_chunks(self._state, basis.data, number, self._org)
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from threading import Lock
 
 from node.base.types import Digest, OrgId
-from node.edge.vault import ChunkPlace, Copies, Vault, VaultError, Version
+from node.edge.vault import ChunkStorage, Copies, Vault, VaultError, Version
 from node.ledger.contracts.sharing import DataSet
 
 OPEN_MAX = 16
@@ -20,7 +20,7 @@ class StoredVersion:
     """A version that can be served."""
 
     digests: tuple[Digest, ...]
-    place: ChunkPlace
+    place: ChunkStorage
 
 
 class Library:
@@ -64,9 +64,9 @@ class Library:
     def _find(self, data: str, registered: DataSet) -> StoredVersion | None:
         if registered.owner == self._org:
             version = self.own(data, registered)
-            return None if version is None else StoredVersion(version.digests, ChunkPlace(version.place))
+            return None if version is None else StoredVersion(version.digests, ChunkStorage(version.place))
         try:
             copy = self._copies.get(data, registered.number)
         except VaultError:
             return None
-        return None if copy is None else StoredVersion(copy.digests, ChunkPlace(self._copies.place))
+        return None if copy is None else StoredVersion(copy.digests, ChunkStorage(self._copies.place))

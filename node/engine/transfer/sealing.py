@@ -93,7 +93,7 @@ class Sealing:
     async def _seal(self, basis_id: Digest, number: int) -> None:
         time_ms = head(self._state).time_ms
         basis = access.basis(self._state, basis_id)
-        if basis is None or access.refusal_of_release(self._state, basis, time_ms=time_ms) is not None:
+        if basis is None or access.download_refusal(self._state, basis, time_ms=time_ms) is not None:
             return
         key = self._data_key_of(basis.recipient)
         registered = sharing.version(view(self._state, sharing.NAME), basis.data, number)

@@ -109,7 +109,7 @@ class Server:
         basis = access.basis(self._state, request.basis)
         if basis is None or basis.recipient != asker or data_owner(basis.data) != self._org:
             return f"{self._org} has issued no key to {asker} under this grant"
-        if (refusal := access.refusal_of_release(self._state, basis, time_ms=self._time_ms())) is not None:
+        if (refusal := access.download_refusal(self._state, basis, time_ms=self._time_ms())) is not None:
             return refusal.reason
         if replicas.may_have_chunks(self._state, basis.data, request.version, asker):
             # With the key, that member could read its copy without recording a fetch on the ledger.

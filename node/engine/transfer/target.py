@@ -8,7 +8,7 @@ from typing import ParamSpec, TypeVar
 
 from node.base.ports import BadChunk
 from node.base.types import Digest, OrgId
-from node.edge.vault import ChunkPlace, sealed_bytes_max
+from node.edge.vault import ChunkStorage, sealed_bytes_max
 from node.engine.exchange import PIECE_BYTES, Search
 from node.engine.transfer.requests import ChunksRequest, Claim
 
@@ -20,7 +20,7 @@ class DownloadTarget:
     """A `Piece` whose chunks can come from several members at once."""
 
     def __init__(
-        self, claim: Claim, digests: Sequence[Digest], place: ChunkPlace, holders: Callable[[], Sequence[OrgId]]
+        self, claim: Claim, digests: Sequence[Digest], place: ChunkStorage, holders: Callable[[], Sequence[OrgId]]
     ) -> None:
         """`holders` returns the members that have the version according to the ledger, the owner first."""
         self.digests = digests

@@ -72,16 +72,16 @@ def predict(
 
 
 def columns_of(outputs: Sequence[Any], file: bytes) -> dict[str, list[Any]]:
-    """Convert the result of `predict` to output columns, which `meanings_of` describes."""
+    """Convert the result of `predict` to output columns, which `column_descriptions` describes."""
     return {column.name: list(map(column.value, outputs)) for column in _output_columns(file)}
 
 
-def meanings_of(file: bytes) -> dict[str, str]:
+def column_descriptions(file: bytes) -> dict[str, str]:
     """Return a description of each output column, by name."""
     return {column.name: column.meaning for column in _output_columns(file)}
 
 
-def write_beside(
+def write_with_predictions(
     columns: Mapping[str, Sequence[Any]], data: Path, out: Path, read_as: Sequence[str]
 ) -> tuple[str, ...]:
     """Write the rows of `data` to `out` with `columns` appended, and return notes for the user.

@@ -309,7 +309,7 @@ def parse_recipe(data: bytes) -> Recipe:
         raise LearnerError(f"Invalid recipe: {describe_errors(error)}.") from error
 
 
-def program_in(document: bytes) -> Program | None:
+def custom_program_in(document: bytes) -> Program | None:
     """Return the custom model program in an encoded recipe or preprocessing, or None if it is absent or invalid."""
     try:
         content = json.loads(document)

@@ -23,7 +23,14 @@ from node.base.types import Digest, OrgId
 from node.learning.program.catalog import is_builtin
 from node.learning.spec import modelfile
 from node.learning.spec.preprocessing import pooled_layers
-from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, THREADS_VARIABLE, Program, program_in, start_in
+from node.learning.spec.recipe import (
+    DEVICE_VARIABLE,
+    FILES_VARIABLE,
+    THREADS_VARIABLE,
+    Program,
+    custom_program_in,
+    start_in,
+)
 from node.learning.worker import messages
 from node.learning.worker.messages import FinalReply
 from node.programs.background import command as in_background
@@ -193,7 +200,7 @@ class ProcessLearner:
 
     async def _launch_for(self, document: bytes) -> "_Launch":
         """Determine how to launch the worker for an encoded recipe or preprocessing. Raises `LearnerError`."""
-        program = program_in(document)
+        program = custom_program_in(document)
         if program is None:
             return _Launch(self._command, self._hardware)
         if not self._allows(program):

@@ -5,7 +5,7 @@ is complete.
 """
 
 from node.ledger.audit.account import Row, Use, rows, uses
-from node.ledger.audit.claims import UNPROVEN, Claim, claims, standing_keys
+from node.ledger.audit.claims import UNPROVEN, Claim, claims, status_keys
 from node.ledger.audit.proof import ENTRIES_MAX, Audit, AuditedBlock, ProvenEntry, joined, verify_audit
 from node.ledger.audit.selection import AUDITED, Concern, Subject, payload_of
 
@@ -25,7 +25,7 @@ __all__ = [
     "joined",
     "payload_of",
     "rows",
-    "standing_keys",
+    "status_keys",
     "uses",
     "verify_audit",
 ]

@@ -41,7 +41,7 @@ class Claim:
         return self.counted == self.shown
 
 
-def standing_keys(subject: Subject, rows: list[Row], orgs: Iterable[OrgId]) -> Iterator[bytes]:
+def status_keys(subject: Subject, rows: list[Row], orgs: Iterable[OrgId]) -> Iterator[bytes]:
     """The keys of the final states that the audit must prove, each once. `orgs` are the members."""
     keys: dict[str, None] = {}
     if subject.data:
@@ -65,7 +65,7 @@ def claims(audit: Audit, rows: list[Row]) -> list[Claim]:
     data = audit.subject.data
     statuses = {statuses.key.decode(errors="replace"): statuses.value for statuses in audit.statuses}
     # Authorisations are not included here, because the members are only known from the state.
-    needed = list(standing_keys(audit.subject, rows, ()))
+    needed = list(status_keys(audit.subject, rows, ()))
     proven_count = sum(key.decode() in statuses for key in needed)
     result = [Claim("records of how things stand", len(needed), proven_count)] if proven_count < len(needed) else []
     if not data or audit.is_windowed:

@@ -14,7 +14,7 @@ from node.ledger.light_client import Step, Trusted, verify_headers
 from node.ledger.tree import StateProof, verify_key
 
 ENTRIES_MAX = 20_000
-STANDINGS_MAX = 10_000
+STATUSES_MAX = 10_000
 """Generous on purpose, because a missing final state could hide a revocation."""
 
 
@@ -68,8 +68,8 @@ def verify_audit(genesis: Genesis, audit: Audit, verify: Verifier = crypto.verif
     - every entry in `statuses` matches the last header's state root;
     - for a data set, the authorisation of each member is included, because nothing else shows that none is missing.
     """
-    if sum(len(block.entries) for block in audit.blocks) > ENTRIES_MAX or len(audit.statuses) > STANDINGS_MAX:
-        raise Untrusted(f"the audit exceeds the limit of {ENTRIES_MAX} transactions or {STANDINGS_MAX} state entries")
+    if sum(len(block.entries) for block in audit.blocks) > ENTRIES_MAX or len(audit.statuses) > STATUSES_MAX:
+        raise Untrusted(f"the audit exceeds the limit of {ENTRIES_MAX} transactions or {STATUSES_MAX} state entries")
     if bool(audit.subject.data) == bool(audit.subject.org):
         raise Untrusted("an audit must be about either a data set or an organisation")
     headers = [block.certified for block in audit.blocks]

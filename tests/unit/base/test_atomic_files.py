@@ -8,7 +8,7 @@ from pathlib import Path
 import pyarrow
 import pytest
 
-from node.base.atomic_files import draft_of
+from node.base.atomic_files import atomic_write
 from node.cli.common import write_out
 from node.tables import open_writer
 
@@ -19,7 +19,7 @@ def test_a_draft_is_private_follows_no_link_and_becomes_the_file(tmp_path: Path)
     for left in (".rows.csv.partial", ".rows.csv.part", "rows.csv"):
         (tmp_path / left).symlink_to(foreign)
 
-    with draft_of(path) as file:
+    with atomic_write(path) as file:
         file.write(b"a\n1\n")
         mode = stat.S_IMODE(Path(file.name).stat().st_mode)
 
@@ -48,9 +48,9 @@ def test_tables_and_texts_are_not_written_through_a_link_that_waits_for_them(tmp
 def test_two_drafts_of_one_file_do_not_meet_and_a_failed_one_leaves_nothing(tmp_path: Path) -> None:
     path = tmp_path / "rows.csv"
 
-    with draft_of(path) as first:
+    with atomic_write(path) as first:
         first.write(b"first")
-        with suppress(InterruptedError), draft_of(path) as second:
+        with suppress(InterruptedError), atomic_write(path) as second:
             second.write(b"second")
             raise InterruptedError
 

@@ -11,7 +11,7 @@ from node.app.folder.vaults import open_vault
 from node.base.types import Digest, OrgId
 from node.cli.main import lepton
 from node.edge.storage import make_private_folder, write_atomically
-from node.edge.vault import ChunkPlace, chunk_digest, open_source
+from node.edge.vault import ChunkStorage, chunk_digest, open_source
 from node.edge.vault.journal import ChunkJournal
 
 
@@ -24,7 +24,7 @@ def broken_add(root: Path, place: Path, *chunks: bytes) -> None:
     journal = ChunkJournal(Folder(root).vault / "adding", str(place))
     for chunk in chunks:
         journal.put(Digest(chunk_digest(chunk)))
-        ChunkPlace(str(place)).put(Digest(chunk_digest(chunk)), chunk)
+        ChunkStorage(str(place)).put(Digest(chunk_digest(chunk)), chunk)
     journal.close()
 
 
@@ -36,7 +36,7 @@ def test_what_a_broken_add_left_elsewhere_is_deleted_and_told(tmp_path: Path) ->
         root, OrgId("ada"), listen="127.0.0.1:0", addresses=(), passphrase_file=root / "passphrase", prompt=None
     )
     broken_add(root, place, b"one", b"two")
-    ChunkPlace(str(place)).put(Digest(chunk_digest(b"another vault's")), b"another vault's")
+    ChunkStorage(str(place)).put(Digest(chunk_digest(b"another vault's")), b"another vault's")
 
     told, again = verify(root), verify(root)
     broken_add(root, place, b"three")

@@ -43,4 +43,4 @@ async def test_a_malformed_name_is_skipped(labels, monkeypatch):
     monkeypatch.setattr(discovery, "_open_zeroconf", lambda _interfaces: zeroconf)
     monkeypatch.setattr(discovery, "RESPONSE_TIMEOUT_MS", 1)
 
-    assert await discovery.look_around(0.05, ()) == [{"org": "north"}]
+    assert await discovery.discover_peers(0.05, ()) == [{"org": "north"}]

@@ -59,5 +59,5 @@ def test_a_sole_founder_is_told_to_import_the_ledger_first():
 def test_a_member_does_not_vote_under_a_protocol_version_that_it_lacks():
     permit = restored_permit()
 
-    assert permit.why_unfit(CEL_VERSION, LATEST) is None
-    assert "install a newer Lepton" in permit.why_unfit(CEL_VERSION, LATEST + 1)
+    assert permit.why_incompatible(CEL_VERSION, LATEST) is None
+    assert "install a newer Lepton" in permit.why_incompatible(CEL_VERSION, LATEST + 1)

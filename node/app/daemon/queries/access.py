@@ -8,7 +8,7 @@ from node.app.daemon.queries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner
 from node.ledger.contracts import access
-from node.ledger.contracts.access import Request, State, refusal_of_basis, store
+from node.ledger.contracts.access import Request, State, grant_refusal, store
 from node.ledger.contracts.contract import View, view
 from node.ledger.messages import refusal_message
 from node.operator import LISTED_MAX, shapes
@@ -53,7 +53,7 @@ def newest_requests(entries: View, org: str, data: str) -> Iterator[Digest]:
 
 
 def _request(state: StateReader, entries: View, id_: Digest, request: Request) -> shapes.Request:
-    refusal = refusal_of_basis(state, id_, time_ms=now_ms(state))
+    refusal = grant_refusal(state, id_, time_ms=now_ms(state))
     return {
         "id": id_.hex(),
         "data": request.data,

@@ -64,7 +64,7 @@ def exposures(state: StateReader, org: OrgId) -> tuple[Exposure, ...]:
     This reads the record of every shared key, so don't call it on the daemon's event loop.
     """
     entries = view(state, access.NAME)
-    bases = (access.basis(state, id_) for id_ in store.sealed_bases(entries))
+    bases = (access.basis(state, id_) for id_ in store.grants_with_keys(entries))
     return tuple(
         Exposure(
             basis.data,
@@ -90,7 +90,7 @@ def _authorization_ids(state: StateReader, org: str) -> Iterator[Digest]:
 
 def _status(state: StateReader, basis: Basis, time_ms: int) -> str | None:
     """granted, lapsed, revoked or cancelled; None for a request that is not known to have been granted."""
-    if access.refusal_of_basis(state, basis.id, time_ms=time_ms) is None:
+    if access.grant_refusal(state, basis.id, time_ms=time_ms) is None:
         return "granted"
     entries = view(state, access.NAME)
     request = store.request(entries, basis.id)

@@ -24,7 +24,7 @@ TASK_PROGRAMS: Final = Catalog(
         ],
         "predict": [
             "1abf7c2263adc5555627faa3d1f609af141373dc5552b8498b17aaee00e5be66",
-            "7f371f8a857fcaeed3f142750f2eb715bf36b97e54184e21e587b75e402ad6c6",
+            "8a465266ba61494b967925b20c2276ed6e7efe31dc9988506edc3c4bc9030af6",
         ],
         "statistics": [
             "d2c1f68040b910f630bd496053a95ff26b0f1ca26425224ecce6c122f3e07b74",

@@ -21,5 +21,5 @@ def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
     notes: list[str] = []
     predictions = predict.predict(model, table, notes.append)
     out = Path(config["out"], f"{table.stem}-predicted{table.suffix}")
-    notes += predict.write_beside(predict.columns_of(predictions, model), table, out, ())
-    return {"rows": len(predictions), "file": out.name, "columns": predict.meanings_of(model), "notes": notes}
+    notes += predict.write_with_predictions(predict.columns_of(predictions, model), table, out, ())
+    return {"rows": len(predictions), "file": out.name, "columns": predict.column_descriptions(model), "notes": notes}

@@ -17,7 +17,7 @@ from distributed import LocalCluster, Security
 from distributed.core import Status, rpc
 from pydantic import BaseModel
 
-from node.base.atomic_files import draft_of
+from node.base.atomic_files import atomic_write
 from node.base.work import WorkError
 from node.edge.compute.dask.localcluster import secured
 from node.edge.compute.settings import Compute
@@ -157,7 +157,7 @@ class ManagedCluster:
         return [machine for machine in candidates if hasattr(machine, "destroy_vm")]
 
     def _save(self) -> None:
-        with draft_of(self._file) as file:
+        with atomic_write(self._file) as file:
             file.write(self._records.model_dump_json().encode())
 
 

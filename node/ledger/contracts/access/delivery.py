@@ -3,7 +3,7 @@
 from node.base.types import Digest
 from node.ledger.contracts import sharing
 from node.ledger.contracts.access import store
-from node.ledger.contracts.access.permissions import basis, owner_of, refusal_of_basis, refusal_of_release
+from node.ledger.contracts.access.permissions import basis, download_refusal, grant_refusal, owner_of
 from node.ledger.contracts.access.types import Basis, Fetch, Fetched, Seal, Sealed
 from node.ledger.contracts.contract import Context, Rejected
 
@@ -52,9 +52,9 @@ def _load_basis(context: Context, id_: Digest) -> Basis:
 
 def _require_valid(context: Context, permission: Basis, version: int) -> None:
     if context.protocol >= 2:
-        refusal = refusal_of_release(context.ledger, permission, time_ms=context.time_ms)
+        refusal = download_refusal(context.ledger, permission, time_ms=context.time_ms)
     else:
-        refusal = refusal_of_basis(context.ledger, permission.id, time_ms=context.time_ms)
+        refusal = grant_refusal(context.ledger, permission.id, time_ms=context.time_ms)
     if refusal:
         raise Rejected(*refusal)
     if sharing.version(context.other(sharing.NAME), permission.data, version) is None:

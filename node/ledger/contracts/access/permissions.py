@@ -42,7 +42,7 @@ def basis(ledger: Readable, id_: Digest) -> Basis | None:
     return None if authorization is None else Basis(id_, authorization.data, authorization.recipient, None, "", None)
 
 
-def refusal_of_basis(ledger: Readable, id_: Digest, *, time_ms: int) -> Refusal | None:
+def grant_refusal(ledger: Readable, id_: Digest, *, time_ms: int) -> Refusal | None:
     """Why the grant is not valid at this time; None if it is."""
     record = store.request(View(ledger, store.NAME), id_)
     if record is None:
@@ -52,12 +52,12 @@ def refusal_of_basis(ledger: Readable, id_: Digest, *, time_ms: int) -> Refusal 
     return refusal_of_agreement(ledger, record.agreement, time_ms=time_ms)
 
 
-def refusal_of_release(ledger: Readable, permission: Basis, *, time_ms: int) -> Refusal | None:
+def download_refusal(ledger: Readable, permission: Basis, *, time_ms: int) -> Refusal | None:
     """Why the recipient may not have the key or chunks under this grant now; None if it may.
 
     Daemons apply this at every protocol version: at version 1 the contract records fetches for any operation.
     """
-    refusal = refusal_of_basis(ledger, permission.id, time_ms=time_ms)
+    refusal = grant_refusal(ledger, permission.id, time_ms=time_ms)
     if refusal is not None or releases_rows(permission):
         return refusal
     assert permission.operation is not None, "an authorization releases rows"
@@ -89,7 +89,7 @@ def why_not_served(ledger: Readable, fetch_id: Digest, peer: OrgId, *, time_ms: 
         return f"The fetch is {fetch.recipient}'s and serves nobody else."
     permission = basis(ledger, fetch.basis)
     assert permission is not None, "a fetch is recorded only for a known basis"
-    refusal = refusal_of_release(ledger, permission, time_ms=time_ms)
+    refusal = download_refusal(ledger, permission, time_ms=time_ms)
     return None if refusal is None else refusal.reason
 
 
@@ -105,7 +105,7 @@ def why_not_usable(
     if permission.operation not in (None, operation):
         allowed = "nothing" if permission.operation is None else permission.operation.name.lower()
         return f"The basis is for the operation {allowed}; request {operation.name.lower()}."
-    refusal = refusal_of_basis(ledger, basis_id, time_ms=time_ms)
+    refusal = grant_refusal(ledger, basis_id, time_ms=time_ms)
     return None if refusal is None else refusal.reason
 
 

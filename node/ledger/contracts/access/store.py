@@ -32,7 +32,7 @@ def sealed_versions(access: View, basis: Digest) -> list[int]:
     return [int(key.rpartition("/")[2]) for key, _ in access.scan(f"sealed/{basis.hex()}/")]
 
 
-def sealed_bases(access: View) -> list[Digest]:
+def grants_with_keys(access: View) -> list[Digest]:
     """The grants for which a key was ever encrypted, sorted."""
     return sorted({Digest(bytes.fromhex(key.split("/")[1])) for key, _ in access.scan("sealed/")})
 

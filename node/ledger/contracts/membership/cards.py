@@ -1,7 +1,7 @@
 """Validates and applies member cards: signed updates of an organisation's keys, certificate and addresses."""
 
 from node.base.types import Card, CardBody, Height, OrgId, endorsement_signing_bytes
-from node.ledger.cards import card_fault
+from node.ledger.cards import card_error
 from node.ledger.contracts.contract import Context, Rejected, WritableView
 from node.ledger.contracts.membership import store
 from node.ledger.contracts.membership.changes import accept_change, coming_members
@@ -41,7 +41,7 @@ def present(context: Context, call: Present) -> None:
 def check_card(context: Context, card: Card) -> None:
     """Raise `Rejected` for a card that is not acceptable now, not even by a vote."""
     body = card.body
-    if fault := card_fault(card, context.time_ms, context.frame.verify):
+    if fault := card_error(card, context.time_ms, context.frame.verify):
         raise Rejected(*fault)
     current = store.card_of(context, body.org)
     last = 0 if current is None else current.body.sequence

@@ -26,7 +26,7 @@ from node.base.types import Digest, OrgId, PublicKey
 from node.edge.storage import PRIVATE_MODE, FileSealer, write_atomically
 from node.edge.transport import free_port
 from node.edge.vault import Busy, Vault, VaultError, open_source
-from node.edge.vault.backends import ChunkPlace
+from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
 
 WORDS = {"label": "Rows", "purpose": "tests", "now_ms": 1_000}
@@ -192,7 +192,7 @@ def test_data_at_s3_are_added_verified_extracted_and_removed(tmp_path: Path, s3:
 def test_a_chunk_from_elsewhere_is_stored_where_its_digest_says_so_and_nothing_else_is(
     tmp_path: Path, s3: S3, size: int, is_local: bool, named: Callable[[bytes], Any]
 ) -> None:
-    place, sealed = ChunkPlace(str(tmp_path / "chunks") if is_local else PLACE), os.urandom(size)
+    place, sealed = ChunkStorage(str(tmp_path / "chunks") if is_local else PLACE), os.urandom(size)
     digest, other = Digest(named(sealed).digest()), Digest(named(b"another").digest())
     assert place.put_if_valid(digest, memoryview(sealed))
     assert not place.put_if_valid(other, memoryview(sealed))
@@ -331,12 +331,12 @@ def key_of(digest: bytes) -> str:
 
 def test_a_place_of_no_known_kind_is_refused_in_words() -> None:
     with pytest.raises(VaultError, match="nowhere://x is not a valid storage location"):
-        ChunkPlace("nowhere://x")
+        ChunkStorage("nowhere://x")
 
 
 @pytest.mark.parametrize("name", ["z" * 64, "é" * 64, "notes.txt"])
 def test_keep_only_deletes_a_stray_file(tmp_path: Path, name: str) -> None:
-    place, wanted = ChunkPlace(str(tmp_path)), Digest(bytes(32))
+    place, wanted = ChunkStorage(str(tmp_path)), Digest(bytes(32))
     place.put(wanted, b"wanted")
     place.put(Digest(b"\x01" * 32), b"unwanted")
     (tmp_path / name).write_bytes(b"stray")

@@ -99,7 +99,7 @@ def test_copies_come_while_others_go(tmp_path):
     with ThreadPoolExecutor(1) as pool:
         coming = pool.submit(come)
         for version in own:
-            copies.let_go("bob/old", version, swept.append)
+            copies.delete_replica("bob/old", version, swept.append)
         coming.result()
 
     assert swept == list(own.values())

@@ -21,15 +21,15 @@ from pyarrow import parquet
 from node.base.types import Digest, OrgId, PublicKey
 from node.edge.storage import PRIVATE_MODE, FileSealer, write_atomically
 from node.edge.vault import (
-    AlreadyKept,
-    ChunkPlace,
-    NotKept,
+    ChunkStorage,
+    DuplicateVersion,
     Source,
     SourceRefused,
     Vault,
     VaultError,
     Version,
     VersionDamaged,
+    VersionNotFound,
     chunks_root,
     open_source,
 )
@@ -73,7 +73,7 @@ def test_what_was_added_comes_back_byte_for_byte(tmp_path: Path, count: int) -> 
 def test_a_version_whose_chunks_an_earlier_program_named_by_their_sha256_is_read(tmp_path: Path) -> None:
     vault, data = make_vault(tmp_path), rows(tmp_path, 200_000)
     added = vault.add(open_source(data), "rows", **WORDS)
-    place = ChunkPlace(vault.default_place)
+    place = ChunkStorage(vault.default_place)
     sealed = [place.get(digest, MANIFEST_BYTES_MAX) for digest in added.digests]
     digests = tuple(Digest(sha256(chunk).digest()) for chunk in sealed)
     for digest, chunk, new in zip(digests, sealed, added.digests, strict=True):
@@ -234,7 +234,7 @@ def test_the_same_data_are_known_again_and_leave_nothing_behind(tmp_path: Path) 
     vault, data = make_vault(tmp_path), rows(tmp_path, 10)
     vault.add(open_source(data), "rows", **WORDS)
     before = chunk_files(vault)
-    with pytest.raises(AlreadyKept, match="version 1 of rows"):
+    with pytest.raises(DuplicateVersion, match="version 1 of rows"):
         vault.add(open_source(data), "rows", **WORDS)
     assert chunk_files(vault) == before
     assert vault.records.names() == ["rows"]
@@ -248,7 +248,7 @@ def test_versions_have_keys_of_their_own_and_a_history(tmp_path: Path) -> None:
     third = vault.add(open_source(rows(tmp_path, 12)), "rows", **WORDS)
     assert [version.number for version in vault.records.versions("rows")] == [2, 3]
     assert vault.verify(second) == vault.verify(third) == []
-    with pytest.raises(NotKept, match=r"no version 1 of rows \(available: 2, 3\)"):
+    with pytest.raises(VersionNotFound, match=r"no version 1 of rows \(available: 2, 3\)"):
         vault.records.version("rows", 1)
     assert len({first.sealed_key, second.sealed_key, third.sealed_key}) == 3
 
@@ -334,7 +334,7 @@ def test_another_data_key_does_not_open_and_a_renewed_one_does(tmp_path: Path) -
         make_vault(tmp_path, other).verify(version)
     renewed = make_vault(tmp_path, other, KEY)
     assert renewed.verify(version) == []
-    with pytest.raises(AlreadyKept):
+    with pytest.raises(DuplicateVersion):
         renewed.add(open_source(rows(tmp_path, 10)), "rows", **WORDS)
 
 
@@ -370,7 +370,7 @@ def test_an_adding_that_is_interrupted_at_its_very_end_keeps_what_its_record_nam
     ended = Vault(tmp_path / "vault", OrgId("ada"), (secret,), public, FileSealer(secret), interrupted)
     with pytest.raises(KeyboardInterrupt):
         ended.add(open_source(data), "rows", **where, **WORDS)
-    with pytest.raises(AlreadyKept):
+    with pytest.raises(DuplicateVersion):
         vault.add(open_source(data), "rows", **where, **WORDS)
     assert vault.verify(vault.records.version("rows")) == []
 
@@ -433,7 +433,7 @@ def test_a_manifest_that_its_owner_made_to_harm_is_refused(tmp_path: Path, manif
     version = vault.add(open_source(data), "rows", **WORDS)
     assert version.plain_bytes == 9
     sealed = seal_chunk(AESGCM(vault.key_of(version)), ChunkPosition(version.data, version.id, 0, False), manifest)
-    ChunkPlace(version.place).put(chunk_digest(sealed), sealed)
+    ChunkStorage(version.place).put(chunk_digest(sealed), sealed)
     harmful = dataclasses.replace(version, digests=(chunk_digest(sealed), *version.digests[1:]))
 
     with pytest.raises(VersionDamaged, match="manifest"):
@@ -468,7 +468,7 @@ def resealed(vault: Vault, version: Version, *chunks: bytes) -> Version:
     for index, plain in enumerate(chunks):
         sealed = seal_chunk(key, ChunkPosition(version.data, version.id, index, index == len(chunks) - 1), plain)
         digests.append(chunk_digest(sealed))
-        ChunkPlace(version.place).put(digests[-1], sealed)
+        ChunkStorage(version.place).put(digests[-1], sealed)
     return dataclasses.replace(version, digests=tuple(digests))
 
 
@@ -508,7 +508,7 @@ def test_chunks_of_other_sizes_than_the_first_end_in_words(tmp_path: Path) -> No
 def test_what_breaks_off_on_its_way_out_leaves_no_file_that_looks_whole(tmp_path: Path) -> None:
     vault, data = make_vault(tmp_path), rows(tmp_path, 400_000)
     version = vault.add(open_source(data), "rows", **WORDS)
-    place, last = ChunkPlace(vault.default_place), version.digests[-1]
+    place, last = ChunkStorage(vault.default_place), version.digests[-1]
     sealed = place.get(last, MANIFEST_BYTES_MAX)
     place.delete(last)
     extracted: list[int] = []
@@ -593,7 +593,7 @@ def test_names_with_an_owner_mean_what_was_received(tmp_path: Path) -> None:
     vault = make_vault(tmp_path)
     assert vault.records_of("rows")[0] is vault.records
     assert vault.records_of("ada/rows")[0] is vault.records
-    with pytest.raises(NotKept, match="has no data set 'rows'"):
+    with pytest.raises(VersionNotFound, match="has no data set 'rows'"):
         vault.records_of("bob/rows")[0].version("rows")
-    with pytest.raises(NotKept, match="OWNER/NAME"):
+    with pytest.raises(VersionNotFound, match="OWNER/NAME"):
         vault.records_of("../x/rows")

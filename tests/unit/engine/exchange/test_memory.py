@@ -9,7 +9,7 @@ from hashlib import sha256
 import pytest
 
 from node.base.types import Digest, OrgId
-from node.edge.vault import ChunkPlace
+from node.edge.vault import ChunkStorage
 from node.engine.exchange import CorruptSources, File, Search
 from node.engine.transfer.requests import Keeping
 from node.engine.transfer.target import DownloadTarget
@@ -76,7 +76,7 @@ async def test_a_cancelled_fetch_frees_its_piece():
 
 
 def test_the_state_of_a_data_set_download_is_freed(tmp_path):
-    goal = DownloadTarget(Keeping("bob/rows", 1), (), ChunkPlace(str(tmp_path)), lambda: [BOB])
+    goal = DownloadTarget(Keeping("bob/rows", 1), (), ChunkStorage(str(tmp_path)), lambda: [BOB])
     reference = weakref.ref(goal)
 
     del goal

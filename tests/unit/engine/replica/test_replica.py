@@ -357,6 +357,6 @@ def test_a_member_with_another_cel_than_the_chains_neither_votes_nor_applies():
 
     assert effects[0] == []
     assert effects[1] != []
-    assert replica.why_unfit is not None
-    assert "CEL 0.1.3, but 9.9.9 is installed" in replica.why_unfit
-    assert (replica.is_halted, fit.is_halted, fit.why_unfit) == (True, False, None)
+    assert replica.why_incompatible is not None
+    assert "CEL 0.1.3, but 9.9.9 is installed" in replica.why_incompatible
+    assert (replica.is_halted, fit.is_halted, fit.why_incompatible) == (True, False, None)

@@ -17,7 +17,7 @@ from node.base.ports import Transport, Writes
 from node.base.types import Digest, OrgId, PublicKey
 from node.edge.storage import FileSealer, write_atomically
 from node.edge.telemetry import SystemClock
-from node.edge.vault import ChunkPlace, Copies, Copy, Vault, Version, chunk_digest, chunks_root, open_source
+from node.edge.vault import ChunkStorage, Copies, Copy, Vault, Version, chunk_digest, chunks_root, open_source
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.edge.vault.records import to_bytes
 from node.engine.exchange import Fetcher
@@ -80,7 +80,7 @@ class Keeper:
 async def test_a_list_of_files_that_is_larger_than_a_chunk_counts_as_what_it_is(tmp_path):
     bench, copies = asked_for_copies("ada/first", "ada/second"), Copies(tmp_path, WRITE)
     files = bytes(3 * SEALED_BYTES_MAX)
-    ChunkPlace(copies.place).put(chunk_digest(files), files)
+    ChunkStorage(copies.place).put(chunk_digest(files), files)
     copies.keep(Copy("ada/first", 1, (chunk_digest(files),), b"sealed"))
 
     for member in (Keeper(copies, bench, 3), Keeper(Copies(tmp_path, WRITE), bench, 3)):
@@ -127,7 +127,7 @@ async def test_a_copy_that_is_released_and_asked_for_again_is_said_to_be_held_ag
     sealed = Copy("ada/rows", 1, (chunk_digest(CHUNK),), b"sealed")
 
     for _ in range(2):
-        ChunkPlace(copies.place).put(chunk_digest(CHUNK), CHUNK)
+        ChunkStorage(copies.place).put(chunk_digest(CHUNK), CHUNK)
         copies.keep(sealed)
         await member.keeper.reconcile(())
         bench.call("bob", "hold", Hold("ada/rows", 1))
@@ -212,7 +212,7 @@ class Holders:
 
 
 def with_a_key_of_its_own(vault: Vault, version: Version) -> bytes:
-    return to_bytes(replace(version, sealed_key=vault.sealed_to_self(bytes(32), version.data, version.id)))
+    return to_bytes(replace(version, sealed_key=vault.encrypt_version_key(bytes(32), version.data, version.id)))
 
 
 @pytest.mark.parametrize(
@@ -231,7 +231,7 @@ async def test_a_lying_keeper_of_a_copy_does_not_stop_or_change_what_is_restored
     (tmp_path / "rows.csv").write_text("a,b\n1,2\n")
     lost, vault = (Vault(tmp_path / at, ada, (SECRET,), PUBLIC, FileSealer(SECRET), WRITE) for at in ("lost", "new"))
     version = lost.add(open_source(tmp_path / "rows.csv"), "rows", label="", purpose="", now_ms=1)
-    chunks = [ChunkPlace(version.place).get(digest, SEALED_BYTES_MAX) for digest in version.digests]
+    chunks = [ChunkStorage(version.place).get(digest, SEALED_BYTES_MAX) for digest in version.digests]
     society = Society(["ada", "bob", "cid", "dot"])
     said = Description("csv", "", "", plain_bytes=version.plain_bytes, chunks=len(chunks), columns=())
     society.call("ada", "register", Register("rows", version.root, said), contract="sharing")

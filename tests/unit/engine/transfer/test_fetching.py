@@ -15,7 +15,7 @@ from node.base.types import OrgId, PublicKey
 from node.base.types.envelopes import Binding, VersionKey, envelope_digest, seal_version_key
 from node.edge.storage import FileSealer, write_atomically
 from node.edge.telemetry import SystemClock
-from node.edge.vault import ChunkPlace, Download, Downloads, Envelopes, Vault, chunk_digest, chunks_root
+from node.edge.vault import ChunkStorage, Download, Downloads, Envelopes, Vault, chunk_digest, chunks_root
 from node.engine.exchange import Fetcher
 from node.engine.transfer.fetching import FetchStatus, Stopped, VersionFetcher
 from node.engine.transfer.keys import Keys
@@ -99,7 +99,7 @@ async def test_what_is_revoked_while_its_record_is_written_leaves_no_record_with
     digests = (chunk_digest(CHUNK),)
     granted = Granted(tmp_path, VersionKey(bytes(32), bytes(16), "csv", 1, digests), write, changed)
     vault, fetcher, arrival = granted.vault, granted.fetcher, granted.arrival
-    place = ChunkPlace(vault.received_place)
+    place = ChunkStorage(vault.received_place)
     place.put(digests[0], CHUNK)
 
     fetching = asyncio.ensure_future(fetcher.run(FetchStatus(arrival)))

@@ -15,7 +15,7 @@ from node.base.ports import LinkError, Transport
 from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.core.transfer import RUN_CHUNKS_MAX
 from node.edge.telemetry import SystemClock
-from node.edge.vault import ChunkPlace, chunk_digest, chunks_root
+from node.edge.vault import ChunkStorage, chunk_digest, chunks_root
 from node.engine.exchange import CorruptSources, Fetcher
 from node.engine.exchange.requests import Ask, relay_info
 from node.engine.transfer.fetching import ask_digests
@@ -43,7 +43,7 @@ async def pull(
     await fetcher_of(transport, blamed).fetch(target.search)
 
 
-class SlowPlace(ChunkPlace):
+class SlowPlace(ChunkStorage):
     """Stores nothing before it is told to."""
 
     def __init__(self, folder: Path) -> None:
@@ -137,7 +137,7 @@ class BackLater:
 
 async def test_an_owner_that_comes_back_is_asked_though_the_other_source_broke_off_and_then_lied(tmp_path):
     transport = BackLater()
-    place = ChunkPlace(str(tmp_path / "chunks"))
+    place = ChunkStorage(str(tmp_path / "chunks"))
     target = DownloadTarget(
         Fetching(Digest(bytes(32))), [chunk_digest(chunk) for chunk in CHUNKS], place, lambda: [CID, BOB]
     )

@@ -45,7 +45,7 @@ def test_a_line_that_allows_grants_in_the_block() -> None:
     assert (found.state, found.rule_line) == (State.GRANTED, 1)
     assert found.why == "By line 1 of ada/access, version 1"
     assert [event.name for event in events] == ["requested", "granted"]
-    assert access.refusal_of_basis(made.state, id_, time_ms=made.time_ms) is None
+    assert access.grant_refusal(made.state, id_, time_ms=made.time_ms) is None
     # The owner's daemon seals afterwards: it is due.
     assert [key for key, _ in made.view.scan("due/ada/")] == [f"due/ada/{id_.hex()}/00000001"]
 
