@@ -102,7 +102,7 @@ class Vault:
                 chunks.delete(digest)
 
     def records_of(self, data: str) -> tuple[Records, str]:
-        """Find the records for `name` (own) or `owner/name`. Returns them with the name alone. Raises `VersionNotFound`."""
+        """Find the records for `name` (own) or `owner/name`. Also returns the bare name. Raises `VersionNotFound`."""
         owner, slash, name = data.rpartition("/")
         if not slash or owner == self._org:
             return self.records, name
