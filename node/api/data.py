@@ -17,11 +17,11 @@ from node.app.folder.vaults import registration
 from node.base.types import is_data_name
 from node.edge.storage import SqliteReader
 from node.edge.vault import (
-    AlreadyKept,
     Busy,
     Damage,
+    DuplicateVersion,
+    OrphanCleanup,
     Source,
-    Strays,
     Vault,
     Version,
     VersionDamaged,
@@ -49,7 +49,7 @@ class Verified:
 
     versions: int
     problems: tuple[Problem, ...]
-    strays: tuple[Strays, ...]
+    strays: tuple[OrphanCleanup, ...]
     """Orphaned chunks of interrupted commands, which the verification deleted."""
 
 
@@ -66,7 +66,7 @@ class Removed:
     """A deleted version of a data set."""
 
     version: int
-    strays: Strays
+    strays: OrphanCleanup
     """The outcome of deleting the chunks that were stored outside the member's folder."""
     copies: tuple[dict[str, Any], ...]
     """The encrypted replicas that other members still hold. `Sharing.release` deletes them."""
@@ -341,7 +341,7 @@ def _scan_versions(vault: Vault, name: str | None) -> tuple[list[Version], list[
     return (versions, damages) if versions or damages else ([records.version(short_name)], [])
 
 
-def _delete_orphans(vault: Vault) -> list[Strays]:
+def _delete_orphans(vault: Vault) -> list[OrphanCleanup]:
     """Delete the orphaned chunks of interrupted commands. Does nothing while another command is adding data."""
     try:
         return [orphans for orphans in vault.sweep() if orphans.deleted or orphans.fault]
@@ -363,7 +363,7 @@ def _add(
     now_ms = time.time_ns() // 1_000_000
     try:
         return vault.add(source, name, label=label, purpose=purpose, now_ms=now_ms, place=place, progress=progress)
-    except AlreadyKept as duplicate:
+    except DuplicateVersion as duplicate:
         stored = vault.records.version(name, duplicate.version)
         if stored.transaction is not None:
             raise

@@ -12,11 +12,11 @@ from typing import Any
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import ModelVersion
-from node.app.tasks.allowlist import own_learner
-from node.base.atomic_files import draft_of
+from node.app.tasks.allowlist import local_learner
+from node.base.atomic_files import atomic_write
 from node.base.types import Digest
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
-from node.learning.spec.recipe import program_in
+from node.learning.spec.recipe import custom_program_in
 
 FLOAT32_BYTES = 4
 
@@ -49,9 +49,9 @@ class Predictions:
 
     def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
         """Write the rows of `data` and their predictions to a .csv, .xlsx or .parquet file. Returns any warnings."""
-        from node.learning.evaluation.predict import write_beside
+        from node.learning.evaluation.predict import write_with_predictions
 
-        return write_beside(self.columns, Path(data), Path(out), read_as)
+        return write_with_predictions(self.columns, Path(data), Path(out), read_as)
 
 
 class Models:
@@ -89,7 +89,7 @@ class Models:
             read_as: Overrides for parsing the table, like the `--read-as` option.
         """
         # Imported lazily: the daemon and other calls must not load torch.
-        from node.learning.evaluation.predict import columns_of, meanings_of
+        from node.learning.evaluation.predict import column_descriptions, columns_of
         from node.learning.evaluation.predict import predict as predict_in_process
         from node.learning.worker import one_shot
 
@@ -100,9 +100,9 @@ class Models:
             predict_fn = predict_in_process
             if _has_custom_program(content):
                 # A custom program runs in a sandboxed subprocess.
-                predict_fn = partial(one_shot.predict, own_learner(self._session.folder))
+                predict_fn = partial(one_shot.predict, local_learner(self._session.folder))
             predictions = predict_fn(content, Path(data), self._session.say, accepted=accept_range, read_as=read_as)
-            return Predictions(predictions, columns_of(predictions, content), meanings_of(content))
+            return Predictions(predictions, columns_of(predictions, content), column_descriptions(content))
 
         return await run_in_thread(run_prediction)
 
@@ -131,10 +131,10 @@ class Models:
             content = _read(path)
             if not _has_custom_program(content):
                 return write_onnx(content)
-            return one_shot.export(own_learner(self._session.folder), content, None if data is None else Path(data))
+            return one_shot.export(local_learner(self._session.folder), content, None if data is None else Path(data))
 
         graph = await run_in_thread(run_export)
-        with draft_of(Path(out), mode=0o666) as file:
+        with atomic_write(Path(out), mode=0o666) as file:
             file.write(graph)
 
     async def restore(self, model: str) -> Path:
@@ -172,7 +172,7 @@ class Models:
 
 def _has_custom_program(model_file: bytes) -> bool:
     preprocessing, _ = open_model(model_file)
-    return program_in(preprocessing) is not None
+    return custom_program_in(preprocessing) is not None
 
 
 def _read(path: Path) -> bytes:

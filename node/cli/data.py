@@ -25,7 +25,7 @@ from node.cli.common import (
 from node.cli.progress import byte_bar
 from node.cli.table import print_validation
 from node.cli.transfer import show_downloads
-from node.edge.vault import Strays
+from node.edge.vault import OrphanCleanup
 
 commands = typer.Typer(
     no_args_is_help=True,
@@ -234,7 +234,7 @@ def _data_set_row(data: DataSet) -> tuple[object, ...]:
     return (*shown, " ".join(data["authorized"]), len(data["shares"]), " ".join(holders), data["commitment"][:16])
 
 
-def _print_orphans(orphans: Strays) -> None:
+def _print_orphans(orphans: OrphanCleanup) -> None:
     if orphans.deleted:
         console.print(
             f"Deleted up to {counted(orphans.deleted, 'chunk')} left in {orphans.place} "

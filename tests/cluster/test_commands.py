@@ -228,8 +228,8 @@ def test_copies_are_asked_for_held_declined_and_released(pair):
     pair.tools.wait_for(lambda: copies(pair, "large")["west"][0] == "dropped", "what does not fit to be declined")
     (listed,) = [found for found in pair.json("west", "data", "list") if found["data"] == "east/small"]
 
-    assert "2 copies need 2 other members, but there are only 1" in too_few
-    assert "west was asked to keep a copy" in added
+    assert "too few other members for the replicas: 2 needed, 1 available" in too_few
+    assert "west was asked to store a replica" in added
     assert "nothing was published" in unasked
     assert "To see its state, run: lepton data show large" in asked
     limit = f"not enough space: this member stores at most {REPLICA_BYTES} bytes for other members"

@@ -345,7 +345,7 @@ async def test_the_grant_prompt_says_who_gets_the_rows_and_the_data_page_shows_g
     async with Cluster(members=2, network="memory") as cluster, dashboard(cluster) as (member, _, browser):
         await add_rows(cluster, "m1/rows", "age\n1\n", tmp_path)
         for operation, effect in (
-            (Operation.TRAIN, "Both download and train hand over the rows: m2 can fetch"),
+            (Operation.TRAIN, "A download or train grant shares the raw data: m2 can fetch"),
             (Operation.STATISTICS, "The rows stay here: m2 cannot fetch them"),
         ):
             request = await say(cluster, "m2", "access", "request", Ask("m1/rows", "tests", operation, None, ""))
