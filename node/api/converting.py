@@ -126,7 +126,7 @@ class _Conversion:
         from node.tables import Batch, Misfit
 
         converted = self._converter.convert(batch)
-        broken = [Misfit(row.row, "", "row", None, row.words) for row in batch.broken]
+        broken = [Misfit(row.row, "", "row", None, row.reason) for row in batch.broken]
         self.failed_count += len(converted.refused) + len(broken)
         self.failures += [*broken, *converted.refused][: REPORTED_FAILURES_MAX - len(self.failures)]
         self.rows += converted.cells.num_rows

@@ -28,7 +28,7 @@ def _reject_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Reject duplicate keys: Python would use the last value, while a person may read the first."""
     content = dict(pairs)
     if len(content) < len(pairs):
-        raise ValueError("an object has the same key twice")
+        raise ValueError("duplicate key in a JSON object")
     return content
 
 

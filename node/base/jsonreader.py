@@ -115,7 +115,7 @@ class JsonReader:
                 raise ValueError(f"expected a key at byte {self._at}")
             key = self.value()
             if key in seen:
-                raise ValueError("an object has the same key twice")
+                raise ValueError(f"duplicate key in a JSON object, before byte {self._at}")
             seen.add(key)
             self._expect(":")
             yield key

@@ -32,7 +32,12 @@ def request(
     purpose: Annotated[
         str, typer.Option(help="What you will use the data for. With --agreement, one of the agreement's purposes.")
     ],
-    operation: Annotated[str, typer.Option(help="One of: train, evaluate, statistics, download, compute.")],
+    operation: Annotated[
+        str,
+        typer.Option(
+            help="What you want to do with the data: train, evaluate, statistics, download, or compute (run a task)."
+        ),
+    ],
     agreement: Annotated[
         str | None, typer.Option(help="The id (or prefix) of the agreement that covers this use.")
     ] = None,

@@ -39,7 +39,11 @@ def draft(
     data: Annotated[list[str], typer.Option(help="A data set: OWNER/NAME, or NAME for your own. May be repeated.")],
     purpose: Annotated[list[str], typer.Option(help="What the data may be used for. May be repeated.")],
     operation: Annotated[
-        list[str], typer.Option(help="One of: train, evaluate, statistics, download, compute. May be repeated.")
+        list[str],
+        typer.Option(
+            help="An operation to allow: train, evaluate, statistics, download, or compute (run a task). "
+            "May be repeated."
+        ),
     ],
     until: Annotated[
         str, typer.Option(help="The expiry date or time in UTC, such as 2027-01-31 or 2027-01-31T12:00:00.")

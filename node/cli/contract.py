@@ -44,7 +44,9 @@ _CASES_SHOWN_MAX = 1_000
 
 @commands.command()
 def new(
-    out: Annotated[Path | None, typer.Argument(help="The file to write (default: TEMPLATE.toml).")] = None,
+    out: Annotated[
+        Path | None, typer.Argument(help="The file to write (default: the template's name plus .toml).")
+    ] = None,
     template: Annotated[str | None, typer.Option(help="The template to use. Omit it to list the templates.")] = None,
     name: Annotated[str | None, typer.Option(help="The contract's name (default: the file's name).")] = None,
     data: Annotated[str | None, typer.Option(help="The data set that the contract governs.")] = None,

@@ -143,7 +143,9 @@ def replace(
 
 def adopt(
     context: typer.Context,
-    cel_version: Annotated[str, typer.Argument(help="A version of the cel-expr-python package.")],
+    cel_version: Annotated[
+        str, typer.Argument(help="The version of the access-rule evaluator (cel-expr-python) to switch to.")
+    ],
     from_height: Annotated[int, typer.Option(min=1, max=INTEGER_MAX, help="The first height that uses the version.")],
     json: Json = False,
 ) -> None:

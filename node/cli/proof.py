@@ -50,7 +50,10 @@ def tx(
 def state(
     context: typer.Context,
     key: Annotated[
-        str, typer.Argument(help="The key, as text (sharing/data/ada/rows) or as hexadecimal with the prefix 0x.")
+        str,
+        typer.Argument(
+            help="The ledger state key, such as sharing/data/OWNER/NAME, or in hexadecimal with the prefix 0x."
+        ),
     ],
     out: Out = None,
 ) -> None:

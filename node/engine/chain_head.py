@@ -100,7 +100,7 @@ class ChainHead:
         self._adopted = membership.cel_version_at(self._entries, Height(self.height + 1))
         self.protocol = protocol.in_force(self._state)
         self.members: MemberSet = members_at_head(self._state)
-        self.changes_wait = membership.has_queue(self._entries)
+        self.has_pending_membership_change = membership.has_queue(self._entries)
         epoch = membership.epoch(self._entries)
         if epoch != self._epoch:
             self._epoch = epoch

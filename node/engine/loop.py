@@ -39,10 +39,10 @@ from node.engine.replica import (
     PeerSent,
     ProgressReceived,
     Pruned,
-    Rebased,
     Replica,
     ReportEvidence,
     Send,
+    SnapshotApplied,
     Started,
     SubmissionAccepted,
     Submitted,
@@ -197,7 +197,7 @@ class Engine:
         assert self._new_base is None, "one at a time"
         done: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._new_base = (base, done)
-        self._put(Rebased())
+        self._put(SnapshotApplied())
         try:
             return await done
         finally:
@@ -254,7 +254,7 @@ class Engine:
 
     async def _take(self, item: Input, now: Instant) -> bool:
         """Process one input. Returns whether messages were sent, which should leave before the next input."""
-        if isinstance(item, Rebased):
+        if isinstance(item, SnapshotApplied):
             if not await self._replace():
                 return False
             now = self._clock.now()
@@ -278,10 +278,10 @@ class Engine:
                     inputs.append((BlockStored(effect.certified.block.header.height), effect))
                 elif isinstance(effect, Refused):
                     # After a snapshot, the transaction itself may be in a block that this member has never seen.
-                    self._refuse(effect, is_lost=effect.code in LOST and not isinstance(item, Rebased))
+                    self._refuse(effect, is_lost=effect.code in LOST and not isinstance(item, SnapshotApplied))
                 else:
                     await self._perform(effect)
-        if isinstance(item, Rebased):
+        if isinstance(item, SnapshotApplied):
             self._on_commit(self.replica.height, None)
         if isinstance(item, HaltAt | EndSilence):
             _resolve(self._commands.popleft(), None)

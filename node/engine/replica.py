@@ -1,7 +1,7 @@
-"""One member's replica of the ledger: consensus, mempool, gossip and ledger as one deterministic step.
+"""A deterministic state machine that combines one member's consensus, mempool, gossip and block execution.
 
 The daemon, the tests and the simulation all run this class. Its base classes, in `replica_messages`, `replica_effects`,
-`replica_blocks` and `replica_base`, process messages, perform the cores' effects, and execute blocks.
+`replica_blocks` and `replica_base`, process messages, handle the components' effects, and execute blocks.
 """
 
 from typing import assert_never
@@ -22,9 +22,9 @@ from node.engine.replica_io import (
     PeerSent,
     ProgressReceived,
     Pruned,
-    Rebased,
     ReportEvidence,
     Send,
+    SnapshotApplied,
     Started,
     SubmissionAccepted,
     Submitted,
@@ -47,22 +47,22 @@ __all__ = [
     "PeerSent",
     "ProgressReceived",
     "Pruned",
-    "Rebased",
     "Replica",
     "ReportEvidence",
     "Send",
+    "SnapshotApplied",
     "Started",
     "SubmissionAccepted",
     "Submitted",
     "SyncBlocks",
 ]
 
-LISTEN_MS = 250
-"""After a link came up, a proposer without transactions waits this long: the peer is about to send its pending ones."""
+PEER_MEMPOOL_WAIT_MS = 250
+"""How long a proposer with an empty mempool waits for a newly connected peer to send its pending transactions."""
 
 
 class Replica(ReplicaMessages):
-    """Give it `Started` first, and perform the effects of each step in order."""
+    """The ledger's state machine. The first input to `step` must be `Started`."""
 
     @property
     def wake_at(self) -> int | None:
@@ -76,17 +76,17 @@ class Replica(ReplicaMessages):
         ]
         if not (self._work_announced or self.is_halted):
             moments += (self._heartbeat_at_ms, self._mempool.due_at)
-        if self._held is not None:
-            moments.append(self._listen_until_ms)
+        if self._deferred_proposal is not None:
+            moments.append(self._peer_mempool_deadline_ms)
         return earliest(*moments)
 
     def step(self, input: Input, *, now: Instant) -> list[Effect]:
         """Process one input. The caller performs the effects in order. Only `BlockStored` may follow `CommitBlock`."""
         assert (self._committing is None) != isinstance(input, BlockStored), (
-            "BlockStored follows CommitBlock, and only it"
+            "BlockStored must come immediately after CommitBlock and at no other time"
         )
         self._now = now
-        self._state.forget()
+        self._state.forget()  # Trims the read cache.
         self._effects = []
         match input:
             case Started():
@@ -102,9 +102,9 @@ class Replica(ReplicaMessages):
                 self._committed(height)
             case HoldBlocks(active):
                 self._tell_gossip(HoldBlocks(active))
-            case Rebased():
-                self._state.replaced()
-                self._rebase()
+            case SnapshotApplied():
+                self._state.replaced()  # Clears the read cache.
+                self._resume_from_snapshot()
             case Pruned():
                 # Announce it now, or members that are behind would ask for deleted blocks.
                 self._head.reload_base()
@@ -115,12 +115,12 @@ class Replica(ReplicaMessages):
                 self._halt(height)
             case EndSilence():
                 if self.recovery_refusal is None:
-                    self._fall_silent(Silence(Height(self.height + 1), recovered_at=self.height))
+                    self._suspend_signing(Silence(Height(self.height + 1), recovered_at=self.height))
             case _:
                 assert_never(input)
         self._drain()
         if self._committing is None and self._unsynced:
-            # The fetched blocks ended unexpectedly. They must be durable before this member signs anything.
+            # Catch-up stopped before an fsync. The fetched blocks must be durable before this member signs anything.
             self._effects.append(SyncBlocks())
             self._begin_height()
             self._drain()
@@ -138,16 +138,16 @@ class Replica(ReplicaMessages):
             self._hold_against_log(last)
         self._begin_height()
 
-    def _rebase(self) -> None:
+    def _resume_from_snapshot(self) -> None:
         """Continue from the block of an installed snapshot, and check pending transactions against its state."""
         last = self._chain.block(self._chain.height())
         assert last is not None, "a chain has the block of its own height"
         self._head.advance(last)
         self._hold_against_log(last)
         self._work_announced = False
-        self._held = None
+        self._deferred_proposal = None
         self._assembly.drop()
-        self._tell_gossip(gossip.BodiesWanted((), ()))
+        self._tell_gossip(gossip.BodiesWanted((), ()))  # Cancels the pending requests.
         waiting = tuple(self._mempool.candidates())
         self._mempool = self._make_mempool()
         self._begin_height()
@@ -161,7 +161,7 @@ class Replica(ReplicaMessages):
         too, so the log is treated as lost.
         """
         for certificate in (certified.block.last_certificate, certified.certificate):
-            if certificate is None or self._permit.accounts_for(certificate.height):
+            if certificate is None or self._permit.log_covers(certificate.height):
                 continue
             if all(signed.org != self._org for signed in certificate.signatures):
                 continue
@@ -172,9 +172,9 @@ class Replica(ReplicaMessages):
                 self._permit.lose_log()
                 self._vote_log = ()
                 self._effects.append(LoseVotes())
-                self._tell_consensus(consensus.SignFrom(None))
+                self._tell_consensus(consensus.SignFrom(None))  # Stops signing.
                 for peer in sorted(self._gossip.links):
-                    self._search(LinkChanged(peer, up=True))
+                    self._tell_vote_recovery(LinkChanged(peer, up=True))
 
     def _begin_height(self) -> None:
         head = self._head
@@ -190,7 +190,7 @@ class Replica(ReplicaMessages):
             # The last block may have been fetched: the consensus must neither decide nor sign at its height.
             self._tell_consensus(consensus.DecidedElsewhere())
         self._announce_head()
-        self._search(consensus.HeightReached(head.height))
+        self._tell_vote_recovery(consensus.HeightReached(head.height))
 
     def _announce_head(self) -> None:
         head = self._head
@@ -198,13 +198,16 @@ class Replica(ReplicaMessages):
 
     def _link(self, peer: OrgId, up: bool) -> None:
         self._tell_gossip(LinkChanged(peer, up))
-        self._search(LinkChanged(peer, up))
+        self._tell_vote_recovery(LinkChanged(peer, up))
         if up:
-            self._listen_until_ms = self._now.mono_ms + LISTEN_MS
+            self._peer_mempool_deadline_ms = self._now.mono_ms + PEER_MEMPOOL_WAIT_MS
             self._tell_consensus(consensus.PeerLinked(peer))
 
     def _halt(self, height: Height | None) -> None:
-        """Set or end the halt. The current height cannot be halted any more, because this member may have voted."""
+        """Stop consensus after `height`, or resume if it is None.
+
+        The request is ignored if this member may already have voted at a later height.
+        """
         if height is not None and height < self._head.height + (not self.is_halted):
             return
         was_halted = self.is_halted
@@ -232,9 +235,9 @@ class Replica(ReplicaMessages):
         rekeyed = frozenset(org for org in {*before, *after} if before.get(org) != after.get(org))
         self._heartbeat_at_ms = self._now.mono_ms + self._head.parameters.heartbeat_ms
         self._work_announced = False
-        self._held = None
+        self._deferred_proposal = None
         self._assembly.drop()
-        self._report()
+        self._report_evidence()
         self._tell_gossip(gossip.BodiesWanted((), ()))
         self._tell_mempool(mempool.BlockCommitted(block.transactions, block.header.time_ms, rekeyed))
         if commit.durable:
@@ -253,17 +256,18 @@ class Replica(ReplicaMessages):
         if _is_due(self._mempool.wake_at, now_ms):
             self._tell_mempool(Tick())
         if _is_due(self._permit.wake_at, now_ms):
-            self._search(Tick())
+            self._tell_vote_recovery(Tick())
         if _is_due(self._evidence.wake_at, now_ms):
-            self._report()
+            self._report_evidence()
 
-    def _report(self) -> None:
+    def _report_evidence(self) -> None:
         self._effects.extend(ReportEvidence(*proof) for proof in self._evidence.take_due(self._now))
 
     def _has_work(self) -> bool:
-        # A change of members must not wait until someone submits a transaction (quorum#796, besu#8425).
+        # A change of members must not wait until someone submits a transaction.
+        # See GoQuorum issue 796 and Besu issue 8425.
         due_at = earliest(self._heartbeat_at_ms, self._mempool.due_at)
-        return self._head.changes_wait or _is_due(due_at, self._now.mono_ms)
+        return self._head.has_pending_membership_change or _is_due(due_at, self._now.mono_ms)
 
 
 def _is_due(moment_ms: int | None, now_ms: int) -> bool:

@@ -108,9 +108,9 @@ class ReplicaBase(ABC):
         self._heartbeat_at_ms: int | None = None
         self._committing: CommitBlock | None = None
         self._unsynced = False
-        self._held: consensus.BuildBlock | None = None
+        self._deferred_proposal: consensus.BuildBlock | None = None
         """A request for a block that is delayed because transactions may be on their way."""
-        self._listen_until_ms = 0
+        self._peer_mempool_deadline_ms = 0
         self._work_announced = False
         self._queue: deque[Callable[[], None]] = deque()
         """Steps of the three cores that are still to be taken in this step of the replica."""

@@ -11,10 +11,12 @@ from node.ledger.errors import InvalidBlock
 class ReplicaBlocks(ReplicaBase):
     """From a proposal or a fetched block to `CommitBlock`."""
 
-    def _build_held(self) -> None:
-        if self._held is None or (len(self._mempool) == 0 and self._now.mono_ms < self._listen_until_ms):
+    def _build_deferred_proposal(self) -> None:
+        if self._deferred_proposal is None or (
+            len(self._mempool) == 0 and self._now.mono_ms < self._peer_mempool_deadline_ms
+        ):
             return
-        wanted, self._held = self._held, None
+        wanted, self._deferred_proposal = self._deferred_proposal, None
         count_max = self._proposal_size.transactions_max(wanted.round)
         built = self._head.build(self._mempool.candidates(wanted.height), self._now, count_max)
         self._tell_consensus(consensus.BlockBuilt(wanted.round, built.block))

@@ -18,7 +18,7 @@ class ReplicaEffects(ReplicaBlocks):
 
     def _drain(self) -> None:
         """Give the cores their inputs, until no effect creates another one."""
-        self._build_held()
+        self._build_deferred_proposal()
         while self._queue or self._admitted:
             if not self._queue:
                 self._forward_admitted()
@@ -48,8 +48,8 @@ class ReplicaEffects(ReplicaBlocks):
             case SendTo(peer, message):
                 self._send(peer, message)
             case consensus.BuildBlock():
-                self._held = effect
-                self._build_held()
+                self._deferred_proposal = effect
+                self._build_deferred_proposal()
             case consensus.ExecuteProposal(proposal):
                 self._begin_assembly(proposal)
             case consensus.ExecuteBlock(block):

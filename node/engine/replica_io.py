@@ -48,7 +48,7 @@ class BlockStored:
 
 
 @dataclass(frozen=True, slots=True)
-class Rebased:
+class SnapshotApplied:
     """A snapshot was installed: the store has a later block and its state, so everything is read again."""
 
 
@@ -69,7 +69,7 @@ class EndSilence:
     """The operator's command to sign from the next height on, although the vote log was lost."""
 
 
-OwnInput = Submitted | LinkChanged | HaltAt | EndSilence | HoldBlocks | Rebased | Pruned
+OwnInput = Submitted | LinkChanged | HaltAt | EndSilence | HoldBlocks | SnapshotApplied | Pruned
 """Local inputs, as opposed to those from peers, the disk and the clock."""
 Input = Started | PeerSent | BlockStored | Tick | OwnInput
 

@@ -74,7 +74,7 @@ class ReplicaMessages(ReplicaEffects):
             case TipRequest():
                 self._serve_tip(peer, message)
             case CertifiedTip():
-                self._search(consensus.TipAnswered(peer, message))
+                self._tell_vote_recovery(consensus.TipAnswered(peer, message))
             case Statement():
                 self._tell_consensus(consensus.StatementForwarded(peer, message))
             case _:
@@ -163,7 +163,7 @@ class ReplicaMessages(ReplicaEffects):
             self._quota.take(peer, len(bodies), size, now_ms)
             self._send(peer, BodiesResponse(tuple(bodies)))
 
-    def _search(self, input: consensus.RecoveryInput) -> None:
+    def _tell_vote_recovery(self, input: consensus.RecoveryInput) -> None:
         """Continue the search for the first height at which this member may sign, if it has lost its vote log."""
         for effect in self._permit.search(input, self._now):
             match effect:
@@ -172,11 +172,11 @@ class ReplicaMessages(ReplicaEffects):
                 case PeerFault():
                     self._effects.append(effect)
                 case consensus.SafeHeightFound(until):
-                    self._fall_silent(Silence(until))
+                    self._suspend_signing(Silence(until))
                 case _:
                     assert_never(effect)
 
-    def _fall_silent(self, silence: Silence) -> None:
+    def _suspend_signing(self, silence: Silence) -> None:
         self._permit.fall_silent(silence)
         # This must be on disk before this member signs again.
         self._effects.append(KeepSilent(silence))

@@ -74,7 +74,7 @@ class SigningPermit:
         """Note that this member signs at this height."""
         self._signed = height
 
-    def accounts_for(self, height: Height) -> bool:
+    def log_covers(self, height: Height) -> bool:
         """Whether a signature of this member at this height is explained by its vote log or its loss."""
         return self.silence is None or height <= max(self.silence.until, self._signed)
 

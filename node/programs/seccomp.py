@@ -1,7 +1,7 @@
-"""A seccomp filter that refuses the shared memory which neither `RLIMIT_DATA` nor the parent's measurements bound.
+"""A seccomp filter that blocks shared memory that would escape `RLIMIT_DATA` and the parent's memory monitoring.
 
-System V objects outlive their mappings and can't be seen from outside the sandbox, so none can be created. A shared
-anonymous mapping larger than the whole limit fails at once, like a private one.
+System V objects outlive their mappings and can't be seen from outside the sandbox, so the filter blocks creating them.
+A shared anonymous mapping larger than the sandbox's memory limit fails at once, like a private one.
 """
 
 import ctypes
@@ -16,7 +16,7 @@ from typing import Final
 
 @dataclass(frozen=True, slots=True)
 class _Abi:
-    """The numbers of an architecture, from linux/audit.h and its unistd.h."""
+    """An architecture's audit ID and syscall numbers, from linux/audit.h and unistd.h."""
 
     audit: int
     seccomp: int

@@ -8,7 +8,7 @@ from node.tables.conversions import Conversions, Converter, read_conversions
 from node.tables.diagnostics import cause_of
 from node.tables.drafting import DraftColumn, draft_columns
 from node.tables.errors import TableError
-from node.tables.layout import GAPS, is_gap
+from node.tables.layout import NA_VALUES, is_na
 from node.tables.matching import category_patterns, literal, padded, with_categories
 from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
 from node.tables.raw import Batch
@@ -21,8 +21,8 @@ from node.tables.writing import open_writer, with_output_types
 
 __all__ = [
     "DATABASE_NULLS",
-    "GAPS",
     "MISSING_MARKERS",
+    "NA_VALUES",
     "Batch",
     "Conversions",
     "Converter",
@@ -41,7 +41,7 @@ __all__ = [
     "describe_ranges",
     "draft_columns",
     "file_source",
-    "is_gap",
+    "is_na",
     "literal",
     "open_rows",
     "open_writer",

@@ -16,8 +16,8 @@ from node.tables.layout import (
     has_row_names,
     has_unquoted_na,
     is_number,
-    require_one_column,
     require_quotes_at_separators,
+    require_separator_detected,
     split_records,
 )
 from node.tables.prefetch import prefetch
@@ -37,29 +37,29 @@ def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
     """Open a delimited text file. Raises `TableError`."""
     encoding = read_as.encoding or find_encoding(source)
     head, is_old_mac = _head(source, encoding)
-    separator, first = find_separator(head, source.name)
+    separator, skip_records = find_separator(head, source.name)
     separator = read_as.separator or separator
     require_quotes_at_separators(head, separator, source.name)
     records, ends = split_records(head, separator, source.name)
-    layout = find_layout(records, source.name, first, row_names=has_row_names(head, separator))
+    layout = find_layout(records, source.name, skip_records, row_names=has_row_names(head, separator))
     if read_as.separator is None:
-        require_one_column(layout.names, source.name)
-    skipped_bytes = ends[layout.rows_at - 1]
+        require_separator_detected(layout.names, source.name)
+    skipped_bytes = ends[layout.first_row_index - 1]
     names = tuple(map(unescape_formula, layout.names))
 
     def batches() -> Iterator[Batch]:
-        pieces = text_pieces(source, encoding)
+        chunks = text_pieces(source, encoding)
         if is_old_mac:
-            pieces = ((piece.replace(b"\r", b"\n"), read) for piece, read in pieces)
-        return prefetch(_batches(source.name, split_at_rows(pieces, source.name), names, separator, skipped_bytes))
+            chunks = ((chunk.replace(b"\r", b"\n"), bytes_read) for chunk, bytes_read in chunks)
+        return prefetch(_batches(source.name, split_at_rows(chunks, source.name), names, separator, skipped_bytes))
 
     return RawTable(
         names,
         batches,
         (*_format_notes(source.name, separator, encoding), *layout.notes),
-        is_sheet=True,
+        is_hand_editable=True,
         unnamed=layout.unnamed,
-        counter=layout.counter,
+        index_column=layout.index_column,
         gaps=frozenset({"NA"}) if has_unquoted_na(head, separator) else frozenset(),
     )
 
@@ -75,39 +75,39 @@ def _format_notes(name: str, separator: str, encoding: str) -> list[str]:
 
 def _head(source: TableSource, encoding: str) -> tuple[str, bool]:
     """Return the text of the first rows, and whether lines end in a bare CR (classic Mac OS)."""
-    piece, _ = next(text_pieces(source, encoding), (b"", 0))
-    is_old_mac = b"\n" not in piece and b"\r" in piece
+    chunk, _ = next(text_pieces(source, encoding), (b"", 0))
+    is_old_mac = b"\n" not in chunk and b"\r" in chunk
     if is_old_mac:
-        piece = piece.replace(b"\r", b"\n")
-    if len(piece) > HEAD_BYTES:
-        piece, _, _ = next(split_at_rows(iter([(piece[:HEAD_BYTES], 0)]), source.name))
-    return piece.decode(errors="replace"), is_old_mac
+        chunk = chunk.replace(b"\r", b"\n")
+    if len(chunk) > HEAD_BYTES:
+        chunk, _, _ = next(split_at_rows(iter([(chunk[:HEAD_BYTES], 0)]), source.name))
+    return chunk.decode(errors="replace"), is_old_mac
 
 
 def _batches(
-    name: str, pieces: Iterator[tuple[bytes, int, bool]], names: tuple[str, ...], separator: str, skipped_bytes: int
+    name: str, chunks: Iterator[tuple[bytes, int, bool]], names: tuple[str, ...], separator: str, skipped_bytes: int
 ) -> Iterator[Batch]:
     broken = BrokenRows(name)
-    last = 0
-    for piece, read, is_left_open in pieces:
-        rows = piece[skipped_bytes:]
-        skipped_bytes = max(0, skipped_bytes - len(piece))
+    rows_before = 0
+    for chunk, bytes_read, has_unclosed_quote in chunks:
+        rows = chunk[skipped_bytes:]
+        skipped_bytes = max(0, skipped_bytes - len(chunk))
         if not rows or rows.isspace():
             continue
         ragged: list[csv.InvalidRow] = []
-        table = _parse_rows(name, last, rows, names, separator, ragged)
+        table = _parse_rows(name, rows_before, rows, names, separator, ragged)
         for row in ragged:
             if not row.text.strip(_TRAILING_CHARACTERS):
                 continue
-            # A last line without a line break means that the file was truncated, so it is not a footnote.
-            is_remark = row.actual_columns == 1 and not is_number(row.text) and rows.endswith((b"\n", b"\r"))
-            broken.add(BrokenRow(last + row.number, _width_mismatch(row), is_remark))
+            # A single text cell may be a footnote, unless the file is truncated (has no final line break).
+            is_footnote = row.actual_columns == 1 and not is_number(row.text) and rows.endswith((b"\n", b"\r"))
+            broken.add(BrokenRow(rows_before + row.number, _width_mismatch(row), is_footnote))
         count = table.num_rows + len(ragged)
-        numbers = np.delete(np.arange(1, count + 1, dtype=np.int64), [row.number - 1 for row in ragged]) + last
-        last += count
-        if is_left_open:
-            raise TableError(f"{name}, row {last}: {OPEN_QUOTE}")
-        yield Batch(numbers, table, broken.drain(), read)
+        numbers = np.delete(np.arange(1, count + 1, dtype=np.int64), [row.number - 1 for row in ragged]) + rows_before
+        rows_before += count
+        if has_unclosed_quote:
+            raise TableError(f"{name}, row {rows_before}: {OPEN_QUOTE}")
+        yield Batch(numbers, table, broken.drain(), bytes_read)
 
 
 def _width_mismatch(row: csv.InvalidRow) -> str:
@@ -117,7 +117,7 @@ def _width_mismatch(row: csv.InvalidRow) -> str:
 
 
 def _parse_rows(
-    name: str, last: int, rows: bytes, names: tuple[str, ...], separator: str, ragged: list[csv.InvalidRow]
+    name: str, rows_before: int, rows: bytes, names: tuple[str, ...], separator: str, ragged: list[csv.InvalidRow]
 ) -> pa.RecordBatch:
     def note(row: csv.InvalidRow) -> str:
         ragged.append(row)
@@ -146,10 +146,10 @@ def _parse_rows(
     except pa.ArrowInvalid as error:
         if len(ragged) > BROKEN_MAX:
             raise TableError(
-                f"{name} has more than {BROKEN_MAX} unreadable rows, such as row {last + ragged[0].number} with "
+                f"{name} has more than {BROKEN_MAX} unreadable rows, such as row {rows_before + ragged[0].number} with "
                 f"{_width_mismatch(ragged[0])}: check the file format"
             ) from error
-        raise TableError(f"{name}, after row {last}: {str(error).splitlines()[0]}") from error
+        raise TableError(f"{name}, after row {rows_before}: {str(error).splitlines()[0]}") from error
     (batch,) = table.combine_chunks().to_batches() or [pa.RecordBatch.from_pylist([], schema=table.schema)]
     if b"'" not in rows:
         return batch

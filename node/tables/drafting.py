@@ -69,7 +69,7 @@ def draft_columns(rows: Rows, progress: Any = lambda read_bytes: None) -> tuple[
     Raises `TableError`, also if any row cannot be read: a draft without it could be wrong.
     """
     if rows.broken is not None:
-        raise TableError(f"row {rows.broken.row} cannot be read ({rows.broken.words}): fix or delete it")
+        raise TableError(f"row {rows.broken.row} cannot be read ({rows.broken.reason}): fix or delete it")
     columns = {name: DraftColumn(name) for name in rows.names}
     for batch in rows.batches:
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):

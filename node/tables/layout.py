@@ -1,7 +1,7 @@
 """Locates the header row in a text file or sheet, and skips lines that are not part of the table.
 
 There may be a title above the header, units below it, or `sep=;` on the first line. Lines above the header are skipped
-only if the data confirms the header, with numeric columns under non-numeric names.
+only if at least one column has a text header and numbers below it.
 """
 
 import csv
@@ -29,24 +29,24 @@ class Layout:
     """Where the header and the first row are, counted in records from 0."""
 
     names: tuple[str, ...]
-    names_at: int
-    rows_at: int
+    header_index: int
+    first_row_index: int
     notes: tuple[str, ...]
     """Notes for the user about what was skipped."""
     unnamed: frozenset[str]
     """Generated names of the columns that have none in the file."""
-    counter: str | None
+    index_column: str | None
     """The unnamed index column, if any."""
 
 
-def find_separator(head: str, name: str) -> tuple[str, int]:
+def find_separator(head: str, file_name: str) -> tuple[str, int]:
     """Return (separator, records to skip). `head` is the file's beginning, up to a row's end. Raises `TableError`."""
     first = head.partition("\n")[0].strip().strip('"')
     if re.fullmatch("sep=.", first) or first == "sep=":
         return first[4:] or "\t", 1
     best = ",", 0.0, 1
     for separator in SEPARATORS:
-        widths = Counter(len(record) for record in split_records(head, separator, name)[0] if any(record))
+        widths = Counter(len(record) for record in split_records(head, separator, file_name)[0] if any(record))
         if not widths:
             break
         width, rows = max(widths.items(), key=lambda item: (item[1], item[0]))
@@ -54,7 +54,7 @@ def find_separator(head: str, name: str) -> tuple[str, int]:
         if width > 1 and (share, width) > best[1:]:
             best = separator, share, width
     if best[2] == 1:
-        rare = (mark for mark in _RARE_SEPARATORS if _separates(split_records(head, mark, name)[0]))
+        rare = (candidate for candidate in _RARE_SEPARATORS if _separates(split_records(head, candidate, file_name)[0]))
         return next(rare, ","), 0
     return best[0], 0
 
@@ -72,24 +72,26 @@ def _separates(records: Records) -> bool:
     )
 
 
-def require_one_column(names: Sequence[str], name: str) -> None:
+def require_separator_detected(names: Sequence[str], file_name: str) -> None:
     """Raise `TableError` if the only column looks like several that were not separated."""
     if len(names) == 1 and re.search(rf"[{SEPARATORS}^~]|\S  +\S|^<.*>$|\" \"", names[0]):
         raise TableError(
-            f"{name} seems to have several columns, but no separator was detected: save it as CSV, or specify "
+            f"{file_name} seems to have several columns, but no separator was detected: save it as CSV, or specify "
             "the separator with --read-as separator=CHARACTER"
         )
 
 
-def require_quotes_at_separators(head: str, separator: str, name: str) -> None:
+def require_quotes_at_separators(head: str, separator: str, file_name: str) -> None:
     """Raise `TableError` if most rows have a space before an opening quote, which disables CSV quoting."""
-    mark = re.escape(separator)
-    spaced = re.findall(rf'{mark} +"[^"\n]*" *(?={mark}|$)', head, re.MULTILINE) if separator != " " else []
+    escaped = re.escape(separator)
+    spaced = re.findall(rf'{escaped} +"[^"\n]*" *(?={escaped}|$)', head, re.MULTILINE) if separator != " " else []
     if 2 * len(spaced) > head.count("\n"):
-        raise TableError(f"{name} has spaces between separators and quotes, which breaks quoting: remove the spaces")
+        raise TableError(
+            f"{file_name} has spaces between separators and quotes, which breaks quoting: remove the spaces"
+        )
 
 
-def split_records(head: str, separator: str, name: str) -> tuple[list[list[str]], list[int]]:
+def split_records(head: str, separator: str, file_name: str) -> tuple[list[list[str]], list[int]]:
     """The text's first records with trimmed cells, and the byte position at which each of them ends.
 
     Raises `TableError`.
@@ -109,17 +111,17 @@ def split_records(head: str, separator: str, name: str) -> tuple[list[list[str]]
             if len(records) == SAMPLE_ROWS:
                 break
     except csv.Error as error:
-        raise TableError(f"{name} is not a delimited text file: {error}") from error
+        raise TableError(f"{file_name} is not a delimited text file: {error}") from error
     return records, ends
 
 
 def has_row_names(head: str, separator: str) -> bool:
     """Whether each row starts with a quoted number that has no header, as R writes row names.
 
-    The numbers must either count the rows or be the only quoted numbers.
+    The numbers must either be 1, 2, 3, ... or be the only quoted numbers.
     """
-    mark = re.escape(separator)
-    quoted = re.findall(rf'(^|{mark})"([0-9]+)"(?={mark}|$)', head, re.MULTILINE)
+    escaped = re.escape(separator)
+    quoted = re.findall(rf'(^|{escaped})"([0-9]+)"(?={escaped}|$)', head, re.MULTILINE)
     first = [number for before, number in quoted if not before]
     return bool(first) and (len(first) == len(quoted) or first == [str(at) for at in range(1, len(first) + 1)])
 
@@ -130,35 +132,35 @@ def has_unquoted_na(head: str, separator: str) -> bool:
     return "NA" in bare and not any(cell[:1].isalpha() for cell in bare - {"NA", "TRUE", "FALSE", "NaN", "Inf"})
 
 
-def find_layout(records: Records, name: str, first: int = 0, *, row_names: bool = False) -> Layout:
-    """Find the header and the first row, beginning at the record `first`. `row_names` is what `has_row_names` returns.
+def find_layout(records: Records, file_name: str, skip_records: int = 0, *, row_names: bool = False) -> Layout:
+    """Find the header and the first row, after `skip_records` records. `row_names` is what `has_row_names` returns.
 
     Raises `TableError`.
     """
-    filled = [at for at in range(first, len(records)) if any(records[at])]
+    filled = [at for at in range(skip_records, len(records)) if any(records[at])]
     if not filled:
-        raise TableError(f"{name} is not a table: it has no header row")
+        raise TableError(f"{file_name} is not a table: it has no header row")
     width = _width([records[at] for at in filled])
-    names_at = next((at for at in filled if _is_full(records[at], width)), filled[0])
-    if names_at != filled[0] and not _is_header(records, names_at, width):
-        names_at = filled[0]
-    below = [records[at] for at in filled if at > names_at]
-    header = _as_wide_as_rows(records[names_at], below, row_names=row_names)
-    names = tuple(name or f"column {at}" for at, name in enumerate(header, 1))
-    _require_header(header, below, name)
+    header_index = next((at for at in filled if _is_mostly_filled_row(records[at], width)), filled[0])
+    if header_index != filled[0] and not _is_header(records, header_index, width):
+        header_index = filled[0]
+    below = [records[at] for at in filled if at > header_index]
+    header = _as_wide_as_rows(records[header_index], below, row_names=row_names)
+    names = tuple(cell or f"column {at}" for at, cell in enumerate(header, 1))
+    _require_header(header, below, file_name)
     notes = []
-    counter = None
+    index_column = None
     if not header[0] and len(header) > 1 and _is_ascending([row[0] for row in below]):
-        counter = names[0]
+        index_column = names[0]
         notes.append("skipped the first column, an unnamed row index")
-    if above := filled.index(names_at):
+    if above := filled.index(header_index):
         notes.append(f"skipped {_lines(above)} above the header")
-    rows_at = names_at + 1
+    first_row_index = header_index + 1
     if below and _are_units(below[0], below[1:]):
-        rows_at = next(at for at in filled if at > names_at) + 1
+        first_row_index = next(at for at in filled if at > header_index) + 1
         notes.append("skipped the line below the header, which looks like units, not data")
-    unnamed = frozenset(name for name, own in zip(names, header, strict=True) if not own)
-    return Layout(names, names_at, rows_at, tuple(notes), unnamed, counter)
+    unnamed = frozenset(column for column, cell in zip(names, header, strict=True) if not cell)
+    return Layout(names, header_index, first_row_index, tuple(notes), unnamed, index_column)
 
 
 def is_number(cell: str) -> bool:
@@ -188,7 +190,7 @@ def _width(records: Records) -> int:
     return max(widths, key=lambda width: (widths[width], width))
 
 
-def _is_full(record: Sequence[str], width: int) -> bool:
+def _is_mostly_filled_row(record: Sequence[str], width: int) -> bool:
     return len(record) == width and sum(map(bool, record)) * 2 > width
 
 
@@ -207,30 +209,30 @@ def _are_numbers(cells: Sequence[str]) -> bool:
     return bool(filled) and sum(map(is_number, filled)) * 5 >= len(filled) * 4
 
 
-def _require_header(names: Sequence[str], below: Records, name: str) -> None:
-    """Raise `TableError` if there is no header. Column names are published, so the first row would leak."""
+def _require_header(names: Sequence[str], below: Records, file_name: str) -> None:
+    """Raise `TableError` if there is no header: the first data row would be published as column names."""
     numbers = [cell for cell in names if is_number(cell)]
-    if below and 2 * len(numbers) >= sum(map(bool, names)) and not _are_years_or_scale(numbers):
-        raise TableError(f"{name} has no header row: add a first line with the column names")
+    if below and 2 * len(numbers) >= sum(map(bool, names)) and not _are_years_or_sequence(numbers):
+        raise TableError(f"{file_name} has no header row: add a first line with the column names")
 
 
-def _are_years_or_scale(cells: Sequence[str]) -> bool:
-    """Whether these are years, or a scale such as 0, 1, 2 or 400, 410, 420, 430, which are common column names."""
+def _are_years_or_sequence(cells: Sequence[str]) -> bool:
+    """Whether these are years, or a sequence such as 0, 1, 2 or 400, 410, 420, 430, which are common column names."""
     if not cells or not all(cell.isdecimal() for cell in cells):
         return not cells
     values = [int(cell) for cell in cells]
     steps = {after - before for before, after in pairwise(values)}
-    # Four or more evenly spaced numbers are a scale, such as wavelengths. Real measurements are rarely so regular.
-    counted = values == [0] or steps == {1} or (len(values) > 3 and len(steps) == 1 and min(steps) > 0)
-    return counted or all(1900 <= value <= 2100 for value in values)
+    # Four or more evenly spaced numbers are column names, such as wavelengths. Measurements are rarely so regular.
+    is_sequence = values == [0] or steps == {1} or (len(values) > 3 and len(steps) == 1 and min(steps) > 0)
+    return is_sequence or all(1900 <= value <= 2100 for value in values)
 
 
 def _are_units(record: Sequence[str], below: Records) -> bool:
-    """Whether a record has words, and no number, in the columns that hold numbers below it."""
+    """Whether a record has text, and no number, in the columns that hold numbers below it."""
     below = [row for row in below if len(row) == len(record)]
     numeric = [at for at in range(len(record)) if _are_numbers([row[at] for row in below])]
     filled = [record[at] for at in numeric if record[at]]
-    texts = [cell for cell in filled if not is_gap(cell)]
+    texts = [cell for cell in filled if not is_na(cell)]
     if not filled or any(map(is_number, texts)):
         return False
     if any(record[at] for at in range(len(record)) if at not in numeric):
@@ -239,7 +241,7 @@ def _are_units(record: Sequence[str], below: Records) -> bool:
     return bool(texts) or len(record) > 1
 
 
-GAPS = frozenset(
+NA_VALUES = frozenset(
     {"n/a", "na", "#n/a", "#na", "n.a.", "?", "-", "--", "\N{EN DASH}", "\N{EM DASH}", ".", "null", "#null!", "none"}
     | {"nan", "nil", "missing", "\\n", "k.a.", "nd", "n.d.", "#div/0!", "#value!", "#wert!", "#ref!", "#num!"}
     | {"<na>", "nat", "*", "k. a.", "#nv"}
@@ -247,9 +249,9 @@ GAPS = frozenset(
 """Lower-case markers for a missing value in a numeric or date column."""
 
 
-def is_gap(cell: str) -> bool:
+def is_na(cell: str) -> bool:
     """Whether a cell of a numeric column is a missing-value marker."""
-    return cell.casefold() in GAPS
+    return cell.casefold() in NA_VALUES
 
 
 def _lines(count: int) -> str:

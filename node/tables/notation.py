@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.tables.diagnostics import cause_of
-from node.tables.layout import GAPS
+from node.tables.layout import NA_VALUES
 from node.tables.normalization import needs_normalizing, normalize_text
 from node.tables.raw import Batch
 from node.tables.read_as import ReadAs
@@ -86,7 +86,9 @@ _SAMPLE_CELLS = 100
 _UNPARSED_MAX = 20
 """Number of unparsable cells kept per column for diagnostics."""
 MISSING_MARKERS: Final = tuple(
-    sorted({text for gap in GAPS for text in (gap, gap.upper(), gap.title())} | {"NaN", "NaT", "k.A.", "k. A.", "N/a"})
+    sorted(
+        {text for gap in NA_VALUES for text in (gap, gap.upper(), gap.title())} | {"NaN", "NaT", "k.A.", "k. A.", "N/a"}
+    )
 )
 """Missing-value markers in numeric and date columns. Once seen there, they may also apply to text columns."""
 _MISSING_ARRAY = pa.array(MISSING_MARKERS)

@@ -11,7 +11,7 @@ from pyarrow import parquet
 from node.tables.errors import TableError
 from node.tables.raw import BATCH_CELLS, Batch, RawTable
 from node.tables.sources import TableSource
-from node.tables.typed import normalized
+from node.tables.typed import to_canonical_type
 
 _BUFFER_BYTES = 1 << 20
 _INDEX = "__index_level_0__"
@@ -24,7 +24,7 @@ def read_parquet(source: TableSource) -> RawTable:
         names = tuple(table.schema_arrow.names)
     index = _INDEX if _INDEX in names else None
     notes = (f"skipped the pandas index column {_INDEX}",) if index else ()
-    return RawTable(names, lambda: _batches(source, names), notes, counter=index)
+    return RawTable(names, lambda: _batches(source, names), notes, index_column=index)
 
 
 @contextmanager
@@ -56,7 +56,7 @@ def _batches(source: TableSource, names: tuple[str, ...]) -> Iterator[Batch]:
                 # pyarrow does not check that text is UTF-8.
                 cells.validate(full=True)
                 rows = np.arange(count + 1, count + 1 + cells.num_rows, dtype=np.int64)
-                cells = pa.RecordBatch.from_arrays([normalized(column) for column in cells.columns], names=names)
+                cells = pa.RecordBatch.from_arrays([to_canonical_type(column) for column in cells.columns], names=names)
                 count += cells.num_rows
                 yield Batch(rows, cells, (), source.size_bytes * count // max(1, total))
         except (pa.ArrowException, OSError, UnicodeDecodeError) as error:

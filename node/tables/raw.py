@@ -22,9 +22,9 @@ class BrokenRow:
     """A row that cannot be read."""
 
     row: int
-    words: str
+    reason: str
     """The error message. It never quotes a value."""
-    is_remark: bool = False
+    is_footnote: bool = False
     """Whether the row is a single text cell, like a footnote."""
 
 
@@ -51,11 +51,11 @@ class RawTable:
     """Raises `TableError`, and any error from reading the source."""
     notes: tuple[str, ...] = ()
     """Notes for the user about what was assumed or skipped."""
-    is_sheet: bool = False
+    is_hand_editable: bool = False
     """Whether the format is often edited by hand, and so may have empty rows, totals and footnotes."""
     unnamed: frozenset[str] = frozenset()
     """Generated names of the columns that have none in the file."""
-    counter: str | None = None
+    index_column: str | None = None
     """The unnamed index column, if any."""
     gaps: frozenset[str] = frozenset()
     """Missing-value markers that, judging by the file, also apply to text columns."""
@@ -75,7 +75,7 @@ class BrokenRows:
         if self._count > BROKEN_MAX:
             raise TableError(
                 f"{self._name} has more than {BROKEN_MAX} unreadable rows, such as row {row.row} "
-                f"({row.words}): check the file format"
+                f"({row.reason}): check the file format"
             )
         self._pending.append(row)
 

@@ -59,7 +59,7 @@ def open_rows(
     """
     table = _read(source, read_as)
     renames = match_names(columns, table.names)
-    selected = [name for name in table.names if name != table.counter and (not only or name in renames)]
+    selected = [name for name in table.names if name != table.index_column and (not only or name in renames)]
     _require_columns(source.name, selected, is_part=only)
     scan = _scan(table)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
@@ -89,7 +89,7 @@ def open_rows(
 def column_names(source: TableSource) -> tuple[str, ...]:
     """Return the column names without scanning the rows. Raises `TableError`."""
     table = _read(source, AUTO_DETECT)
-    return tuple(name for name in table.names if name != table.counter)
+    return tuple(name for name in table.names if name != table.index_column)
 
 
 def _read(source: TableSource, read_as: ReadAs) -> RawTable:
@@ -110,7 +110,7 @@ def _read(source: TableSource, read_as: ReadAs) -> RawTable:
 def _require_columns(name: str, columns: Sequence[str], *, is_part: bool) -> None:
     repeated = sorted({column for column in columns if columns.count(column) > 1})
     if repeated:
-        raise TableError(f"{name} has more than one column {', '.join(map(repr, repeated))}: give each its own name")
+        raise TableError(f"{name} has duplicate column names ({', '.join(map(repr, repeated))}): rename them")
     if len(columns) > COLUMNS_MAX or not (columns or is_part):
         raise TableError(f"{name} must have 1 to {COLUMNS_MAX} columns")
 
@@ -173,7 +173,7 @@ def _scan(table: RawTable) -> _Scan:
         if tail is not None:
             scan.detector.update(tail)
         broken += batch.broken
-        non_empty = without_empty_rows(batch) if table.is_sheet else batch
+        non_empty = without_empty_rows(batch) if table.is_hand_editable else batch
         if non_empty is not batch:
             scan.empty += np.setdiff1d(batch.rows, non_empty.rows, assume_unique=True).tolist()
         scan.rows = max([scan.rows, *batch.rows[-1:].tolist(), *(row.row for row in batch.broken[-1:])])
@@ -183,8 +183,8 @@ def _scan(table: RawTable) -> _Scan:
             tail = slice_batch(non_empty, rest)
     scan.last_row = scan.rows
     if tail is not None:
-        if table.is_sheet:
-            remarks = {row.row for row in broken if row.is_remark}
+        if table.is_hand_editable:
+            remarks = {row.row for row in broken if row.is_footnote}
             scan.last_row = last_row(scan.rows, tail, set(scan.empty), remarks)
         scan.has_remarks = not set(range(scan.last_row + 1, scan.rows + 1)) <= set(scan.empty)
         scan.detector.update(slice_batch(tail, 0, int(np.searchsorted(tail.rows, scan.last_row, "right"))))
@@ -202,7 +202,7 @@ def _batches(
     empty_cells = pa.RecordBatch.from_arrays([pa.array([], pa.string()) for _ in table.names], names=table.names)
     first = next(batches, Batch(np.empty(0, np.int64), empty_cells, (), 0))
     for batch in chain([first], batches):
-        non_empty = without_empty_rows(batch) if table.is_sheet else batch
+        non_empty = without_empty_rows(batch) if table.is_hand_editable else batch
         non_empty = slice_batch(non_empty, 0, int(np.searchsorted(non_empty.rows, scan.last_row, "right")))
         columns = [
             to_standard_form(non_empty.cells.column(index), notations[name])

@@ -1,7 +1,7 @@
 """Casts cells to a schema's types, distinguishing missing values from invalid ones.
 
 The same rules apply to schemas, conversions and training: true, yes and 1 are boolean; 63.0 is an integer; an empty
-cell, null and NaN are missing. `notation` has already rewritten decimal commas and the like.
+cell, null and NaN are missing. The `notation` module has already normalized formats such as decimal commas.
 """
 
 from collections.abc import Mapping
@@ -19,7 +19,7 @@ ARROW: Final = {
     "date": pa.date32(),
     "time": pa.timestamp("us", "UTC"),
 }
-_KINDS: Final = {
+_SCHEMA_TYPES: Final = {
     "int64": "integer",
     "double": "number",
     "bool": "boolean",
@@ -27,7 +27,7 @@ _KINDS: Final = {
     "timestamp[s]": "time",
 }
 """The schema type for each of Arrow's type names."""
-_EXACT: Final = float(1 << 53)
+_MAX_EXACT_FLOAT_INT: Final = float(1 << 53)
 _TRUE_TEXTS: Final = (
     "true",
     "1",
@@ -68,8 +68,8 @@ _IDENTIFIER: Final = r"^([0-9]+[eE][0-9]+|0[0-9]+|-?[0-9]{16,}(\.[0-9]*)?|\+[0-9
 """Parses as a number but would not survive as a float: codes such as 12E3 and 007, long keys, phone numbers."""
 
 
-def normalized(cells: Any) -> Any:
-    """The same values in one of Arrow's equivalent types: `string`, `binary`, and no dictionary or extension type."""
+def to_canonical_type(cells: Any) -> Any:
+    """Decode dictionary and extension arrays, and cast large and view types to `string` or `binary`."""
     if pa.types.is_dictionary(cells.type):
         cells = cells.dictionary_decode()
     if cells.type == pa.uuid():
@@ -84,8 +84,8 @@ def normalized(cells: Any) -> Any:
 
 
 def plain(cells: Any) -> Any:
-    """`normalized` cells with one type for floats, and null for NaN."""
-    cells = normalized(cells)
+    """Prepare cells for `typed`: apply `to_canonical_type`, cast floats to float64, and replace NaN with null."""
+    cells = to_canonical_type(cells)
     if pa.types.is_null(cells.type):
         return cells.cast(pa.string())
     if pa.types.is_float16(cells.type) or pa.types.is_float32(cells.type):
@@ -95,17 +95,20 @@ def plain(cells: Any) -> Any:
     return cells
 
 
-def typed(kind: str, cells: Any) -> tuple[Any, Any]:
-    """Cast `plain` cells to `ARROW[kind]`. Returns (values, null if missing or invalid; mask of invalid cells)."""
-    if cells.type == ARROW[kind]:
-        return _finite(cells) if kind == "number" else (cells, _all_false(cells))
+def typed(schema_type: str, cells: Any) -> tuple[Any, Any]:
+    """Cast the output of `plain` to a schema type.
+
+    Returns (values, invalid_mask). Missing and invalid values are null.
+    """
+    if cells.type == ARROW[schema_type]:
+        return _finite(cells) if schema_type == "number" else (cells, _all_false(cells))
     if pa.types.is_string(cells.type):
-        return _from_text(kind, cells)
-    return _from_typed(kind, cells)
+        return _from_text(schema_type, cells)
+    return _from_typed(schema_type, cells)
 
 
 def as_text(cells: Any) -> Any:
-    """`plain` cells as text, for categories and mappings. Values without a text form become null."""
+    """Cast the output of `plain` to text, for categories and mappings. Values without a text form become null."""
     if pa.types.is_string(cells.type):
         return cells
     try:
@@ -115,15 +118,15 @@ def as_text(cells: Any) -> Any:
 
 
 def with_types(table: Any, types: Mapping[str, str]) -> Any:
-    """Convert the text columns of a `pyarrow.Table` to `types`, which are `Rows.types`.
+    """Convert the text columns of a `pyarrow.Table`. `types` maps column names to Arrow type names.
 
     A column stays text if any value is not of its type, such as 30 February.
     """
     columns = []
     for name, cells in zip(table.column_names, table.columns, strict=True):
-        kind = _KINDS.get(types[name])
-        if kind is not None and pa.types.is_string(cells.type):
-            values, invalid = typed(kind, plain(cells.combine_chunks()))
+        schema_type = _SCHEMA_TYPES.get(types[name])
+        if schema_type is not None and pa.types.is_string(cells.type):
+            values, invalid = typed(schema_type, plain(cells.combine_chunks()))
             cells = cells if pc.any(invalid).as_py() else values
         columns.append(cells)
     return pa.table(columns, names=table.column_names)
@@ -132,7 +135,7 @@ def with_types(table: Any, types: Mapping[str, str]) -> Any:
 def with_lossless_types(table: Any, types: Mapping[str, str], *, has_zones: bool) -> Any:
     """Like `with_types`, for a table that is written: a column stays text if the conversion would change a value.
 
-    Times without a zone get none. Times with a zone stay text unless the format `has_zones`.
+    Naive timestamps stay naive. Others stay text unless the output format supports time zones (`has_zones`).
     """
     converted = with_types(table, types)
     columns = []
@@ -175,8 +178,8 @@ def _finite(cells: Any) -> tuple[Any, Any]:
     return _null_invalid(cells, pc.is_finite(cells))
 
 
-def _from_text(kind: str, cells: Any) -> tuple[Any, Any]:
-    match kind:
+def _from_text(schema_type: str, cells: Any) -> tuple[Any, Any]:
+    match schema_type:
         case "boolean":
             lower = pc.utf8_lower(cells)
             valid_cells, invalid = _null_invalid(lower, pc.is_in(lower, value_set=_BOOLEAN))
@@ -205,9 +208,9 @@ def _from_text(kind: str, cells: Any) -> tuple[Any, Any]:
             return cells, _all_false(cells)
 
 
-def _remove_pattern(cells: Any, sign: str, pattern: str) -> Any:
-    """Remove `pattern`. Searches for `sign` first, which is ten times faster and usually finds nothing."""
-    has_sign = pc.any(pc.match_substring(cells, sign)).as_py()
+def _remove_pattern(cells: Any, marker: str, pattern: str) -> Any:
+    """Remove `pattern`. Searches for `marker` first, which is ten times faster and usually finds nothing."""
+    has_sign = pc.any(pc.match_substring(cells, marker)).as_py()
     return pc.replace_substring_regex(cells, pattern, "") if has_sign else cells
 
 
@@ -217,46 +220,46 @@ def _is_date(cells: Any) -> Any:
     return pc.fill_null(pc.equal(days.cast(pa.date32()).cast(pa.string()), cells), False)
 
 
-def _from_typed(kind: str, cells: Any) -> tuple[Any, Any]:
+def _from_typed(schema_type: str, cells: Any) -> tuple[Any, Any]:
     """Cast Parquet cells whose type differs from the schema's."""
     type_ = cells.type
     numeric = pa.types.is_integer(type_) or pa.types.is_floating(type_) or pa.types.is_decimal(type_)
-    if kind == "text" and (numeric or pa.types.is_boolean(type_) or pa.types.is_temporal(type_)):
+    if schema_type == "text" and (numeric or pa.types.is_boolean(type_) or pa.types.is_temporal(type_)):
         return as_text(cells), _all_false(cells)
-    if kind == "number" and numeric:
+    if schema_type == "number" and numeric:
         return _finite(cells.cast(pa.float64(), safe=False))
-    if kind in ("integer", "boolean") and (numeric or pa.types.is_boolean(type_)):
-        return _cast_integral(kind, cells)
-    if kind == "time" and (pa.types.is_timestamp(type_) or pa.types.is_date(type_)):
-        moments = cells.cast(pa.timestamp("us"), safe=False) if pa.types.is_date(type_) else cells
-        return moments.cast(ARROW["time"], safe=False), _all_false(cells)
-    if kind == "date" and pa.types.is_date(type_):
+    if schema_type in ("integer", "boolean") and (numeric or pa.types.is_boolean(type_)):
+        return _cast_integral(schema_type, cells)
+    if schema_type == "time" and (pa.types.is_timestamp(type_) or pa.types.is_date(type_)):
+        timestamps = cells.cast(pa.timestamp("us"), safe=False) if pa.types.is_date(type_) else cells
+        return timestamps.cast(ARROW["time"], safe=False), _all_false(cells)
+    if schema_type == "date" and pa.types.is_date(type_):
         return cells.cast(pa.date32()), _all_false(cells)
-    if kind == "date" and pa.types.is_timestamp(type_) and type_.tz is None:
+    if schema_type == "date" and pa.types.is_timestamp(type_) and type_.tz is None:
         # Programs without a date type store dates as midnight timestamps.
         valid_cells, invalid = _null_invalid(cells, pc.equal(cells, pc.floor_temporal(cells, unit="day")))
         return valid_cells.cast(pa.date32()), invalid
-    return pa.nulls(len(cells), ARROW[kind]), pc.is_valid(cells)
+    return pa.nulls(len(cells), ARROW[schema_type]), pc.is_valid(cells)
 
 
-def _cast_integral(kind: str, cells: Any) -> tuple[Any, Any]:
+def _cast_integral(schema_type: str, cells: Any) -> tuple[Any, Any]:
     if pa.types.is_boolean(cells.type):
         return cells.cast(pa.int64()), _all_false(cells)
     if pa.types.is_floating(cells.type):
         cells = cells.cast(pa.float64())
-        whole = pc.and_(pc.equal(cells, pc.floor(cells)), pc.less_equal(pc.abs(cells), _EXACT))
+        whole = pc.and_(pc.equal(cells, pc.floor(cells)), pc.less_equal(pc.abs(cells), _MAX_EXACT_FLOAT_INT))
         cells, invalid = _null_invalid(cells, whole)
     elif pa.types.is_decimal(cells.type):
         # Databases export long keys as decimals, which would lose their last digits as floats.
-        is_short = pc.less(pc.abs(cells.cast(pa.float64())), float(1 << 63))
-        cells, invalid = _null_invalid(cells, pc.and_(pc.equal(cells, pc.trunc(cells)), is_short))
+        fits_int64 = pc.less(pc.abs(cells.cast(pa.float64())), float(1 << 63))
+        cells, invalid = _null_invalid(cells, pc.and_(pc.equal(cells, pc.trunc(cells)), fits_int64))
     else:
         limit = pa.scalar((1 << 63) - 1, pa.uint64()) if pa.types.is_uint64(cells.type) else None
         cells, invalid = (
             _null_invalid(cells, pc.less_equal(cells, limit)) if limit is not None else (cells, _all_false(cells))
         )
     values = cells.cast(pa.int64())
-    if kind == "integer":
+    if schema_type == "integer":
         return values, invalid
-    valid_cells, other = _null_invalid(values, pc.and_(pc.greater_equal(values, 0), pc.less_equal(values, 1)))
-    return valid_cells.cast(pa.bool_()), pc.or_(invalid, other)
+    valid_cells, not_0_or_1 = _null_invalid(values, pc.and_(pc.greater_equal(values, 0), pc.less_equal(values, 1)))
+    return valid_cells.cast(pa.bool_()), pc.or_(invalid, not_0_or_1)

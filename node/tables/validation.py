@@ -106,7 +106,7 @@ class Fitting:
 
     def _check_broken_row(self, broken: BrokenRow) -> None:
         self._broken_rows += 1
-        self._add_example(Misfit(broken.row, "", "row", None, broken.words))
+        self._add_example(Misfit(broken.row, "", "row", None, broken.reason))
 
     def _check_column(self, batch: Batch, name: str, cells: Any) -> None:
         counts = self._columns[name]

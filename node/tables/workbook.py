@@ -40,7 +40,7 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
         size = max(1, min(1 << 13, BATCH_CELLS // len(names)))
         nothing_broken = BrokenRows(source.name)
         with _opened(source) as book:
-            rows = islice(_texts(book[name], marks), layout.rows_at, None)
+            rows = islice(_texts(book[name], marks), layout.first_row_index, None)
             first = 1
             while chunk := list(islice(rows, size)):
                 padded = ((row + [None] * width)[:width] for row in chunk)
@@ -50,10 +50,15 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
                 yield text_batch(names, numbers, columns, nothing_broken, 0)
 
     notes = [f"reading sheet {name!r}: use --read-as sheet=NAME to choose another"] if has_other_sheets else []
-    if any(merged.first > layout.names_at + 1 for merged in marks.merged):
+    if any(merged.first > layout.header_index + 1 for merged in marks.merged):
         notes.append("the value of a merged cell is repeated in each row that it spans")
     return RawTable(
-        names, batches, (*notes, *layout.notes), is_sheet=True, unnamed=layout.unnamed, counter=layout.counter
+        names,
+        batches,
+        (*notes, *layout.notes),
+        is_hand_editable=True,
+        unnamed=layout.unnamed,
+        index_column=layout.index_column,
     )
 
 

@@ -22,7 +22,7 @@ from node.base.table_formats import TABLE_KINDS
 from node.tables.errors import TableError
 from node.tables.excel import excel_cell
 from node.tables.formulas import escape_formulas
-from node.tables.typed import as_python, normalized, with_lossless_types
+from node.tables.typed import as_python, to_canonical_type, with_lossless_types
 
 SHEET_ROWS_MAX = 1 << 20
 """Excel's limit."""
@@ -107,7 +107,7 @@ class _CsvWriter(TableWriter):
         pass
 
     def _column(self, cells: Any) -> Any:
-        cells = normalized(cells)
+        cells = to_canonical_type(cells)
         if pa.types.is_binary(cells.type) or pa.types.is_fixed_size_binary(cells.type):
             cells = cells.cast(pa.string())
         if self._escape and pa.types.is_string(cells.type):
@@ -173,7 +173,7 @@ class _WorkbookWriter(TableWriter):
     def write(self, cells: Any) -> None:
         if not self._rows:
             self._append(cells.schema.names)
-        for row in zip(*(as_python(normalized(column)) for column in cells.columns), strict=True):
+        for row in zip(*(as_python(to_canonical_type(column)) for column in cells.columns), strict=True):
             self._append(row)
 
     def finish(self) -> None:

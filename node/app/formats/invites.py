@@ -60,7 +60,9 @@ def parse_invite(text: str, now_ms: int) -> Invite:
     if not 0 < len(invite.addresses) <= ADDRESSES_MAX or not all(map(is_address, invite.addresses)):
         raise InviteError("this invite has no valid address: ask for a new one")
     if not now_ms < invite.until_ms <= now_ms + (DAYS_MAX + 1) * DAY_MS:
-        raise InviteError("this invite has expired, or a clock is wrong: ask the member for a new one")
+        raise InviteError(
+            "this invite has expired, or your clock or the sender's is wrong: ask the sender for a new invite"
+        )
     return invite
 
 

@@ -19,13 +19,13 @@ from node.base.errors import ExplainedError
 from node.learning.spec.recipe import COLUMNS_MAX
 from node.ledger.contracts.schemas import SchemaColumn
 from node.tables import (
-    GAPS,
+    NA_VALUES,
     DraftColumn,
     Rows,
     as_text,
     draft_columns,
     file_source,
-    is_gap,
+    is_na,
     open_rows,
     parse_read_as,
     plain,
@@ -162,7 +162,7 @@ def draft_from_rows(
     batches = []
     for batch in rows.batches:
         if batch.broken:
-            raise JobDraftError(f"{path.name}, row {batch.broken[0].row}: {batch.broken[0].words}")
+            raise JobDraftError(f"{path.name}, row {batch.broken[0].row}: {batch.broken[0].reason}")
         batches.append(batch)
         progress(batch.read_bytes)
     if not any(len(batch.cells) for batch in batches):
@@ -173,7 +173,7 @@ def draft_from_rows(
     inputs = [_from_cells(column, plain(table[name].combine_chunks())) for name, column in seen.items()]
     # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
     named = [column.name for column in inputs if column.kind == "categorical"]
-    keep_markers = dict.fromkeys(named, GAPS)
+    keep_markers = dict.fromkeys(named, NA_VALUES)
     texts = _texts(open_rows(source, columns=named, texts=keep_markers, only=True, read_as=choice))
     inputs = [_markers_to_missing(column, texts.get(column.name, ())) for column in inputs]
     return JobDraft(_within_column_limit(inputs), rows.notes, table.num_rows, predicted)
@@ -350,7 +350,7 @@ def _markers_to_missing(column: Input, texts: Collection[str]) -> Input:
         return column
     # In a column of words, ND may be North Dakota; in a column of numeric codes, it marks a missing value.
     are_codes = all(category.isdigit() for category in column.categories)
-    markers = tuple(sorted(text for text in texts if is_gap(text) and (are_codes or not text.isalpha())))
+    markers = tuple(sorted(text for text in texts if is_na(text) and (are_codes or not text.isalpha())))
     categories, rare = (
         tuple(value for value in values if value not in markers) for values in (column.categories, column.rare)
     )

@@ -14,10 +14,10 @@ from node.learning.worker import one_shot
 from node.ledger.contracts.training import JobTerms
 
 
-def ready_to_propose(terms: JobTerms, folder: Folder, beside: Path | None = None) -> JobTerms:
+def ready_to_propose(terms: JobTerms, folder: Folder, extra_files_dir: Path | None = None) -> JobTerms:
     """Return the terms with the program's initial model, which is generated here, and allowlist the program.
 
-    `beside` is the folder with the program's other files. Blocking. Raises `LearnerError`, `OSError`.
+    `extra_files_dir` is the folder with the program's other files. Blocking. Raises `LearnerError`, `OSError`.
     """
     program = custom_program_in(terms.recipe)
     if program is None:
@@ -27,7 +27,7 @@ def ready_to_propose(terms: JobTerms, folder: Folder, beside: Path | None = None
     recipe = parse_recipe(terms.recipe)
     if recipe.start is not None:
         return terms
-    file = one_shot.build_start_file(local_learner(folder.root, beside), terms.recipe)
+    file = one_shot.build_start_file(local_learner(folder.root, extra_files_dir), terms.recipe)
     start = start_of(file)
     path = start_path(folder.models, Digest(bytes.fromhex(start.sha256)))
     make_private_folder(path.parent)

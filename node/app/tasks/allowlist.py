@@ -38,7 +38,7 @@ class Programs:
         return sorted(self._folder.glob("*.py"), key=lambda path: path.stat().st_mtime, reverse=True)
 
     def forbid(self, digest: str) -> None:
-        """Withdraw an approval; for a built-in program, that of every version."""
+        """Remove a program from the allowlist. For a built-in task program, remove all its versions."""
         if self._path(digest).exists():
             digest = _lf_digest(self._path(digest))
         for path in [*map(self._path, _versions(digest)), *self._with_other_line_endings(digest)]:
@@ -54,7 +54,7 @@ class Programs:
         return is_stored or bool(self._with_other_line_endings(digest))
 
     def require_allowed(self, recipe: bytes, job: str) -> None:
-        """Raises `ProgramRefused` for a recipe with a program that the operator has not allowed."""
+        """Raise `ProgramRefused` if `recipe`, the serialized job specification, has a program that is not allowed."""
         program = custom_program_in(recipe)
         if program is None or self.is_allowed(program):
             return
@@ -84,7 +84,10 @@ def _versions(digest: str) -> Sequence[str]:
 
 
 def learner_of(folder: Folder, settings: Settings, split_key: bytes) -> ProcessLearner:
-    """The learner for a member's daemon, configured by its settings. It runs only allowed programs."""
+    """The learner for a member's daemon, configured by its settings. It runs only allowed programs.
+
+    `split_key` is the key of the hash that assigns rows to the holdout set.
+    """
     return _learner(folder, settings, settings.learning.files, split_key=split_key, allows=Programs(folder).is_allowed)
 
 
@@ -101,14 +104,16 @@ def _learner(folder: Folder, settings: Settings, files: str | None, **options: A
     )
 
 
-def local_learner(root: Path, beside: Path | None = None) -> ProcessLearner:
+def local_learner(root: Path, extra_files_dir: Path | None = None) -> ProcessLearner:
     """The learner for a command. It uses the member's settings if `root` is a member's folder.
 
-    `beside` is the folder with a program's extra files, unless the settings name one. Raises `SettingsError`.
+    `extra_files_dir` is the folder with a program's extra files, unless the settings name one. Raises `SettingsError`.
     """
     folder = Folder(root)
     if not folder.settings.exists():
-        return ProcessLearner(OrgId("here"), files=beside)
+        return ProcessLearner(OrgId("here"), files=extra_files_dir)
     settings = read_settings(root)
     files = settings.learning.files
-    return _learner(folder, settings, str(beside.resolve()) if files is None and beside is not None else files)
+    return _learner(
+        folder, settings, str(extra_files_dir.resolve()) if files is None and extra_files_dir is not None else files
+    )

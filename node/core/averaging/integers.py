@@ -69,7 +69,7 @@ def encode_update(
     Raises `RuleError` if the vectors differ in length or a value is not finite.
     """
     if base.shape != new.shape or base.ndim != 1:
-        raise RuleError(f"an update of {new.size} values does not fit a model of {base.size}")
+        raise RuleError(f"size mismatch: the update has {new.size} values, the model has {base.size}")
     moments = Moments(pooled)
     length = base.size + moments.length
     values = np.zeros(-(-length // width) * width, dtype=np.int32)
@@ -111,7 +111,7 @@ def limit_norm(base: Float32s, new: Float32s, norm_max: float) -> tuple[Float32s
     Raises `RuleError` if the vectors differ in length. A non-finite norm is left for `encode_update` to reject.
     """
     if base.shape != new.shape or base.ndim != 1:
-        raise RuleError(f"an update of {new.size} values does not fit a model of {base.size}")
+        raise RuleError(f"size mismatch: the update has {new.size} values, the model has {base.size}")
     change = new.astype(np.float64) - base.astype(np.float64)
     norm = float(np.sqrt(np.square(change).sum()))
     if not norm > norm_max or not math.isfinite(norm):
@@ -142,7 +142,7 @@ def combine(inputs: Sequence[Int32s], weights: Sequence[int]) -> Int32s:
         for start in range(0, values.size, BLOCK_VALUES):
             block = values[start : start + BLOCK_VALUES]
             if block.min() < VALUE_MIN or block.max() > VALUE_MAX:
-                raise RuleError(f"a value does not fit in {VALUE_BITS} bits")
+                raise RuleError(f"invalid update: a quantized value needs more than {VALUE_BITS} bits")
             total[start : start + BLOCK_VALUES] += block * np.int32(weight)
     return total
 
@@ -165,7 +165,7 @@ def apply_sum(
     moments = Moments(pooled)
     length = base.size + moments.length
     if total.size != -(-length // width) * leaf:
-        raise RuleError(f"a sum of {total.size} values does not fit a model of {base.size}")
+        raise RuleError(f"size mismatch: the sum has {total.size} values, the model has {base.size}")
     if width < leaf:
         total = total.reshape(-1, leaf)[:, :width].reshape(-1)
     step = math.ldexp(1.0, exponent - VALUE_BITS + 1)
@@ -199,5 +199,5 @@ def unpack24(packed: bytes) -> Int32s:
     values = np.ndarray(len(packed) // 3, dtype="<i4", buffer=b"\0" + packed, strides=(3,)).astype(np.int32)
     values >>= 8
     if values.size and (values.min() < VALUE_MIN or values.max() > VALUE_MAX):
-        raise RuleError(f"a value does not fit in {VALUE_BITS} bits")
+        raise RuleError(f"invalid update: a quantized value needs more than {VALUE_BITS} bits")
     return values

@@ -13,7 +13,7 @@ from typing import assert_never
 
 from node.base.crypto import digest
 from node.base.types import NONCE_WINDOW, Digest, Instant, OrgId, PeerFault, Tick, Transaction
-from node.core.mempool.batching import Companions, DelayedCalls
+from node.core.mempool.batching import DelayedCalls, ExpectedSubmitters
 from node.ledger.errors import Unacceptable
 
 SWEEP_MS = 5_000
@@ -115,7 +115,7 @@ class Mempool:
         *,
         check: Check,
         renew: Renew = lambda transaction: None,
-        companions: Companions = lambda transaction: None,
+        companions: ExpectedSubmitters = lambda transaction: None,
         limits: Limits | None = None,
     ) -> None:
         self._check = check

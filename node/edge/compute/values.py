@@ -11,14 +11,14 @@ def to_json(value: Any) -> bytes:
         return json.dumps(value, allow_nan=False).encode()
     except TypeError:
         # The encoder's `default` hook is not enough: it is never called for the keys of a dict.
-        return json.dumps(_plain(value), allow_nan=False).encode()
+        return json.dumps(_to_builtin_types(value), allow_nan=False).encode()
 
 
-def _plain(value: Any) -> Any:
+def _to_builtin_types(value: Any) -> Any:
     if isinstance(value, dict):
-        return {_plain(key): _plain(element) for key, element in value.items()}
+        return {_to_builtin_types(key): _to_builtin_types(element) for key, element in value.items()}
     if isinstance(value, list | tuple):
-        return [_plain(element) for element in value]
+        return [_to_builtin_types(element) for element in value]
     # A program that has not imported a library cannot return its types.
     numpy, torch = sys.modules.get("numpy"), sys.modules.get("torch")
     if torch is not None and isinstance(value, torch.Tensor):
@@ -32,6 +32,6 @@ def _plain(value: Any) -> Any:
         case "f":
             return value.astype(float).tolist()
         case "O" | "V":
-            return _plain(value.tolist())
+            return _to_builtin_types(value.tolist())
         case _:
             return value.tolist()

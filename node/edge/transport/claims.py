@@ -8,8 +8,8 @@ from node.edge.transport.credentials import Identity
 ORG_KEY = "lepton-org"
 CHAIN_KEY = "lepton-chain"
 VERSIONS_KEY = "lepton-versions"
-RENEWS_KEY = "lepton-renews"
-"""Present if this link replaces a working one, after a certificate was renewed."""
+REPLACES_CONNECTION_KEY = "lepton-renews"
+"""Present if this connection replaces a working one after a certificate renewal."""
 
 Metadata = tuple[tuple[str, str], ...]
 
@@ -21,7 +21,7 @@ def claim(identity: Identity, *, renews: bool = False) -> Metadata:
         (CHAIN_KEY, identity.chain.hex()),
         (VERSIONS_KEY, str(identity.versions)),
     )
-    return (*metadata, (RENEWS_KEY, "1")) if renews else metadata
+    return (*metadata, (REPLACES_CONNECTION_KEY, "1")) if renews else metadata
 
 
 def claimed_values(metadata: Iterable[tuple[str, str | bytes]]) -> dict[str, str]:

@@ -52,15 +52,15 @@ class Source:
 
     @property
     def plain_bytes(self) -> int:
-        """The total size of all files."""
+        """The total size of all files before encryption."""
         return sum(file.size_bytes for file in self.files)
 
-    def read_into(self, next_room: Callable[[], memoryview]) -> Iterator[int]:
-        """Read the concatenated files into buffers from `next_room`, and yield the number of bytes in each buffer.
+    def read_into(self, next_buffer: Callable[[], memoryview]) -> Iterator[int]:
+        """Read the concatenated files into buffers from `next_buffer`, and yield the number of bytes in each buffer.
 
         Every buffer but the last is filled. Raises `OSError`, or `SourceRefused` if a file's size has changed.
         """
-        buffer, used = next_room(), 0
+        buffer, used = next_buffer(), 0
         for entry in self.files:
             bytes_read = 0
             with self._path(entry).open("rb", buffering=0) as file:
@@ -68,9 +68,11 @@ class Source:
                     bytes_read, used = bytes_read + count, used + count
                     if used == len(buffer):
                         yield used
-                        buffer, used = next_room(), 0
+                        buffer, used = next_buffer(), 0
             if bytes_read != entry.size_bytes:
-                raise SourceRefused(f"{self._path(entry)} changed while it was being read: try again when it is idle")
+                raise SourceRefused(
+                    f"{self._path(entry)} changed while it was being read: try again when nothing is writing to it"
+                )
         if used:
             yield used
 
@@ -84,10 +86,10 @@ def open_source(path: Path) -> Source:
         return _images(path)
     kind = KINDS.get(path.suffix.lower())
     if TABLE_KINDS.get(path.suffix.lower()) == WORKBOOK:
-        plain = path.with_suffix(".parquet")
+        parquet_path = path.with_suffix(".parquet")
         raise SourceRefused(
             f"{path} is an Excel workbook, which cannot be added directly. Convert it first: "
-            f"{shlex.join(['lepton', 'data', 'convert', str(path), '--out', str(plain)])}"
+            f"{shlex.join(['lepton', 'data', 'convert', str(path), '--out', str(parquet_path)])}"
         )
     if kind is None:
         raise SourceRefused(f"{path} has an unsupported file type: use {', '.join(KINDS)}, or a folder of images")
@@ -137,7 +139,7 @@ def _table(path: Path, kind: str) -> tuple[tuple[Column, ...], tuple[str, ...]]:
     except TableError as error:
         raise SourceRefused(str(error)) from error
     if rows.broken is not None:
-        raise SourceRefused(f"{path}, row {rows.broken.row}: {rows.broken.words}")
+        raise SourceRefused(f"{path}, row {rows.broken.row}: {rows.broken.reason}")
     if not rows.count:
         raise SourceRefused(f"{path} has a header but no rows")
     return tuple(Column(name, type_) for name, type_ in rows.types.items()), rows.notes

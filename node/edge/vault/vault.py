@@ -267,8 +267,9 @@ class Vault:
         """
         if version.received is not None and version.received.operation not in ("", DOWNLOAD):
             raise VaultError(
-                f"{version.data} was fetched for the operation {version.received.operation}: "
-                f"request it with --operation {DOWNLOAD} and fetch it with --basis REQUEST to export it"
+                f"cannot export {version.data}: it was fetched for the operation {version.received.operation}. "
+                f"Run lepton access request with --operation {DOWNLOAD}; once that request is granted, "
+                "use lepton data fetch to fetch it with --basis REQUEST_ID"
             )
         return self._reader(version).extract(folder, progress)
 

@@ -103,7 +103,7 @@ class Server:
         running = self._running.get((request.job, request.training_round))
         own = await running.data.own() if running is not None else None
         if own is None:
-            raise BulkRefused("the update is not on this member's disk")
+            raise BulkRefused(f"the serving member has no stored model update for round {request.training_round}")
         for start, stop in chunk_bounds(request.have, request.stop, own.leaf):
             yield await to_thread_if_large(own.values.nbytes, own.chunk, start, stop)
 

@@ -142,7 +142,7 @@ def _read(
     except TableError as error:
         raise LearnerError(f"{error}.") from error
     if broken := [row for batch in batches for row in batch.broken]:
-        raise LearnerError(f"{path.name}, row {broken[0].row}: {broken[0].words}.")
+        raise LearnerError(f"{path.name}, row {broken[0].row}: {broken[0].reason}.")
     table = pa.Table.from_batches([batch.cells for batch in batches])
     return table, np.concatenate([batch.rows for batch in batches]), list(rows.notes)
 

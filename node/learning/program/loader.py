@@ -243,14 +243,15 @@ def _integer_buffers(module: nn.Module) -> list[tuple[str, torch.Tensor]]:
 
 
 def require_layout(preprocessing: Preprocessing, module: nn.Module) -> None:
-    """Raise `ProgramError` if the module's frozen tensors or layout differ from the proposer's."""
+    """Raise `ProgramError` if the module's frozen tensors or layout differ from those of the job's proposer."""
     start = preprocessing.recipe.start
     if start is not None and start.frozen not in frozen_digests(module):
         frozen = [name for name, value in module.named_parameters() if not value.requires_grad]
         names = [*(name for name, _ in _integer_buffers(module)), *frozen]
         raise ProgramError(
-            f"The frozen tensors differ from the proposer's (check {format_names(names)}). Load them from one of the "
-            "job's files, because random generators change between library versions."
+            f"The frozen tensors differ from those of the member that proposed the job (check {format_names(names)}). "
+            "If they are initialized randomly, load them from one of the job's files instead: the same seed can give "
+            "different values in other library versions."
         )
     layout = sorted((name, tuple(value.shape)) for name, value in shared_tensors(module).items())
     if layout != [(tensor.name, tensor.shape) for tensor in preprocessing.layout]:

@@ -294,7 +294,7 @@ class _Process:
         """
         async with self._lock:
             if self._closed:
-                raise LearnerError("The job was closed, and its training process has stopped.")
+                raise LearnerError("Cannot run the request: the job's training process was already shut down.")
             running = await self._start(data)
             if data is not None:
                 request = {**request, "data": self._data_inside}

@@ -18,7 +18,7 @@ def read(path: Path) -> tuple[list[dict[str, object]], list[int], list[tuple[int
     for batch in open_rows(file_source(path)).batches:
         rows += batch.cells.to_pylist()
         numbers += batch.rows.tolist()
-        broken += [(row.row, row.words) for row in batch.broken]
+        broken += [(row.row, row.reason) for row in batch.broken]
     return rows, numbers, broken
 
 
@@ -81,7 +81,7 @@ def test_a_file_of_nothing_but_ragged_rows_ends_in_words(tmp_path: Path) -> None
     ("name", "content", "words"),
     [
         ("a.csv", b"", "has no header row"),
-        ("a.csv", b"a,a\n1,2\n", "more than one column 'a'"),
+        ("a.csv", b"a,a\n1,2\n", r"duplicate column names \('a'\)"),
         ("a.csv", b"a\n\x81\n", "save it as UTF-8"),
         ("a.parquet", b"PAR1", "not a valid Parquet file"),
         ("a.jsonl", b"\n[1]\n", "has no rows"),

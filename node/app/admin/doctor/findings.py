@@ -105,7 +105,7 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
     if ledger is None or card is None:
         return
     if ledger.standing is None:
-        advice = f"ask the members to admit it: {snapshot.lepton} network apply"
+        advice = f"to request membership, run: {snapshot.lepton} network apply"
         yield Finding("keys", Severity.PROBLEM, f"{snapshot.org} is not on the ledger", advice)
         return
     for name in ledger.revoked:

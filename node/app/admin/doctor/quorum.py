@@ -29,7 +29,7 @@ def quorum(snapshot: Snapshot) -> Iterator[Finding]:
         status = OUTSIDE[snapshot.ledger.standing]
         message = f"this organisation is {status}, so it cannot see whether the network is committing blocks"
         yield Finding(
-            "quorum", Severity.PROBLEM, message, f"ask the members to admit it: {snapshot.lepton} network apply"
+            "quorum", Severity.PROBLEM, message, f"to request membership, run: {snapshot.lepton} network apply"
         )
         return
     if len(present) < consensus.quorum:

@@ -19,8 +19,8 @@ import pyarrow.compute as pc
 from node.app.tasks.builtin.inputs import COUNT_STEP, rounded_count, table_in
 from node.tables import file_source, open_rows, plain, with_types
 
-FINEST = 256
-"""No bin is narrower than about 1/N of the range that holds the central 90% of a member's rows."""
+MAX_SUBDIVISIONS = 256
+"""No bin is narrower than about 1/256 of the range that holds the central 90% of a member's rows."""
 HISTOGRAM_BINS = 20
 CATEGORIES_MAX = 100
 QUANTILES = (0.05, 0.25, 0.5, 0.75, 0.95)
@@ -107,7 +107,7 @@ def _bins(values: Any, *, is_whole: bool) -> list[list[float]]:
         resolution = 4 * math.ulp(max(abs(low), abs(high)))
         width = _power_of_two(max(high - low, narrowest, resolution))
         start = math.floor(low / width) * width
-        bins = _bisect(values, start, start + 2 * width, max(1.0 if is_whole else width / FINEST, resolution))
+        bins = _bisect(values, start, start + 2 * width, max(1.0 if is_whole else width / MAX_SUBDIVISIONS, resolution))
     return [[first - 0.5, end - 0.5, count] for first, end, count in bins] if is_whole else bins
 
 
@@ -129,7 +129,7 @@ def _bisect(values: Any, low: float, high: float, finest: float) -> list[list[fl
 
 
 def _scaled(column: dict[str, Any], rows: int) -> dict[str, Any]:
-    """Rescale one member's bins to its number of values, because rounding many small bins biases their sum."""
+    """Scale one member's bin counts to sum to its number of binned values. Rounding many small bins biases the sum."""
     if not (bins := column.get("bins")):
         return column
     excluded = column["missing"] + sum(column.get(key, 0) for key in EXCLUDED)
@@ -155,13 +155,15 @@ def _merge(parts: list[dict[str, Any]]) -> dict[str, Any]:
     count = sum(entry[2] for entry in bins)
     edges = sorted({edge for low, high, _ in bins for edge in (low, high)})
     # Assume a uniform distribution within each bin.
-    below = [sum(rows * min(1.0, max(0.0, (edge - low) / (high - low))) for low, high, rows in bins) for edge in edges]
-    marks = np.linspace(edges[0], edges[-1], HISTOGRAM_BINS + 1)
-    counts = np.diff(np.interp(marks, edges, below))
+    cumulative = [
+        sum(rows * min(1.0, max(0.0, (edge - low) / (high - low))) for low, high, rows in bins) for edge in edges
+    ]
+    output_edges = np.linspace(edges[0], edges[-1], HISTOGRAM_BINS + 1)
+    counts = np.diff(np.interp(output_edges, edges, cumulative))
     return {
         **merged,
         "values": round(count),
         "mean": sum((low + high) / 2 * rows for low, high, rows in bins) / count,
-        "quantiles": {str(part): float(np.interp(part * count, below, edges)) for part in QUANTILES},
-        "histogram": {"edges": marks.round(6).tolist(), "counts": counts.round(1).tolist()},
+        "quantiles": {str(q): float(np.interp(q * count, cumulative, edges)) for q in QUANTILES},
+        "histogram": {"edges": output_edges.round(6).tolist(), "counts": counts.round(1).tolist()},
     }

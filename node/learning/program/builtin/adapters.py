@@ -65,7 +65,7 @@ def load_data(path: str, config: dict[str, Any]) -> tuple[Any, Any]:
         separator = max(",;\t", key=header.count)
         names = [name.strip().lower() for name in next(csv.reader([header], delimiter=separator), [])]
         if not {"text", "label"} <= set(names):
-            raise ValueError("the CSV header must include the columns text and label")
+            raise ValueError("the CSV header must have columns named 'text' and 'label'")
         rows = [row for row in csv.DictReader(file, names, delimiter=separator, restval="") if any(row.values())]
     if any(None in row or row["label"].strip() not in config["classes"] for row in rows):
         raise ValueError(

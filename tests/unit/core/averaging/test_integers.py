@@ -53,7 +53,7 @@ def test_values_that_are_not_finite_are_refused_in_words(bad):
 
 
 def test_an_update_of_another_length_is_refused():
-    with pytest.raises(RuleError, match="does not fit"):
+    with pytest.raises(RuleError, match="size mismatch"):
         encode_update(f32(0, 0), f32(0), 0)
 
 
@@ -118,7 +118,7 @@ def test_one_value_is_exactly_the_formula():
 
 
 def test_a_sum_of_another_length_and_a_model_that_overflows_are_refused():
-    with pytest.raises(RuleError, match="does not fit"):
+    with pytest.raises(RuleError, match="size mismatch"):
         apply_sum(f32(0), np.zeros(512, dtype=np.int32), 0, 1)
     huge = np.full(256, 2**30, dtype=np.int32)
     with np.errstate(over="ignore"), pytest.raises(RuleError, match="not finite"):

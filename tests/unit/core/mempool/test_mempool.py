@@ -18,7 +18,7 @@ from node.core.mempool import (
     PeerTransaction,
     Refused,
 )
-from node.core.mempool.batching import ALONE_MS, GATHER_MS
+from node.core.mempool.batching import LINGER_MS, MAX_BATCH_DELAY_MS
 from node.core.mempool.mempool import EARLY_MAX
 from node.ledger.apply import check_transaction
 from node.ledger.contracts.membership import Remove
@@ -416,9 +416,9 @@ def test_what_waits_for_nobody_is_due_at_once() -> None:
 def test_companions_wait_for_the_last_of_them_and_a_moment_for_company() -> None:
     pool, _ = gathering("ada", "bob")
     pool.step(OwnTransaction(transaction("ada", 1)), now=NOW)
-    assert pool.due_at == NOW.mono_ms + GATHER_MS
+    assert pool.due_at == NOW.mono_ms + MAX_BATCH_DELAY_MS
     pool.step(PeerTransaction(BOB, transaction("bob", 1)), now=at(40))
-    assert pool.due_at == NOW.mono_ms + 40 + ALONE_MS
+    assert pool.due_at == NOW.mono_ms + 40 + LINGER_MS
     pool.step(OwnTransaction(FOUNDING.transaction("ada", 2, "sharing", "share", b"")), now=at(41))
     assert pool.due_at == 0
 
@@ -427,19 +427,19 @@ def test_companions_wait_a_moment_after_a_block_too_for_who_has_seen_it_and_subm
     pool, _ = gathering("ada", "bob")
     pool.step(OwnTransaction(transaction("ada", 1)), now=NOW)
     pool.step(PeerTransaction(BOB, transaction("bob", 1)), now=at(1))
-    pool.step(BlockCommitted((), NOW.wall_ms), now=at(ALONE_MS))
-    assert pool.due_at == NOW.mono_ms + 2 * ALONE_MS
-    pool.step(BlockCommitted((), NOW.wall_ms), now=at(GATHER_MS - 1))
-    assert pool.due_at == NOW.mono_ms + GATHER_MS
+    pool.step(BlockCommitted((), NOW.wall_ms), now=at(LINGER_MS))
+    assert pool.due_at == NOW.mono_ms + 2 * LINGER_MS
+    pool.step(BlockCommitted((), NOW.wall_ms), now=at(MAX_BATCH_DELAY_MS - 1))
+    assert pool.due_at == NOW.mono_ms + MAX_BATCH_DELAY_MS
 
 
 def test_companions_wait_no_longer_than_the_first_of_them_may() -> None:
     pool, _ = gathering("ada", "bob")
     pool.step(OwnTransaction(transaction("ada", 1)), now=NOW)
     pool.step(OwnTransaction(transaction("ada", 2)), now=at(200))
-    assert pool.due_at == NOW.mono_ms + GATHER_MS
-    pool.step(PeerTransaction(BOB, transaction("bob", 1)), now=at(GATHER_MS - 1))
-    assert pool.due_at == NOW.mono_ms + GATHER_MS
+    assert pool.due_at == NOW.mono_ms + MAX_BATCH_DELAY_MS
+    pool.step(PeerTransaction(BOB, transaction("bob", 1)), now=at(MAX_BATCH_DELAY_MS - 1))
+    assert pool.due_at == NOW.mono_ms + MAX_BATCH_DELAY_MS
 
 
 def test_who_comes_when_its_companions_are_in_a_block_already_waits_like_a_first_one() -> None:
@@ -449,7 +449,7 @@ def test_who_comes_when_its_companions_are_in_a_block_already_waits_like_a_first
     companions.clear()
     # The block took one of them and ended what they are about.
     pool.step(BlockCommitted((transaction("ada", 1),), NOW.wall_ms), now=at(20))
-    assert pool.due_at == NOW.mono_ms + GATHER_MS
+    assert pool.due_at == NOW.mono_ms + MAX_BATCH_DELAY_MS
     pool.step(BlockCommitted((transaction("bob", 1),), NOW.wall_ms), now=at(30))
     assert pool.due_at is None
 
@@ -460,7 +460,7 @@ def test_a_block_may_leave_only_those_that_are_here() -> None:
     companions.discard(OrgId("bob"))
     companions.discard(OrgId("cyd"))
     pool.step(BlockCommitted((), NOW.wall_ms), now=at(20))
-    assert pool.due_at == NOW.mono_ms + 20 + ALONE_MS
+    assert pool.due_at == NOW.mono_ms + 20 + LINGER_MS
 
 
 def test_large_transactions_of_one_organisation_leave_small_ones_their_room_in_a_block() -> None:

@@ -29,9 +29,9 @@ from node.engine.replica import (
     PeerFault,
     PeerSent,
     Pruned,
-    Rebased,
     Replica,
     Send,
+    SnapshotApplied,
     Started,
     Submitted,
     SyncBlocks,
@@ -190,7 +190,7 @@ def test_who_is_halted_by_what_a_snapshot_brought_signs_nothing_more_at_the_heig
         if isinstance(effect, CommitBlock):
             behind.disk.commit(effect.certified, effect.receipts, effect.writes, durable=True)
 
-    behind.give(Rebased())
+    behind.give(SnapshotApplied())
     later = behind.replica.step(Tick(), now=Instant(NOW.mono_ms + 600_000, NOW.wall_ms + 600_000))
 
     assert (behind.replica.height, behind.replica.is_halted) == (BLOCKS, True)

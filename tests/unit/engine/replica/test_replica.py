@@ -25,7 +25,7 @@ from node.base.types import (
     VoteKind,
 )
 from node.core.mempool import Refused
-from node.core.mempool.batching import GATHER_MS
+from node.core.mempool.batching import MAX_BATCH_DELAY_MS
 from node.engine.replica import (
     AppendVotes,
     BlockStored,
@@ -119,7 +119,7 @@ def test_a_call_that_waits_for_companions_comes_into_a_block_with_what_is_in_a_h
         replica = make(founded, Disk(founded.genesis))
         replica.step(Started(), now=NOW)
         assert replica.step(Submitted((commit,)), now=NOW) == [SubmissionAccepted(commit.id)]
-        due_at = NOW.mono_ms + GATHER_MS
+        due_at = NOW.mono_ms + MAX_BATCH_DELAY_MS
         assert replica.wake_at == due_at
         if hurry:
             effects = replica.step(Submitted((registration(founded),)), now=NOW)

@@ -154,7 +154,7 @@ def test_a_number_that_cannot_be_scaled_is_refused_by_column_and_row(tmp_path, l
         ("sex\nf\n", "is missing the columns age, pain, ill"),
         ("age,sex,pain,ill\nunknown,f,1,1\n", "add it to the column's `missing` list"),
         ("age,sex,pain,ill\n5,f,1,yes\n", "the label must be 0 or 1"),
-        ("age,sex,pain,ill,age\n5,f,1,1,5\n", "more than one column 'age'"),
+        ("age,sex,pain,ill,age\n5,f,1,1,5\n", r"duplicate column names \('age'\)"),
         ("age,sex,pain,ill\n", "has no rows"),
         ("", "has no header row"),
         ("age,sex,pain,ill\n5,f,1,1\nold,f,1,1\n", "Column age, row 2: not a finite number"),
