@@ -190,7 +190,7 @@ class OperatorServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Read(self, request, context):
-        """What the ledger says of one topic: members, data sets, agreements. Topics and arguments: node/app/readings.
+        """What the ledger says of one topic: members, data sets, agreements. Topics and arguments: node/app/daemon/queries.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
