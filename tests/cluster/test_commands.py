@@ -175,7 +175,7 @@ def test_data_is_authorised_shared_and_refused_in_words(pair):
     (seen,) = pair.json("west", "data", "list")
     assert (seen["data"], seen["owner"], seen["authorized"], seen["revoked"]) == ("east/rows", "east", [], ["west"])
     assert [share["recipient"] for share in seen["shares"]] == ["west"]
-    assert "no data set" in pair.raised("east", "data", "unauthorize", "other", "--to", "west").lower()
+    assert "no such data set" in pair.raised("east", "data", "unauthorize", "other", "--to", "west").lower()
     nothing = ("nothing.csv", "--name", "n", "--label", "", "--purpose", "", "--yes")
     assert "cannot read" in pair.raised("east", "data", "add", *nothing)
     assert (seen["version"], seen["description"]["purpose"], seen["description"]["kind"]) == (1, "tests", "csv")

@@ -8,9 +8,7 @@ import json
 import shutil
 import time
 from contextlib import closing
-from itertools import pairwise
 from pathlib import Path
-from statistics import median
 
 import pytest
 import pytest_asyncio
@@ -18,7 +16,7 @@ import pytest_asyncio
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import terms_from_file
 from node.base.codec import decode, encode
-from node.base.types import FIRST_HEIGHT, Digest, PeerMessage, Proposal, final_votes
+from node.base.types import FIRST_HEIGHT, Digest, PeerMessage, Proposal
 from node.edge.storage import FileVoteLog, SqliteReader
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.sharing import Register
@@ -30,8 +28,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(240), pytest.mark.asyncio(lo
 
 ROUNDS = 26
 DEADLINE_MS = 5_000
-SLACK_MS = 3_000
-"""For one resend, and for a machine with other work."""
 RECOVERY_S_MAX = 90
 PROPOSAL_S_MAX = 60
 JOB_S_MAX = 200
@@ -151,12 +147,11 @@ async def test_proposer_killed_while_votes_are_out(trial):
     victim, witness = "long_beach", "cleveland"
     await trial.until_training_with_all(witness)
     height = await its_votes_are_out(trial, victim)
-    killed_ms = now_ms()
     trial.site.kill(victim)
 
     assert height_of(trial.site, victim) == height
     assert await proposed(trial.site, victim) == [height + 1]
-    await killed_and_back(trial, victim, witness, killed_ms=killed_ms)
+    await killed_and_back(trial, victim, witness, is_killed=True)
 
 
 async def test_the_job_ends_with_the_same_bytes_everywhere(trial, tools):
@@ -197,14 +192,12 @@ async def test_with_two_of_four_killed_no_block_is_made_until_one_returns_and_th
         assert (tried[org]["height"], tried[org]["head_digest"]) == (before[org]["height"], before[org]["head_digest"])
         assert tried[org]["pending"] == 1
 
-    began = now_ms()
     site.launch("cleveland")
     height = before["budapest"]["height"]
     three = [*up, "cleveland"]
     await site.until(
         lambda ss: all(s["height"] > height and s["pending"] == 0 for s in ss.values()), "a block", 60, orgs=three
     )
-    print(f"the chain goes on {now_ms() - began} ms after one was started again")
     # The member that came back may propose before it has heard of the transaction; then an empty block comes first.
     decided = [tx for block in site.blocks("budapest", height) for tx in block.block.transactions]
     assert [tx.id for tx in decided].count(waiting.transaction) == 1
@@ -290,48 +283,23 @@ async def proposed(site, org):
     return [message.header.height for message in signed if isinstance(message, Proposal)]
 
 
-async def killed_and_back(trial, victim, witness, *, killed_ms=None):
+async def killed_and_back(trial, victim, witness, *, is_killed=False):
     """Kill; the others finish the training round in time; the killed one returns and joins the next one."""
     site = trial.site
     number = trial.rounds(witness)[-1].training_round
-    with site.reading(witness) as reader:
-        height = reader.height()
-    if killed_ms is None:
-        killed_ms = now_ms()
+    if not is_killed:
         site.kill(victim)
 
     await trial.until_absent(witness, victim)
     with site.reading(witness) as reader:
         restarted_at = reader.height()
-    began = now_ms()
     site.launch(victim)
     await trial.until_round(witness, number + 2)
-    assert_in_time(trial, victim, witness, number, height, killed_ms)
+    # A member that is killed late in one round is missed in the next.
+    assert any(victim in record.dropped for record in trial.rounds(witness)[number : number + 2])
     await site.catch_up(victim, witness)
-    print(f"{victim} caught up {now_ms() - began} ms after its start")
+    print(f"{victim} was killed in training round {number} of {ROUNDS}")
     await joined(trial, victim, witness, restarted_at)
-
-
-def now_ms():
-    return time.time_ns() // 1_000_000
-
-
-def assert_in_time(trial, victim, witness, number, height, killed_ms):
-    """One progress deadline, one resend, and one round change for each block that the victim would have proposed.
-
-    Over two training rounds: killed late in one, the victim is missed in the next.
-    """
-    rounds = trial.rounds(witness)
-    opened = [record.opened_ms for record in rounds]
-    spans = [after - before for before, after in pairwise(opened[1 : number + 1])]
-    usual_ms = int(median(spans or [0]))
-    left_ms = max(0, usual_ms - (killed_ms - opened[number]))
-    decided_in = [final_votes(block.certificate)[1] for block in trial.site.blocks(witness, height)]
-    changes_ms = sum(1_000 * (2**round_ - 1) for round_ in decided_in)
-    longer_ms = opened[number + 2] - killed_ms - left_ms - usual_ms
-    print(f"{victim} killed in training round {number}: {longer_ms} ms longer; usual {usual_ms}, changes {changes_ms}")
-    assert longer_ms <= DEADLINE_MS + changes_ms + SLACK_MS
-    assert any(victim in record.dropped for record in rounds[number : number + 2])
 
 
 async def joined(trial, victim, witness, restarted_at):

@@ -4,7 +4,6 @@ import json
 import os
 import socket
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
@@ -117,11 +116,9 @@ def test_shared_memory_counts_towards_the_training_limit(data):
 def test_it_sees_no_other_process_and_outlives_nobody(data):
     with pytest.raises(LearnerError, match="AssertionError: few"):
         tried(data, "import os; assert len([n for n in os.listdir('/proc') if n.isdigit()]) > 9, 'few'")
-    began = time.monotonic()
-    # A child of its own ends with it.
+    # The child must end with its parent: otherwise this waits for longer than the test's timeout.
     with pytest.raises(LearnerError):
         tried(data, "import os, time; os.fork() or time.sleep(600); os._exit(1)")
-    assert time.monotonic() - began < 60
 
 
 @pytest.mark.parametrize("is_given", [True, False])

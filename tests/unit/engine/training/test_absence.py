@@ -36,6 +36,20 @@ async def test_a_member_that_vanishes_in_any_phase_stops_nobody(tmp_path, victim
         assert world.record(1).candidates == (tuple(world.orgs) if (number, phase) >= (1, Phase.CLOSING) else others)
 
 
+@pytest.mark.parametrize(("number", "phase"), PHASES)
+async def test_a_member_that_vanishes_delays_the_job_by_one_deadline(tmp_path, number, phase):
+    async with TrainingWorld(tmp_path, 4, progress_deadline_ms=60_000) as world:
+        killed = world.kill_at(world.orgs[1], number, phase)
+        started_s = asyncio.get_running_loop().time()
+        world.approve()
+        async with asyncio.timeout(600):
+            while world.job.active or world.job.result is None:  # noqa: ASYNC110
+                await asyncio.sleep(1)
+
+        assert killed
+        assert asyncio.get_running_loop().time() - started_s < 60 + 10
+
+
 async def test_a_member_that_vanishes_while_the_last_model_is_judged_comes_back_to_the_result(tmp_path):
     async with TrainingWorld(tmp_path, 4) as world:
         for member in world.members.values():
