@@ -18,7 +18,7 @@ TRAINING_PROGRAMS: Final = Catalog(
     {
         "adapters": [
             "79461ed96a2828b52a876ef3b8b4d24f9cafb385de7f5c0929e94655fc3521a6",
-            "69a1260e175cad38d915cb9f03dc218a8c52224cb4a09867b64c95a55fbb76d4",
+            "73ef97cc35b8b811a6d59a90add0a1f9da73ab7762fcfdbf38d4adcc7dcbaa05",
         ],
         "digits": [
             "3b69add93679f97f50ea9f45b787b0310bc427481c79e0440cb43be8e3d87f2f",

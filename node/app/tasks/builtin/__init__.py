@@ -28,7 +28,7 @@ TASK_PROGRAMS: Final = Catalog(
         ],
         "statistics": [
             "d2c1f68040b910f630bd496053a95ff26b0f1ca26425224ecce6c122f3e07b74",
-            "9336058fef674a7c0bedad0ae0ef339eb90f4dde026f92a219ad64a81caf0bb8",
+            "93d67dca89e1a128fe31e9a2f108b0ebc9d01e70eb1591fcf371c66063d6c98d",
         ],
         "check": [
             "a8044b9de7ebf2b8f7e8ac9b60836e73d2f2edff42dde014094ac5570af2dbb0",
