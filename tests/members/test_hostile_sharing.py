@@ -34,7 +34,7 @@ from node.edge.vault import Envelopes, open_source
 from node.edge.vault.vault import Vault
 from node.engine.exchange.requests import Ask as Asking
 from node.engine.exchange.requests import ask_for
-from node.engine.transfer.engine import LOOK_S
+from node.engine.transfer.engine import POLL_S
 from node.engine.transfer.requests import (
     ChunksRequest,
     DigestsRequest,
@@ -207,7 +207,7 @@ async def test_a_key_is_sealed_though_its_owner_looks_while_the_grant_is_being_w
         async def slowly(*arguments, **named):
             """The block can be read for a while before the replica hears that it is written."""
             await commit(*arguments, **named)
-            await asyncio.sleep(LOOK_S + 0.3)
+            await asyncio.sleep(POLL_S + 0.3)
 
         request = await say(cluster, FRIEND, "access", "request", ask(Operation.DOWNLOAD))
         monkeypatch.setattr(owner.store, "commit", slowly)

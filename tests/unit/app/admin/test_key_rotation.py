@@ -15,6 +15,8 @@ from node.edge.storage.identity import check_card
 from node.edge.storage.keys import generations, key_path
 from node.ledger.contracts.membership import keys_of
 
+pytestmark = pytest.mark.slow
+
 A = OrgId("a")
 PASSPHRASE = "a long enough one"
 FIELDS = {

@@ -10,6 +10,8 @@ import pytest
 
 from node.base.types import OrgId
 
+pytestmark = pytest.mark.slow
+
 A, B, C, D = (OrgId(name) for name in "abcd")
 
 

@@ -29,6 +29,8 @@ from node.edge.vault import Busy, Vault, VaultError, open_source
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
 
+pytestmark = pytest.mark.slow
+
 WORDS = {"label": "Rows", "purpose": "tests", "now_ms": 1_000}
 PLACE = "s3://bucket/lepton"
 

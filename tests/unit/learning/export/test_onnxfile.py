@@ -19,6 +19,8 @@ from node.learning.program.loader import read_examples
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.local.plan import read_scenario
 
+pytestmark = pytest.mark.slow
+
 COLUMNS = [
     {"kind": "numeric", "name": "age", "missing": [0, "?"]},
     {"kind": "numeric", "name": "income", "transform": "signed_log", "indicate_missing": False},
