@@ -20,7 +20,9 @@ _ALL_SEALS = 1 | 2 | 4 | 8
 
 def usable_cores(proc: Path = cgroups.SELF) -> int:
     """How many cores this process may use; a container's quota is rounded up."""
-    cores = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
+    cores = os.cpu_count() or 1
+    if sys.platform == "linux":
+        cores = len(os.sched_getaffinity(0))
     quota = cgroups.cpu_limit(proc)
     return cores if quota is None else min(cores, math.ceil(quota.cores))
 

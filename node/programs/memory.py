@@ -91,6 +91,8 @@ def _shared_bytes(folders: Collection[Path], inputs: Collection[FileId]) -> int:
 
 def _scratch_folders(folder: Path) -> Iterator[tuple[int, int]]:
     """The device and used bytes of each tmpfs that the process has to itself."""
+    if sys.platform != "linux":
+        return
     for name in _SCRATCH:
         with suppress(OSError):
             descriptor = os.open(folder / "root" / name, os.O_PATH | os.O_DIRECTORY)

@@ -118,7 +118,8 @@ def why_not() -> str | None:
 
 def _require_bubblewrap() -> None:
     """Raises `SandboxError`, `subprocess.TimeoutExpired`."""
-    if sys.platform != "linux" or (bwrap := shutil.which("bwrap")) is None:
+    bwrap = shutil.which("bwrap") if sys.platform == "linux" else None
+    if bwrap is None:
         raise SandboxError("bubblewrap is not installed")
     _try_bubblewrap(bwrap)
 
