@@ -117,6 +117,9 @@ def build_model(config):
 async def test_batchnorm_statistics_include_the_spread_between_members(monkeypatch, tmp_path):
     """Column b is empty at m2, so its missing-value indicator is constant at each member but varies between them."""
     async with Cluster(members=2, network="memory", settings={"learning": {"unconfined": True}}) as cluster:
+        # Proposing is a client's work, which reads its settings from the file.
+        settings = f'org = "m1"\nlisten = "{cluster["m1"].listen}"\n[learning]\nunconfined = true\n'
+        cluster["m1"].folder.settings.write_text(settings)
         job = await proposed(cluster, BATCHNORM_FIRST)
         paths = [member.folder.root / "rows.csv" for member in cluster.running]
         for member, path in zip(cluster.running, paths, strict=True):
