@@ -202,14 +202,27 @@ class Training(StrictModel):
     """Loss weight of positive rows relative to negative ones."""
     class_weights: dict[Text, Annotated[float, Field(gt=0, le=10_000)]] = {}
     """Loss weight of each class. Unlisted classes have weight 1."""
+    proximal_mu: float = Field(default=0.0, ge=0, le=1000)
+    """FedProx (Li et al., 2020): adds proximal_mu * (parameters - base model) to the gradient."""
 
-    added = ("class_weights",)
+    added = ("class_weights", "proximal_mu")
 
     @model_validator(mode="after")
     def _check(self) -> Self:
         if self.momentum and self.optimiser != "sgd":
             raise ValueError("momentum: requires optimiser = 'sgd'")
         return self
+
+
+class Privacy(StrictModel):
+    """The differential privacy guarantee for each row, over the whole job."""
+
+    epsilon: float = Field(gt=0, le=1000)
+    delta: float = Field(default=1e-5, gt=0, lt=1)
+    max_grad_norm: float = Field(default=1.0, gt=0, le=1e6)
+    """Each example's gradient is clipped to this L2 norm."""
+    rounds: int = Field(ge=1, le=100_000)
+    """The job's number of rounds, over which the guarantee is spread."""
 
 
 class Latest(StrictModel):
@@ -225,7 +238,7 @@ Label = Annotated[Numeric | Categorical, Field(discriminator="kind")]
 class Recipe(StrictModel):
     """A job's data schema, model and training settings."""
 
-    added = ("held_out", "start", "weight")
+    added = ("held_out", "start", "weight", "privacy")
 
     label: Text | Label
     """The target: the name of a 0/1 column, a categorical column for classification, or a numeric one for regression.
@@ -246,6 +259,8 @@ class Recipe(StrictModel):
 
     A column name, such as a patient id, keeps rows with the same value on the same side of the split.
     """
+    privacy: Privacy | None = None
+    """Set from the job file's `[privacy]` table."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:

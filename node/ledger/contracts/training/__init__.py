@@ -15,6 +15,7 @@ key                          value
 ``best/<job>``               `Version`: the best model so far; only if members report metrics
 ``gain/<job>``               `Version`: the last model that improved; patience counts from it
 ``leaves/<job>``             `LeafSize`; jobs without it have leaves of `LEAF_VALUES`
+``aggregation/<job>``        `AggregationRecord`; jobs without it use plain FedAvg
 ``holds-out/<job>``          empty; present if the participants hold out rows
 ``patience/<job>``           `Patience`; only for jobs with early stopping
 ``listed/all/...``           jobs, newest first: `Context.enlist`
@@ -24,12 +25,14 @@ key                          value
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
+from node.ledger.contracts.training.aggregation import AGGREGATION_SINCE, Aggregation, Rule
 from node.ledger.contracts.training.data_rights import why_not_used
 from node.ledger.contracts.training.jobs import (
     approve,
     present,
     propose,
     propose_patient,
+    propose_with_aggregation,
     propose_with_leaves,
     refuse,
     withdraw,
@@ -70,6 +73,7 @@ from node.ledger.contracts.training.types import (
     PARTICIPANTS_MAX,
     REASON_CHARACTERS_MAX,
     ROUNDS_MAX,
+    AggregationTerms,
     Approval,
     Approve,
     Commit,
@@ -124,6 +128,7 @@ TRAINING = Contract(
         "propose": Method(JobTerms, propose),
         "propose-patient": Method(PatientTerms, propose_patient),
         "propose-with-leaves": Method(LeafTerms, propose_with_leaves),
+        "propose-with-aggregation": Method(AggregationTerms, propose_with_aggregation, since=AGGREGATION_SINCE),
         "withdraw": Method(Withdraw, withdraw),
         "approve": Method(Approve, approve),
         "refuse": Method(Refuse, refuse),
@@ -146,6 +151,7 @@ TRAINING = Contract(
 )
 
 __all__ = [
+    "AGGREGATION_SINCE",
     "CONTRACT",
     "DEADLINE_MS_MAX",
     "DEADLINE_MS_MIN",
@@ -154,6 +160,8 @@ __all__ = [
     "REASON_CHARACTERS_MAX",
     "ROUNDS_MAX",
     "TRAINING",
+    "Aggregation",
+    "AggregationTerms",
     "Approval",
     "Approve",
     "Commit",
@@ -184,6 +192,7 @@ __all__ = [
     "Refuse",
     "ReportedMetric",
     "RoundMetrics",
+    "Rule",
     "Stop",
     "TrainingRound",
     "Unable",

@@ -8,7 +8,15 @@ from node.ledger.contracts.contract import Context, Rejected, is_text
 from node.ledger.contracts.training.data_rights import check_used
 from node.ledger.contracts.training.phases import load_open, open_round
 from node.ledger.contracts.training.quorums import TWO_OF_THREE_SINCE
-from node.ledger.contracts.training.store import emit, holds_out_key, job_key, leaves_key, patience_key, proposed_key
+from node.ledger.contracts.training.store import (
+    aggregation_key,
+    emit,
+    holds_out_key,
+    job_key,
+    leaves_key,
+    patience_key,
+    proposed_key,
+)
 from node.ledger.contracts.training.types import (
     DEADLINE_MS_MAX,
     DEADLINE_MS_MIN,
@@ -23,6 +31,8 @@ from node.ledger.contracts.training.types import (
     ROUNDS_MAX,
     ROWS_MAX,
     WEIGHT_CAP_PERMILLE_MAX,
+    AggregationRecord,
+    AggregationTerms,
     Approval,
     Approve,
     Job,
@@ -77,6 +87,12 @@ def propose_with_leaves(context: Context, call: LeafTerms) -> None:
     context.store(leaves_key(context.transaction), LeafSize(call.leaf_values_max))
     if call.holds_out:
         context.put(holds_out_key(context.transaction), b"")
+
+
+def propose_with_aggregation(context: Context, call: AggregationTerms) -> None:
+    """Propose a job with aggregation terms and, optionally, differential privacy."""
+    propose_with_leaves(context, call.proposal)
+    context.store(aggregation_key(context.transaction), AggregationRecord(call.aggregation, call.privacy_cost))
 
 
 def _conditions(context: Context, terms: JobTerms) -> list[tuple[str, bool, str]]:

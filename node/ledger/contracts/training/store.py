@@ -1,15 +1,17 @@
 """Reads and writes the contract's entries in the state."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import assert_never
 
 from node.base.codec import decode, encode
 from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts.contract import Context, View
+from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.types import (
     LEAF_VALUES,
+    AggregationRecord,
     Approval,
     EarlyCommit,
     EarlyCommits,
@@ -68,6 +70,9 @@ class JobView:
     """The maximum number of values per leaf."""
     protocol: int = LATEST
     """The ledger's protocol version."""
+    aggregation: Aggregation = field(default_factory=Aggregation)
+    privacy_cost: int | None = None
+    """Each participant's Gaussian DP cost, μ² in millionths; None without differential privacy."""
 
     @property
     def leaf_values(self) -> int:
@@ -165,6 +170,7 @@ def metrics_of(view: View, id_: Digest, number: int) -> RoundMetrics | None:
 def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobView:
     patience = view.load(Patience, patience_key(id_))
     early = view.load(EarlyCommits, early_key(id_))
+    stored = aggregation_of(view, id_)
     return JobView(
         id=id_,
         name=proposed.terms.name,
@@ -188,7 +194,14 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         early=() if early is None else early.made,
         leaf_values_max=leaf_values_max(view, id_),
         protocol=view.protocol,
+        aggregation=stored.aggregation,
+        privacy_cost=stored.privacy_cost,
     )
+
+
+def aggregation_of(view: View, id_: Digest) -> AggregationRecord:
+    """A job's aggregation terms and privacy cost."""
+    return view.load(AggregationRecord, aggregation_key(id_)) or AggregationRecord(Aggregation(), None)
 
 
 def leaf_values_max(view: View, id_: Digest) -> int:
@@ -235,6 +248,11 @@ def early_key(id_: Digest) -> str:
 def leaves_key(id_: Digest) -> str:
     """The key of the size of a job's leaves."""
     return f"leaves/{id_.hex()}"
+
+
+def aggregation_key(id_: Digest) -> str:
+    """The key of a job's aggregation terms."""
+    return f"aggregation/{id_.hex()}"
 
 
 def holds_out_key(id_: Digest) -> str:

@@ -4,6 +4,7 @@ import enum
 from dataclasses import dataclass
 
 from node.base.types import Digest, Height, OrgId
+from node.ledger.contracts.training.aggregation import Aggregation
 
 NAME_CHARACTERS_MAX = 100
 REASON_CHARACTERS_MAX = 300
@@ -93,6 +94,24 @@ class LeafTerms:
     patience: int | None
     holds_out: bool = False
     """Whether members hold out rows. If so, they evaluate the final model, even if none may publish its metric."""
+
+
+@dataclass(frozen=True, slots=True)
+class AggregationTerms:
+    """`propose-with-aggregation`: like `propose-with-leaves`, with aggregation terms and a privacy cost."""
+
+    proposal: LeafTerms
+    aggregation: Aggregation
+    privacy_cost: int | None = None
+    """Each participant's Gaussian DP cost for the whole job, μ² in millionths; None without differential privacy."""
+
+
+@dataclass(frozen=True, slots=True)
+class AggregationRecord:
+    """The stored part of `AggregationTerms`."""
+
+    aggregation: Aggregation
+    privacy_cost: int | None
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,37 @@
+"""The terms that select how a job's updates are encoded, protected and aggregated."""
+
+import enum
+from dataclasses import dataclass
+
+AGGREGATION_SINCE = 2
+"""The protocol version that introduced these terms."""
+
+
+class Rule(enum.IntEnum):
+    """How the contributors' updates are combined."""
+
+    FEDAVG = 1
+    TRIMMED_MEAN = 2
+    MEDIAN = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Aggregation:
+    """A job's aggregation terms. The defaults describe jobs that were proposed without them."""
+
+    secure: bool = False
+    """Whether updates are masked, so that members learn only their sum."""
+    rule: Rule = Rule.FEDAVG
+    max_byzantine: int = 0
+    """The number of malicious participants that a robust rule tolerates; 0 for FedAvg."""
+    bits: int = 32
+    """The width of a value in an update's leaves: 32 (required if `secure`), 24 (also full precision) or 8."""
+    max_update_billionths: int = 0
+    """The largest change of one value in a round. It fixes the scale of secure and private jobs; 0 in all others."""
+    momentum_millionths: int = 0
+    """Server momentum (FedAvgM)."""
+
+    @property
+    def is_robust(self) -> bool:
+        """Whether the rule tolerates malicious updates."""
+        return self.rule is not Rule.FEDAVG
