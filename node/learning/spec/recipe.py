@@ -20,6 +20,7 @@ from pydantic import (
     model_validator,
 )
 
+from node.base.accounting import DEFAULT_DELTA, cost_of
 from node.base.errors import describe_errors
 from node.base.ports import LearnerError
 
@@ -218,11 +219,22 @@ class Privacy(StrictModel):
     """The differential privacy guarantee for each row, over the whole job."""
 
     epsilon: float = Field(gt=0, le=1000)
-    delta: float = Field(default=1e-5, gt=0, lt=1)
+    delta: float = Field(default=DEFAULT_DELTA, gt=0, lt=1)
     max_grad_norm: float = Field(default=1.0, gt=0, le=1e6)
     """Each example's gradient is clipped to this L2 norm."""
     rounds: int = Field(ge=1, le=100_000)
     """The job's number of rounds, over which the guarantee is spread."""
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if not self.cost:
+            raise ValueError(f"epsilon: {self.epsilon:g} is too small to account for; use a larger epsilon or delta")
+        return self
+
+    @property
+    def cost(self) -> int:
+        """What the job charges to each participant's privacy budget: μ² in millionths."""
+        return cost_of(self.epsilon, self.delta)
 
 
 class Latest(StrictModel):
@@ -340,6 +352,15 @@ def start_in(recipe: bytes) -> Start | None:
         start = json.loads(recipe).get("start")
         return None if start is None else Start.model_validate(start)
     except (ValueError, AttributeError, RecursionError):
+        return None
+
+
+def privacy_in(document: bytes) -> Privacy | None:
+    """Return the privacy settings in an encoded recipe or preprocessing, or None if they are absent or invalid."""
+    try:
+        content = json.loads(document)
+        return Privacy.model_validate(content.get("recipe", content)["privacy"])
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         return None
 
 
