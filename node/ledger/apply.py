@@ -322,7 +322,8 @@ def _call(savepoint: Overlay, contracts: Mapping[str, Contract], frame: Frame, t
     """Run the method that the transaction names. Raises `Rejected`."""
     body = transaction.body
     contract = contracts.get(body.contract)
-    if contract is None:
+    # Until its protocol version is in force, a new contract gets the receipt that older releases give it.
+    if contract is None or all(_is_too_new(savepoint, method) for method in contract.methods.values()):
         raise Rejected("unknown-contract", NO_CONTRACT)
     method = contract.methods.get(body.method)
     if method is None or _is_too_new(savepoint, method):

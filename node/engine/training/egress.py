@@ -1,14 +1,26 @@
 """The egress policy: an organisation's limits on its outgoing updates, regardless of the job.
 
-The daemon applies it between local training and the commitment, so a training program cannot bypass it. Clipped and
-rejected updates are logged.
+The daemon checks a job's terms at approval, before each round, and before it serves any of a round's data, so a policy
+that was tightened after the approval still applies. It clips updates between local training and the commitment, so a
+training program cannot bypass that.
 """
 
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
 
-from node.base.ports import LearnerError
+from node.base.accounting import DEFAULT_DELTA, cost_of, epsilon_of
+from node.base.ports import LearnerError, StateReader
+from node.base.types import OrgId
 from node.core.averaging import flat, limit_norm
+from node.engine.exchange import Served
+from node.engine.training.requests import ModelRequest
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import JobView
+
+NOT_SERVED = "this member's egress policy does not allow this job"
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +31,57 @@ class EgressPolicy:
     """Updates are clipped to this L2 norm, in parameter units."""
     values_max: int | None = None
     """The largest allowed model size, in values. A large model can leak entire rows."""
+    require_secure: bool = False
+    """Whether jobs must use secure aggregation."""
+    epsilon_max: float | None = None
+    """Each job must be (`epsilon_max`, `delta`)-differentially private."""
+    delta: float = DEFAULT_DELTA
+    contributors_min: int = 1
+    """The smallest allowed `minimum` of a job. The ledger finalizes no sum with fewer contributors than that."""
+
+    def violations(self, job: JobView) -> list[str]:
+        """Describe each requirement that the job's terms don't meet."""
+        violations = []
+        if self.require_secure and not job.aggregation.secure:
+            violations.append("egress.require_secure is set, but the job does not use secure aggregation")
+        if self.epsilon_max is not None:
+            limit = f"egress.epsilon_max is {self.epsilon_max:g}"
+            if job.privacy_cost is None:
+                violations.append(f"{limit}, but the job does not use differential privacy")
+            elif job.privacy_cost > cost_of(self.epsilon_max, self.delta):
+                # Costs don't depend on δ, so a job cannot hide a weak guarantee behind a large δ.
+                epsilon = epsilon_of(job.privacy_cost, self.delta)
+                violations.append(f"{limit}, but the job has ε = {epsilon:g} at δ = {self.delta:g}")
+        if job.terms.minimum < self.contributors_min:
+            violations.append(
+                f"egress.contributors_min is {self.contributors_min}, but the job's minimum is {job.terms.minimum}"
+            )
+        return violations
+
+    def check_job(self, job: JobView) -> None:
+        """Raise `LearnerError` if this member may send nothing in the job."""
+        if violations := self.violations(job):
+            raise LearnerError(
+                f"this member's egress policy does not allow the job: {'; '.join(violations)}. Ask {job.proposer} to "
+                "propose a job that complies, or change node.toml and restart the daemon"
+            )
+
+    def guard(self, served: Iterable[Served[Any]], state: StateReader) -> list[Served[Any]]:
+        """Make these handlers refuse statistics, updates, shares and sums of jobs that violate the policy.
+
+        Models are exempt: they belong to closed rounds, which all participants already know.
+        """
+
+        def why_not(handler: Served[Any], peer: OrgId, request: Any) -> str | None:
+            job = training.job(view(state, training.CONTRACT), request.job)
+            return NOT_SERVED if job is not None and self.violations(job) else handler.why_not(peer, request)
+
+        if not self.require_secure and self.epsilon_max is None and self.contributors_min == 1:
+            return list(served)
+        return [
+            handler if handler.request is ModelRequest else replace(handler, why_not=partial(why_not, handler))
+            for handler in served
+        ]
 
     def check_size(self, length: int) -> None:
         """Raise `LearnerError` if the model exceeds `values_max`."""

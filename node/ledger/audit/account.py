@@ -7,11 +7,12 @@ texts in this module must never change.
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from node.base.accounting import epsilon_of
 from node.base.codec import decode
 from node.base.types import Digest, Header, OrgId, header_digest
 from node.ledger.audit.proof import Audit
 from node.ledger.audit.selection import LEFT_OUT, event_of, own_data, payload_of
-from node.ledger.contracts import access, agreements, sharing
+from node.ledger.contracts import access, agreements, privacy, sharing
 from node.ledger.contracts.access import AccessEvent
 from node.ledger.contracts.training import JobEvent
 from node.ledger.inclusion import ProvenTransaction
@@ -122,7 +123,11 @@ def _row(header: Header, entry: ProvenTransaction) -> Row:
         reason=receipt.reason,
         events=tuple(event.name for event in receipt.events),
     )
-    row = _with_payload(row, payload_of(body.contract, body.method, body.payload))
+    payload = payload_of(body.contract, body.method, body.payload)
+    row = _with_payload(row, payload)
+    if isinstance(payload, privacy.SetBudget) and receipt.accepted:
+        delta = float(payload.delta)
+        row = replace(row, words=f"privacy budget: ε = {epsilon_of(payload.limit, delta):g}, δ = {delta:g}")
     for emitted in receipt.events:
         event = event_of(emitted.contract, emitted.body)
         if isinstance(event, JobEvent) and emitted.name == LEFT_OUT:

@@ -14,9 +14,18 @@ from node.ledger.contracts.access import AccessEvent
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.contracts.training import JobEvent
 
-AUDITED = ("access", "agreements", "replicas", "rules", "sharing", "training")
+AUDITED = ("access", "agreements", "privacy", "replicas", "rules", "sharing", "training")
 """The contracts whose transactions are about data."""
-_JOB_METHODS = ("propose", "propose-patient", "propose-with-leaves", "approve", "refuse", "withdraw", "stop")
+_JOB_METHODS = (
+    "propose",
+    "propose-patient",
+    "propose-with-leaves",
+    "propose-with-aggregation",
+    "approve",
+    "refuse",
+    "withdraw",
+    "stop",
+)
 LEFT_OUT = "left-out"
 """The event for a member that may no longer use its data when a training round opens."""
 _JOB_EVENTS = (LEFT_OUT, "done", "failed")

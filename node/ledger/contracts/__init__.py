@@ -6,6 +6,7 @@
 | `evidence` | proofs that a member signed conflicting votes (equivocation) |
 | `schemas` | column definitions for data sets |
 | `sharing` | data sets, their versions and authorizations |
+| `privacy` | privacy budgets of data sets, and what jobs spent |
 | `replicas` | which members hold encrypted replicas of data sets |
 | `agreements` | data use agreements between organisations |
 | `access` | access requests, grants and fetches |

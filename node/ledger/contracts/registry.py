@@ -7,6 +7,7 @@ from node.ledger.contracts.agreements import AGREEMENTS
 from node.ledger.contracts.contract import Contract
 from node.ledger.contracts.evidence import EVIDENCE
 from node.ledger.contracts.membership import MEMBERSHIP
+from node.ledger.contracts.privacy import PRIVACY
 from node.ledger.contracts.replicas import REPLICAS
 from node.ledger.contracts.resources import RESOURCES
 from node.ledger.contracts.rules import RULES
@@ -22,6 +23,7 @@ CONTRACTS: Mapping[str, Contract] = {
         AGREEMENTS,
         EVIDENCE,
         MEMBERSHIP,
+        PRIVACY,
         REPLICAS,
         RESOURCES,
         RULES,

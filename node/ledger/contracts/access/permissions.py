@@ -6,7 +6,7 @@ time.
 """
 
 from node.base.types import Digest, OrgId, data_owner
-from node.ledger.contracts import agreements, sharing
+from node.ledger.contracts import agreements, privacy, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.access.types import Basis, Request, State
 from node.ledger.contracts.agreements import Operation
@@ -58,8 +58,10 @@ def download_refusal(ledger: Readable, permission: Basis, *, time_ms: int) -> Re
     Daemons apply this at every protocol version: at version 1 the contract records fetches for any operation.
     """
     refusal = grant_refusal(ledger, permission.id, time_ms=time_ms)
-    if refusal is not None or releases_rows(permission):
+    if refusal is not None:
         return refusal
+    if releases_rows(permission):
+        return privacy.why_key_withheld(ledger, permission.data, permission.recipient)
     assert permission.operation is not None, "an authorization releases rows"
     operation = permission.operation.name.lower()
     return Refusal(

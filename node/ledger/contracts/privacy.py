@@ -1,0 +1,247 @@
+"""Privacy budgets: an owner's limit on what all training jobs together may reveal about a row of a data set.
+
+Amounts are Gaussian DP costs, μ² in millionths, which add up exactly (`node.base.accounting`). All versions and
+grantees of a data set share its budget. The `training` contract calls `charge` and `refund`. A budget cannot bind a
+member that has the rows, so `access` releases the key only to the budget's `key_recipients`.
+
+==============================  ==========================================================
+key                             value
+==============================  ==========================================================
+``budget/<data>``               `Budget`
+``spent/<data>``                the sum of the charges; never above the limit, never reset
+``charge/<data>/<job>/<org>``   `Charge`
+``listed/<data>/...``           charges as `job/org`, newest first, even if refunded
+==============================  ==========================================================
+
+Refusals: unknown-data, not-owner, bad-budget, below-spent, no-budget, unknown-recipient, already, and from `charge`:
+not-private, bad-used, over-budget.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from node.base.codec import encode
+from node.base.types import Digest, OrgId
+from node.ledger.contracts import sharing
+from node.ledger.contracts.contract import Call, Context, Contract, Examples, Method, Readable, Refusal, Rejected, View
+
+NAME = "privacy"
+BUDGETS_SINCE = 2
+"""The protocol version that introduced this contract."""
+LIMIT_MAX = 10**10
+"""About ε = 5,000."""
+
+_DELTA = re.compile(r"[1-9](\.[0-9]{1,16})?e-(0[1-9]|[1-9][0-9])")
+
+
+@dataclass(frozen=True, slots=True)
+class SetBudget:
+    """`set-budget`: set or change the budget of the caller's data set."""
+
+    data: str
+    limit: int
+    """The total cost of all jobs, including those that were already charged."""
+    delta: str
+    """The δ at which amounts are shown as ε, such as `1e-05`. It doesn't affect what is charged or allowed."""
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveBudget:
+    """`remove-budget`: lift all restrictions. What was spent still counts if a budget is set again."""
+
+    data: str
+
+
+@dataclass(frozen=True, slots=True)
+class KeyRelease:
+    """`release-key` and `withhold-key`: whether this member may fetch the rows of a data set that has a budget."""
+
+    data: str
+    recipient: OrgId
+
+
+@dataclass(frozen=True, slots=True)
+class Budget:
+    """A data set's budget."""
+
+    limit: int
+    delta: str
+    key_recipients: tuple[OrgId, ...] = ()
+    """The members that the owner trusts with the rows, sorted. They still need a grant."""
+
+
+@dataclass(frozen=True, slots=True)
+class Charge:
+    """What one participant's approval of a job cost. It is also the body of the events `charged` and `refunded`."""
+
+    data: str
+    job: Digest
+    org: OrgId
+    cost: int
+
+
+def budget(ledger: Readable, data: str) -> Budget | None:
+    """The budget of the data set `owner/name`."""
+    return View(ledger, NAME).load(Budget, f"budget/{data}")
+
+
+def budgeted(ledger: Readable, owner: OrgId | None = None) -> Iterator[str]:
+    """The data sets that have a budget, sorted; only those of `owner` if it is given."""
+    prefix = "budget/" if owner is None else f"budget/{owner}/"
+    return (key.removeprefix("budget/") for key, _ in View(ledger, NAME).scan(prefix))
+
+
+def spent(ledger: Readable, data: str) -> int:
+    """The total cost that was charged to a data set."""
+    return View(ledger, NAME).load(int, f"spent/{data}") or 0
+
+
+def charge_of(ledger: Readable, data: str, job: Digest, org: OrgId) -> Charge | None:
+    """What a participant's approval was charged; None if nothing was, or if it was refunded."""
+    return View(ledger, NAME).load(Charge, _charge_key(data, job, org))
+
+
+def charges(ledger: Readable, data: str, count: int) -> list[Charge]:
+    """Of a data set's `count` newest charges, those that were not refunded, newest first."""
+    entries = View(ledger, NAME)
+    listed = (entries.load(Charge, f"charge/{data}/{entry}") for entry in entries.listed(data, count))
+    return [entry for entry in listed if entry is not None]
+
+
+def why_not_charged(ledger: Readable, data: str, cost: int | None) -> Refusal | None:
+    """Why a job with this cost (None: without differential privacy) may not use the data set; None if it may."""
+    current = budget(ledger, data)
+    if current is None:
+        return None
+    if cost is None or cost < 1:
+        return Refusal("not-private", f"{data} has a privacy budget, so only jobs with [privacy] may train on it.")
+    if spent(ledger, data) + cost > current.limit:
+        return Refusal("over-budget", f"The job would overdraw the privacy budget; see: lepton privacy show {data}")
+    return None
+
+
+def why_unpaid(ledger: Readable, data_sets: Sequence[str], job: Digest, org: OrgId) -> Refusal | None:
+    """Why a participant must stop training: a budget was set after its approval, so the job never paid."""
+    for data in data_sets:
+        if budget(ledger, data) is not None and charge_of(ledger, data, job, org) is None:
+            return Refusal(
+                "not-charged", f"{data} got a privacy budget after this job was approved; propose a new, private job."
+            )
+    return None
+
+
+def why_key_withheld(ledger: Readable, data: str, recipient: OrgId) -> Refusal | None:
+    """Why a budget keeps the data set's rows and key from this member, whatever its grant; None if it doesn't."""
+    current = budget(ledger, data)
+    if current is None or recipient in current.key_recipients:
+        return None
+    return Refusal(
+        "key-withheld",
+        f"{data} has a privacy budget, so its rows stay with its owner unless the owner runs: "
+        f"lepton privacy release-key {data} --to {recipient}",
+    )
+
+
+def charge(context: Context, data_sets: Sequence[str], job: Digest, cost: int | None) -> None:
+    """Charge the caller's approval to each of these data sets that has a budget. Raises `Rejected`.
+
+    Participants that use the same data set pay separately, because each of them releases its own noisy updates.
+    """
+    privacy = context.acting_on(NAME)
+    for data in data_sets:
+        if budget(context.ledger, data) is None:
+            continue
+        if data_sets.count(data) > 1:
+            # A row that is in two versions would have twice the sensitivity that the noise is calibrated for.
+            raise Rejected("bad-used", f"{data} has a privacy budget, so train on only one of its versions.")
+        if refusal := why_not_charged(context.ledger, data, cost):
+            raise Rejected(*refusal)
+        assert cost is not None, "a job without a cost was refused"
+        record = Charge(data, job, context.org, cost)
+        privacy.store(_charge_key(data, job, context.org), record)
+        privacy.store(f"spent/{data}", spent(context.ledger, data) + cost)
+        privacy.enlist(data, f"{job.hex()}/{context.org}")
+        privacy.emit("charged", encode(record))
+
+
+def refund(context: Context, data_sets: Sequence[str], job: Digest, org: OrgId) -> None:
+    """Undo a participant's charges, if any. Only for a job that never started, and so revealed nothing."""
+    privacy = context.acting_on(NAME)
+    for data in data_sets:
+        if (record := charge_of(context.ledger, data, job, org)) is not None:
+            privacy.delete(_charge_key(data, job, org))
+            privacy.store(f"spent/{data}", spent(context.ledger, data) - record.cost)
+            privacy.emit("refunded", encode(record))
+
+
+def _charge_key(data: str, job: Digest, org: OrgId) -> str:
+    return f"charge/{data}/{job.hex()}/{org}"
+
+
+def _set_budget(context: Context, call: SetBudget) -> None:
+    sharing.require_own(context.other(sharing.NAME), call.data, context.org)
+    if not 1 <= call.limit <= LIMIT_MAX or not _DELTA.fullmatch(call.delta):
+        raise Rejected("bad-budget", f"The limit must be 1 to {LIMIT_MAX}, and delta must be written like 1e-05.")
+    if call.limit < spent(context.ledger, call.data):
+        # The limit must stay a true bound on what the charged jobs reveal.
+        raise Rejected("below-spent", f"Jobs have already spent more than that; see: lepton privacy show {call.data}")
+    previous = budget(context.ledger, call.data)
+    recipients = () if previous is None else previous.key_recipients
+    context.store(f"budget/{call.data}", Budget(call.limit, call.delta, recipients))
+    context.emit("budget-set", encode(call))
+
+
+def _remove_budget(context: Context, call: RemoveBudget) -> None:
+    _own_budget(context, call.data)
+    context.delete(f"budget/{call.data}")
+    context.emit("budget-removed", encode(call))
+
+
+def _release_key(context: Context, call: KeyRelease) -> None:
+    current = _own_budget(context, call.data)
+    if call.recipient not in context.members.keys or call.recipient == context.org:
+        raise Rejected("unknown-recipient", "The recipient must be another member of this network.")
+    if call.recipient in current.key_recipients:
+        raise Rejected("already", "The key is already released to this member.")
+    recipients = tuple(sorted((*current.key_recipients, call.recipient)))
+    context.store(f"budget/{call.data}", replace(current, key_recipients=recipients))
+    context.emit("key-released", encode(call))
+
+
+def _withhold_key(context: Context, call: KeyRelease) -> None:
+    current = _own_budget(context, call.data)
+    if call.recipient not in current.key_recipients:
+        raise Rejected("already", "The key is already withheld from this member.")
+    recipients = tuple(org for org in current.key_recipients if org != call.recipient)
+    context.store(f"budget/{call.data}", replace(current, key_recipients=recipients))
+    context.emit("key-withheld", encode(call))
+
+
+def _own_budget(context: Context, data: str) -> Budget:
+    sharing.require_own(context.other(sharing.NAME), data, context.org)
+    current = budget(context.ledger, data)
+    if current is None:
+        raise Rejected("no-budget", f"{data} has no privacy budget.")
+    return current
+
+
+def _examples() -> Examples:
+    for org in ("ada", "bob"):
+        yield Call(org, "register", sharing.Register("private", Digest(bytes(32))), sharing.SHARING)
+        yield Call(org, "set-budget", SetBudget(f"{org}/private", 2_775_657, "1e-05"))
+        yield Call(org, "release-key", KeyRelease(f"{org}/private", OrgId("cid")))
+    yield Call("bob", "withhold-key", KeyRelease("bob/private", OrgId("cid")))
+    yield Call("bob", "remove-budget", RemoveBudget("bob/private"))
+
+
+PRIVACY = Contract(
+    NAME,
+    {
+        "set-budget": Method(SetBudget, _set_budget, since=BUDGETS_SINCE),
+        "remove-budget": Method(RemoveBudget, _remove_budget, since=BUDGETS_SINCE),
+        "release-key": Method(KeyRelease, _release_key, since=BUDGETS_SINCE),
+        "withhold-key": Method(KeyRelease, _withhold_key, since=BUDGETS_SINCE),
+    },
+    examples=_examples,
+)
