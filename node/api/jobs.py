@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -13,11 +13,12 @@ from node.api.session import Progress, Session, accepted, no_progress, run_in_th
 from node.api.shapes import Job, JobSummary, Status
 from node.api.tables import find_schema
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import proposal, proposing, terms_from_file
+from node.app.formats.jobfile import JobProposal, read_proposal, terms_from_file
+from node.app.jobs.protections import aggregation_from_json
 from node.app.tasks.allowlist import local_learner
 from node.learning.spec.recipe import custom_program_in
 from node.ledger.contracts import training
-from node.operator import Outcome
+from node.operator import Outcome, topics
 
 if TYPE_CHECKING:
     # Imported lazily: they load pyarrow and torch.
@@ -183,38 +184,48 @@ class Jobs:
             patience: Stop early after this many rounds without improvement.
 
         Returns:
-            The outcome, whose `id` is the job's id.
+            The outcome, whose `id` is the job's id. Its `notes` say how `secure = "auto"` was resolved.
 
         Raises:
             JobFileError: The job file is invalid.
         """
         file, session = Path(file), self._session
-        count = len(participants) or len((await session.client.status())["peers"]) + 1
-        terms = terms_from_file(
+        protocol = (await session.client.status())["protocol"]
+        members = (await session.client.query(topics.MEMBERSHIP))["members"]
+        proposal = read_proposal(
             file,
+            count=sum(member["votes"] for member in members),
+            protocol=protocol,
             rounds=rounds,
             participants=participants,
             minimum=minimum,
-            count=count,
             deadline_ms=deadline_ms,
+            patience=patience,
             warn=session.say,
         )
+        terms = proposal.terms
         if custom_program_in(terms.recipe) is not None:
             # Imported lazily: loads torch.
             from node.app.jobs.proposal import ready_to_propose
 
             parsed_terms = terms
             terms = await run_in_thread(lambda: ready_to_propose(parsed_terms, Folder(session.folder), file.parent))
-        return await session.send("training", *proposal(file, terms, patience))
+        outcome = await session.send("training", *replace(proposal, terms=terms).call(protocol))
+        return replace(outcome, notes=(*proposal.notes, *outcome.notes))
 
     async def continue_from(self, job: str, *, rounds: int | None = None) -> Outcome:
-        """Propose a job that resumes from a finished job's model, with the same terms."""
+        """Propose a job that resumes from a finished job's model, with the same terms and protections.
+
+        A private job pays its privacy cost again.
+        """
         # Imported lazily: loads the training engine.
         from node.app.jobs.continuation import continued
 
         previous = await self.get(job)
         terms = continued(previous, Folder(self._session.folder), rounds)
-        return await self._session.send("training", *proposing(terms, previous["patience"]))
+        proposal = JobProposal(terms, aggregation_from_json(previous["aggregation"]), previous["patience"])
+        protocol = (await self._session.client.status())["protocol"]
+        return await self._session.send("training", *proposal.call(protocol))
 
     async def approve(
         self,

@@ -2,6 +2,7 @@
 
 from node.operator.shapes import (
     Account,
+    Aggregation,
     Agreement,
     Amount,
     Application,
@@ -30,6 +31,7 @@ from node.operator.shapes import (
 
 __all__ = [
     "Account",
+    "Aggregation",
     "Agreement",
     "Amount",
     "Application",

@@ -18,6 +18,7 @@ from node.tables.matching import match_names
 
 SCENARIOS = Path(__file__).parent / "scenarios"
 HELD_OUT = 1 / 4
+SETTINGS = ("minimum", "deadline_ms", "aggregation", "privacy")
 _INVALID_NAME = "is not a valid organisation name: use 1 to 63 characters from a-z, 0-9, '-' and '_'"
 
 
@@ -32,8 +33,8 @@ class Scenario:
     rounds: int
     recipe: dict[str, Any]
     files: dict[str, str]
-    limits: dict[str, int]
-    """`minimum` and `deadline_ms`, if the job file has them."""
+    settings: dict[str, Any]
+    """The fields in `SETTINGS` that the job file has."""
 
     @property
     def label(self) -> str:
@@ -77,7 +78,7 @@ def read_scenario(named: str) -> Scenario:
     files = _named_files(path, job["members"]) if "members" in job else _discover_files(folder)
     if terms.participants and set(terms.participants) != files.keys():
         raise ClusterError(f"{path}: every organisation with a data file participates; remove `participants`")
-    limits: dict[str, int] = {name: job[name] for name in ("minimum", "deadline_ms") if name in job}
+    settings = {name: job[name] for name in SETTINGS if name in job}
     return Scenario(
         folder.resolve().name,
         terms.name,
@@ -86,7 +87,7 @@ def read_scenario(named: str) -> Scenario:
         terms.rounds,
         with_program(path, job["recipe"]),
         files,
-        limits,
+        settings,
     )
 
 
@@ -130,7 +131,7 @@ def write_job(scenario: Scenario, root: Path, seed: int) -> tuple[Scenario, Path
         "purpose": seeded.purpose,
         "rounds": seeded.rounds,
         "recipe": seeded.recipe,
-        **seeded.limits,
+        **seeded.settings,
     }
     path.write_text(json.dumps(job, indent=2))
     return seeded, path

@@ -2,11 +2,11 @@
 
 import asyncio
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import proposal, terms_from_file
+from node.app.formats.jobfile import read_proposal
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
 from node.learning.spec.recipe import custom_program_in
@@ -45,21 +45,17 @@ async def propose_and_approve(
 ) -> bytes:
     """Propose the job as the first member and approve it as each member. Returns its id. Raises `ClusterError`."""
     screen.step("Approving the job")
-    terms = terms_from_file(
-        job_file,
-        rounds=rounds,
-        participants=[],
-        minimum=None,
-        count=len(shares),
-        deadline_ms=None,
-    )
+    async with cluster.client(shares[0].org) as client:
+        protocol = (await client.status())["protocol"]
+    proposal = read_proposal(job_file, count=len(shares), protocol=protocol, rounds=rounds)
+    terms = proposal.terms
     if (program := custom_program_in(terms.recipe)) is not None:
         # The user runs every member and supplied the program, so it needs no review.
         for org in cluster.orgs:
             Programs(Folder(cluster.folder(org))).allow(program)
         terms = await asyncio.to_thread(ready_to_propose, terms, Folder(cluster.folder(shares[0].org)))
     async with cluster.client(shares[0].org) as client:
-        proposed = await client.submit("training", *proposal(job_file, terms))
+        proposed = await client.submit("training", *replace(proposal, terms=terms).call(protocol))
     _require(proposed, f"{shares[0].org} could not propose the job")
     # Some members may be a block behind and not know the job yet.
     await cluster.until(

@@ -107,6 +107,20 @@ class Figures(TypedDict):
     """This member's detailed metrics, which are not shared."""
 
 
+class Aggregation(TypedDict):
+    """How a job's updates are encoded, protected and combined."""
+
+    secure: bool
+    rule: str
+    """fedavg, trimmed_mean or median."""
+    max_byzantine: int
+    bits: int
+    """The width of a value in an update. 24 and 32 are both full precision."""
+    max_update: float | None
+    """The largest change of one value in a round; only secure and private jobs have one."""
+    momentum: float
+
+
 class JobSummary(TypedDict):
     """An entry in the list of training jobs."""
 
@@ -122,6 +136,7 @@ class JobSummary(TypedDict):
     minimum: int
     deadline_ms: int
     weight_cap: float
+    aggregation: Aggregation
     participants: list[str]
     approved: list[str]
     rows: dict[str, int]

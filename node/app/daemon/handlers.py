@@ -18,6 +18,7 @@ from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import recipe_for_display
+from node.app.jobs.protections import aggregation_as_json
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import LearnerError, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
@@ -282,6 +283,7 @@ class Backend:
             "minimum": job.terms.minimum,
             "deadline_ms": job.terms.progress_deadline_ms,
             "weight_cap": job.terms.weight_cap_permille / 1000,
+            "aggregation": aggregation_as_json(job.aggregation),
             "participants": list(job.terms.participants),
             "approved": [approval.org for approval in job.approvals],
             "rows": {approval.org: approval.rows for approval in job.approvals},

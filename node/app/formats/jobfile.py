@@ -8,10 +8,12 @@ import hashlib
 import json
 import tomllib
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
+from node.app.formats import protection_tables as tables
 from node.base.codec import encode
 from node.base.documents import read_json
 from node.base.errors import ExplainedError
@@ -19,11 +21,14 @@ from node.base.types import OrgId, is_org_id
 from node.learning.program.catalog import builtin_programs
 from node.learning.spec.recipe import parse_recipe
 from node.ledger.contracts.training import (
+    AGGREGATION_SINCE,
     DEADLINE_MS_MAX,
     DEADLINE_MS_MIN,
     LEAF_VALUES_MAX,
     PARTICIPANTS_MAX,
     ROUNDS_MAX,
+    Aggregation,
+    AggregationTerms,
     JobTerms,
     LeafTerms,
 )
@@ -31,16 +36,69 @@ from node.ledger.contracts.training import (
 FILE_BYTES_MAX = 1 << 20
 FIELDS = frozenset(
     ("name", "purpose", "rounds", "patience", "recipe", "participants", "minimum", "deadline_ms", "members")
-)
+) | frozenset(tables.TABLES)
 """`members` is only used by scenarios, where it names each organisation's data file."""
 DEADLINE_MS = 5_000
 """The default for `deadline_ms`."""
-CONTRIBUTORS_MIN = 2
-"""By default, half of the participants must contribute, but at least this many if the job has that many."""
 
 
 class JobFileError(ExplainedError):
     """The job file is invalid."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobProposal:
+    """Everything that a proposal puts on the ledger."""
+
+    terms: JobTerms
+    aggregation: Aggregation
+    patience: int | None
+    notes: tuple[str, ...] = ()
+    """Explanations for the proposer, such as how `secure = "auto"` was resolved."""
+
+    def call(self, protocol: int) -> tuple[str, bytes]:
+        """The method and payload for a network at this protocol version. Raises `JobFileError`."""
+        recipe, aggregation = parse_recipe(self.terms.recipe), self.aggregation
+        leaves = LeafTerms(self.terms, LEAF_VALUES_MAX, self.patience, bool(recipe.held_out))
+        if recipe.privacy is None and aggregation == Aggregation():
+            return "propose-with-leaves", encode(leaves)
+        if protocol < AGGREGATION_SINCE:
+            feature = "[privacy]" if recipe.privacy else "secure = true" if aggregation.secure else "[aggregation]"
+            raise JobFileError(f"{feature} {tables.UPGRADE}")
+        cost = None if recipe.privacy is None else recipe.privacy.cost
+        return "propose-with-aggregation", encode(AggregationTerms(leaves, aggregation, cost))
+
+
+def read_proposal(
+    file: Path,
+    *,
+    count: int,
+    protocol: int,
+    rounds: int | None = None,
+    participants: Sequence[str] = (),
+    minimum: int | None = None,
+    deadline_ms: int | None = None,
+    patience: int | None = None,
+    warn: Callable[[str], None] = lambda _warning: None,
+) -> JobProposal:
+    """The proposal of the job in `file` to a network of `count` members. Raises `JobFileError`, `LearnerError`.
+
+    The optional arguments override the file. `warn` is called for each unknown field.
+    """
+    job = read_job_file(file)
+    terms = _terms(file, job, rounds, participants, minimum, count, deadline_ms, warn)
+    count = len(terms.participants) or count
+    chosen_minimum = terms.minimum if minimum is not None or "minimum" in job else None
+    try:
+        patience = _patience(file, job, patience)
+        table = tables.read_aggregation(job)
+        secure, reason = tables.resolve_secure(table, count, chosen_minimum, supported=protocol >= AGGREGATION_SINCE)
+        aggregation = tables.aggregation_terms(table, count, secure=secure, private="privacy" in job)
+        terms = replace(terms, minimum=chosen_minimum or tables.default_minimum(aggregation, count))
+        tables.check_size(aggregation, count, terms.minimum)
+    except ValueError as error:
+        raise JobFileError(f"{file}: {error}") from error
+    return JobProposal(terms, aggregation, patience, (reason,) if reason else ())
 
 
 def terms_from_file(
@@ -53,12 +111,23 @@ def terms_from_file(
     deadline_ms: int | None,
     warn: Callable[[str], None] = lambda _warning: None,
 ) -> JobTerms:
-    """The terms of the job that `file` describes. Raises `JobFileError`, `LearnerError`.
+    """Validate a job file without a network, and return its basic terms. Raises `JobFileError`, `LearnerError`.
 
-    Arguments override the file. `count` is the number of participants if none are named. `warn` is called for each
-    unknown field.
+    The terms lack the aggregation settings: to propose the job, use `read_proposal`, which has the same arguments.
     """
-    job = read_job_file(file)
+    return _terms(file, read_job_file(file), rounds, participants, minimum, count, deadline_ms, warn)
+
+
+def _terms(
+    file: Path,
+    job: dict[str, Any],
+    rounds: int | None,
+    participants: Sequence[str],
+    minimum: int | None,
+    count: int,
+    deadline_ms: int | None,
+    warn: Callable[[str], None],
+) -> JobTerms:
     for field in sorted(job.keys() - FIELDS):
         (closest,) = get_close_matches(field, sorted(FIELDS), n=1, cutoff=0)
         warn(f"{file}: ignoring unknown field `{field}`; did you mean `{closest}`?")
@@ -79,31 +148,40 @@ def terms_from_file(
         raise JobFileError(f"{invalid[0]!r} is not a valid organisation name")
     orgs = {OrgId(org) for org in names}
     count = len(orgs) or count
-    recipe = json.dumps(with_program(file, job["recipe"]), sort_keys=True, separators=(",", ":")).encode()
+    content = _with_privacy(file, job, with_program(file, job["recipe"]), rounds)
+    recipe = json.dumps(content, sort_keys=True, separators=(",", ":")).encode()
     parse_recipe(recipe)
     return JobTerms(
         name=job["name"],
         purpose=job["purpose"],
         participants=tuple(sorted(orgs)),
         rounds=rounds,
-        minimum=minimum if minimum is not None else max(min(count, CONTRIBUTORS_MIN), count // 2),
+        minimum=minimum if minimum is not None else tables.default_minimum(Aggregation(), count),
         recipe=recipe,
         progress_deadline_ms=deadline_ms if deadline_ms is not None else DEADLINE_MS,
     )
 
 
-def proposal(file: Path, terms: JobTerms, patience: int | None = None) -> tuple[str, bytes]:
-    """The method and payload of a job proposal. `patience` defaults to the file's. Raises `JobFileError`."""
-    job = read_job_file(file)
+def _with_privacy(file: Path, job: dict[str, Any], recipe: Any, rounds: int) -> Any:
+    """Validate the protection settings, and copy `[privacy]` into the recipe."""
+    try:
+        tables.read_aggregation(job)
+        _patience(file, job, None)
+        privacy = tables.read_privacy(job, rounds)
+    except ValueError as error:
+        raise JobFileError(f"{file}: {error}") from error
+    return {**recipe, "privacy": privacy.model_dump()} if privacy and isinstance(recipe, dict) else recipe
+
+
+def _patience(file: Path, job: dict[str, Any], patience: int | None) -> int | None:
     if patience is None and "patience" in job:
         patience = _integer_field(file, job, "patience", 1, ROUNDS_MAX)
-    return proposing(terms, patience)
-
-
-def proposing(terms: JobTerms, patience: int | None) -> tuple[str, bytes]:
-    """The method and payload of a job proposal. `patience` enables early stopping."""
-    has_holdout = bool(parse_recipe(terms.recipe).held_out)
-    return "propose-with-leaves", encode(LeafTerms(terms, LEAF_VALUES_MAX, patience, has_holdout))
+    if patience is not None and "privacy" in job:
+        raise JobFileError(
+            f"{file}: `patience` cannot be combined with [privacy], because early stopping would publish metrics "
+            "without noise; remove one of them"
+        )
+    return patience
 
 
 def with_program(file: Path, recipe: Any) -> Any:
@@ -144,7 +222,11 @@ def read_job_file(file: Path) -> dict[str, Any]:
         if file.stat().st_size > FILE_BYTES_MAX:
             raise JobFileError(f"{file} is too large for a job file (limit: {FILE_BYTES_MAX} bytes)")
         content = file.read_bytes()
-        job = read_toml(content.decode("utf-8-sig")) if form == "TOML" else json.loads(content)
+        job = (
+            read_toml(content.decode("utf-8-sig"))
+            if form == "TOML"
+            else json.loads(content, object_pairs_hook=tables.reject_repeats)
+        )
     except OSError as error:
         raise JobFileError(f"cannot read {file}: {error.strerror}") from error
     except (ValueError, RecursionError) as error:
@@ -152,6 +234,10 @@ def read_job_file(file: Path) -> dict[str, Any]:
     if not isinstance(job, dict) or not {"name", "purpose", "rounds", "recipe"} <= job.keys():
         what = "must have" if form == "TOML" else "must be a JSON object with"
         raise JobFileError(f"{file} {what} `name`, `purpose`, `rounds` and `recipe`")
+    try:
+        tables.check_placement(job, FIELDS)
+    except (ValueError, RecursionError) as error:
+        raise JobFileError(f"{file}: {error}") from error
     return job
 
 

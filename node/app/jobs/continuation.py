@@ -36,13 +36,16 @@ def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> Job
     write_atomically(path, file, mode=PUBLIC_MODE)
     recipe = parse_recipe(canonical_json(job["recipe"]))
     start = _start_after(recipe, start, job["model_round"])
+    rounds = rounds or job["rounds"]
+    # The new job has the same guarantee, spread over its own rounds.
+    privacy = recipe.privacy and recipe.privacy.model_copy(update={"rounds": rounds})
     return JobTerms(
         name=job["name"],
         purpose=job["purpose"],
         participants=tuple(OrgId(org) for org in job["participants"]),
-        rounds=rounds or job["rounds"],
+        rounds=rounds,
         minimum=job["minimum"],
-        recipe=canonical_json(recipe.model_copy(update={"start": start}).model_dump()),
+        recipe=canonical_json(recipe.model_copy(update={"start": start, "privacy": privacy}).model_dump()),
         progress_deadline_ms=job["deadline_ms"],
         weight_cap_permille=round(1000 * job["weight_cap"]),
     )
