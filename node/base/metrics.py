@@ -1,7 +1,8 @@
 """Evaluation metrics, and the coarse form in which a member reports them to other participants."""
 
 import math
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 REPORTED_ROWS_MIN = 50
 """Minimum number of held-out rows for reporting a metric. With fewer, a single row could move it by a step."""
@@ -9,6 +10,7 @@ REPORTED_CLASS_ROWS_MIN = 10
 """Minimum number of held-out rows per class for reporting a metric."""
 STEPS = 50
 """Reported metrics are rounded to steps of 0.02."""
+BUILT_IN_METRICS = ("auc", "accuracy", "f1", "log_loss", "calibration_error", "r_squared", "mean_error")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +37,14 @@ class Evaluation:
     """Expected calibration error over ten probability bins."""
     fewest: int | None = None
     """The number of rows of the rarest class present; None for regression."""
+    metrics: Mapping[str, float] = field(default_factory=dict)
+    """The validation loss and the results of a program's `evaluate`, by name."""
+    selected: str | None = None
+    """The name of the job's selection metric, if it is not the label's default. For display only."""
+
+    def value_of(self, name: str) -> float | None:
+        """A metric by name. A program's own metrics take precedence over the built-in ones."""
+        return self.metrics.get(name, getattr(self, name) if name in BUILT_IN_METRICS else None)
 
     @property
     def rows(self) -> int:
@@ -43,8 +53,8 @@ class Evaluation:
 
     @property
     def headline(self) -> float | None:
-        """The primary metric for comparing models: R² for regression, otherwise AUC."""
-        return self.auc if self.mean_error is None else self.r_squared
+        """The primary metric for comparing models: the selected one, or else R² for regression and AUC otherwise."""
+        return self.value_of(self.selected or ("auc" if self.mean_error is None else "r_squared"))
 
     @property
     def auc_error(self) -> float | None:
@@ -59,11 +69,14 @@ class Evaluation:
         return math.sqrt(variance)
 
     @property
+    def has_enough_rows(self) -> bool:
+        """Whether a metric of these rows may be reported to other members."""
+        return self.rows >= REPORTED_ROWS_MIN and (self.fewest is None or self.fewest >= REPORTED_CLASS_ROWS_MIN)
+
+    @property
     def told(self) -> int | None:
         """The primary metric as reported to other members, in units of 1 / `STEPS`; None with too few rows."""
-        if self.headline is None or self.rows < REPORTED_ROWS_MIN:
-            return None
-        if self.fewest is not None and self.fewest < REPORTED_CLASS_ROWS_MIN:
+        if self.headline is None or not self.has_enough_rows:
             return None
         # The R² of a bad model has no lower bound.
         return round(STEPS * min(1.0, max(0.0, self.headline)))

@@ -1,0 +1,98 @@
+"""The metric that selects a job's best model, and the coarse form in which a member publishes it.
+
+The ledger compares integer steps, and more steps are always better. A metric with a known range is published in
+`STEPS` equal steps. Any other, such as a loss, is published on a logarithmic scale with steps of 2%, so that its
+resolution does not depend on its magnitude.
+"""
+
+import math
+import re
+from dataclasses import dataclass
+from typing import Any, Final
+
+from node.base.documents import read_object
+from node.base.metrics import STEPS, Evaluation
+
+METRIC_NAME: Final = r"^[A-Za-z0-9_][A-Za-z0-9_ .@/%+()-]{0,63}$"
+LOSS: Final = "loss"
+_RATIO: Final = 1.02
+_MAGNITUDE_MIN: Final = 1e-30
+_LOG_STEPS_MAX: Final = 7000
+"""Steps on each side of zero. They reach a magnitude of 1e30."""
+_LOG_ZERO: Final = 10_000
+LOG_STEPS: Final = range(_LOG_ZERO - _LOG_STEPS_MAX, _LOG_ZERO + _LOG_STEPS_MAX + 1)
+"""The steps of the logarithmic scale, which the ledger accepts from protocol version 2."""
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """A job's selection metric."""
+
+    name: str
+    maximize: bool
+    bounds: tuple[float, float] | None = None
+    """The metric's range, to which published values are clipped. None selects the logarithmic scale."""
+
+    def steps_of(self, value: float) -> int:
+        """Quantize a finite value."""
+        if self.bounds is not None:
+            low, high = self.bounds
+            steps = round(STEPS * (min(high, max(low, value)) - low) / (high - low))
+            return steps if self.maximize else STEPS - steps
+        exponent = (math.log(max(abs(value), _MAGNITUDE_MIN)) - math.log(_MAGNITUDE_MIN)) / math.log(_RATIO)
+        size = min(_LOG_STEPS_MAX, round(exponent))
+        return _LOG_ZERO + (size if (value > 0) == self.maximize else -size)
+
+    def value_of(self, steps: int) -> float:
+        """The value that a published number of steps stands for. Steps outside the scale are clipped."""
+        if self.bounds is not None:
+            low, high = self.bounds
+            steps = min(STEPS, steps)
+            return low + (high - low) * (steps if self.maximize else STEPS - steps) / STEPS
+        offset = min(LOG_STEPS[-1], max(LOG_STEPS[0], steps)) - _LOG_ZERO
+        magnitude = _MAGNITUDE_MIN * _RATIO ** abs(offset)
+        return math.copysign(magnitude, offset if self.maximize else -offset) if offset else 0.0
+
+
+def selection_of(recipe: Any) -> Selection:
+    """The selection metric of a recipe, given as parsed JSON. Tolerates any content: proposals are untrusted."""
+    fields = recipe if isinstance(recipe, dict) else {}
+    match fields.get("metric"):
+        case {"name": str(name), "direction": direction, **rest} if re.fullmatch(METRIC_NAME, name):
+            match rest.get("range"):
+                case [int() | float() as low, int() | float() as high] if -1e30 <= low < high <= 1e30:
+                    return Selection(name, direction == "maximize", (low, high))
+            return Selection(name, direction == "maximize")
+    match fields.get("label"):
+        case None if fields:
+            return Selection(LOSS, maximize=False)
+        case {"kind": "numeric"}:
+            return Selection("r_squared", True, (0, 1))
+    return Selection("auc", True, (0, 1))
+
+
+def metric_title(recipe: Any) -> str:
+    """The name of a recipe's selection metric, for display."""
+    name = selection_of(recipe).name
+    return {"auc": "AUC", "r_squared": "R²"}.get(name, name)
+
+
+def published_steps(evaluation: Evaluation | None, recipe: bytes, protocol: int) -> int | None:
+    """What a member publishes about a model on the ledger, or None if it publishes nothing.
+
+    The daemon calls this with the recipe from the ledger, so the untrusted worker cannot choose the metric or its
+    precision. `protocol` is the ledger's protocol version.
+    """
+    if evaluation is None or not evaluation.has_enough_rows:
+        return None
+    try:
+        fields = read_object(recipe)
+    except ValueError:
+        return None
+    if fields.get("privacy") is not None:
+        return None
+    selection = selection_of(fields)
+    value = evaluation.value_of(selection.name)
+    if value is None or (selection.bounds is None and protocol < 2):
+        return None
+    return selection.steps_of(value)
