@@ -4,6 +4,7 @@ import os
 from functools import cache
 
 import torch
+from torch import nn
 
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 
@@ -18,6 +19,11 @@ def select_device(parameter_count: int) -> torch.device:
         return torch.device("cpu")
     torch.set_num_threads(int(os.environ.get(THREADS_VARIABLE, "1")))
     return _device()
+
+
+def place(module: nn.Module) -> nn.Module:
+    """Move a module to its device. Frozen parameters count toward its size, because they take as long to compute."""
+    return module.to(select_device(sum(value.numel() for value in module.parameters())))
 
 
 @cache

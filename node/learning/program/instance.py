@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager, suppress
 import torch
 from torch import nn
 
-from node.learning.program.devices import select_device
+from node.learning.program.devices import place
 from node.learning.program.loader import ProgramError, build, format_names, require_layout, unload_program, variables_of
 from node.learning.program.snapshot import Snapshot, constants
 from node.learning.spec.preprocessing import Preprocessing
@@ -27,7 +27,7 @@ class Instance:
         self.preprocessing = preprocessing
         self.module = build(recipe)
         require_layout(preprocessing, self.module)
-        self.module.to(select_device(preprocessing.length))
+        place(self.module)
         self._is_strict = recipe.start is not None and recipe.start.version > 1
         self._variables = variables_of(recipe)
         self._built = Snapshot(self.module, self._variables)
@@ -109,6 +109,11 @@ def build_reproducibly(recipe: Recipe) -> nn.Module:
     release_instance()
     unload_program()
     module = build(recipe)
+    if names := [name for name, value in module.named_parameters() if value.requires_grad and value.is_complex()]:
+        raise ProgramError(
+            f"Complex parameters cannot be averaged, because updates hold real numbers: {format_names(names)}. Store "
+            "them as real tensors with a last dimension of 2, and call torch.view_as_complex in forward."
+        )
     first = constants(module, variables_of(recipe))
     if first:
         del module

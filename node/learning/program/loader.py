@@ -5,15 +5,18 @@ This executes untrusted code. A process that runs another member's program must 
 
 import hashlib
 import os
+import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 import numpy as np
 import torch
 from torch import nn
+from torch.nn.parameter import is_lazy
 from torch.utils.data import Dataset, IterableDataset
 
 from node.base.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SUFFIX
@@ -26,6 +29,8 @@ from node.programs.source import run_source, why_it_failed
 _VARIANCE: Final = "running_var"
 _VARIANCE_MIN: Final = 1e-30
 _NAMES_SHOWN_MAX: Final = 3
+_constant_buffers: Final[WeakKeyDictionary[nn.Module, set[str]]] = WeakKeyDictionary()
+"""For each model, the buffers that cannot be averaged: empty, sparse or not finite ones, such as a mask with -inf."""
 
 
 class ProgramError(LearnerError):
@@ -94,6 +99,13 @@ def config_of(recipe: Recipe) -> dict[str, Any]:
     }
 
 
+def seed_everything(seed: int) -> None:
+    """Seed the global generators of torch, NumPy and `random`."""
+    torch.manual_seed(seed)
+    np.random.seed([seed % 2**32, (seed >> 32) % 2**32])
+    random.seed(seed)
+
+
 def build(recipe: Recipe) -> nn.Module:
     """Seed torch with the recipe's seed and call `build_model`. Raises `ProgramError`."""
     function, config = variables_of(recipe)["build_model"], config_of(recipe)
@@ -104,13 +116,37 @@ def build(recipe: Recipe) -> nn.Module:
         raise ProgramError(f"build_model must return a torch.nn.Module, got {type(module).__name__}.")
     if not any(value.requires_grad for value in module.parameters()):
         raise ProgramError("The model has no trainable parameters. Set requires_grad=True on at least one.")
+    _initialize_lazy_layers(recipe, module)
+    _constant_buffers[module] = {
+        name
+        for name, value in _buffers(module, frozen=False)
+        if value.layout != torch.strided or not value.numel() or not value.isfinite().all()
+    }
     return module
+
+
+def _initialize_lazy_layers(recipe: Recipe, module: nn.Module) -> None:
+    """Give lazy layers their shapes with a forward pass, which is possible if the recipe declares the inputs."""
+
+    def lazy_names() -> list[str]:
+        return [name for name, value in (*module.named_parameters(), *module.named_buffers()) if is_lazy(value)]
+
+    if lazy_names() and not recipe.uses_load_data:
+        with wrap_program_errors("the model"), torch.no_grad():
+            module.eval()(torch.zeros(2, width_of(recipe)))
+        module.train()
+    if names := lazy_names():
+        raise ProgramError(
+            f"The shape of {format_names(names)} is unknown, because the model is built before any data is read. "
+            "Initialize lazy layers in build_model by calling the model once, such as model(torch.zeros(2, 3, 32, 32))."
+        )
 
 
 def averaged_tensors(module: nn.Module) -> Iterator[tuple[str, torch.Tensor]]:
     """Yield the tensors that are averaged: trainable parameters (tied ones once), then floating-point buffers."""
     yield from ((name, value) for name, value in module.named_parameters() if value.requires_grad)
-    yield from _buffers(module, frozen=False)
+    constant = _constant_buffers.get(module, ())
+    yield from ((name, value) for name, value in _buffers(module, frozen=False) if name not in constant)
 
 
 def shared_tensors(module: nn.Module) -> Mapping[str, torch.Tensor]:
