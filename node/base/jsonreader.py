@@ -2,18 +2,18 @@
 
 Parsed JSON takes up to fifty times the memory of its text, and the parser holds the interpreter lock until it is done.
 So only values of a limited size are parsed, reading stops at the first error, and the elements of a long array stay
-text until they are used. All functions raise `ValueError`.
+text until they are used. Parsed JSON has no cycles, so the garbage collector is paused meanwhile.
+All functions raise `ValueError`.
 """
 
-import gc
 import json
 import re
 from array import array
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
 from typing import Any, Final, TypeVar, overload
 
+from node.base.collector import gc_paused
 from node.base.documents import read_json
 
 DENSE_BYTES_MAX: Final = 2 << 20
@@ -30,18 +30,6 @@ _SKIPPER: Final = json.JSONDecoder(object_pairs_hook=len)
 """Finds where a value ends; it discards objects as it goes."""
 _NUMBER_TAIL_MAX: Final = 2
 """A number that is cut after `1e+` parses as `1`, with this many characters left."""
-
-
-@contextmanager
-def _without_gc() -> Iterator[None]:
-    """Parsed JSON has no cycles, and collections would take most of the time of parsing many small containers."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 class JsonArray(Sequence[T]):
@@ -87,7 +75,7 @@ class JsonArray(Sequence[T]):
 
     __hash__ = None  # type: ignore[assignment]
 
-    @_without_gc()
+    @gc_paused()
     def parse(self, start: int, stop: int) -> list[Any]:
         """These elements as plain JSON values."""
         values: list[Any] = read_json(b"[%s]" % self._content[self._bounds[start] + 1 : self._bounds[stop]])
@@ -122,7 +110,7 @@ class JsonReader:
         if self._peek():
             raise ValueError(f"unexpected text at byte {self._at}")
 
-    @_without_gc()
+    @gc_paused()
     def value(self) -> Any:
         """Parse the next value."""
         start = self._at
@@ -133,7 +121,7 @@ class JsonReader:
         """Whether the next value is an array."""
         return self._peek() == "["
 
-    @_without_gc()
+    @gc_paused()
     def array(self, count_max: int, convert: Callable[[Any], T]) -> JsonArray[T]:
         """Validate the next value as an array. `convert` raises `ValueError` for an invalid element."""
         self._expect("[")

@@ -2,6 +2,8 @@
 
 import signal
 
+from node.base.collector import permanent_imports
+
 __all__ = ["main"]
 
 
@@ -11,7 +13,8 @@ def main() -> None:
     is_default = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if is_default:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
-    from node.cli.main import main as run
+    with permanent_imports():
+        from node.cli.main import main as run
 
     if is_default:
         signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -12,6 +12,7 @@ from node.app.admin.doctor.snapshot import DaemonInfo
 from node.app.common.units import counted
 from node.app.folder.creation import TLS_DAYS, create_member, member_passphrase
 from node.app.folder.settings import Folder, read_settings
+from node.base.collector import permanent_imports
 from node.cli.common import (
     Json,
     call_member,
@@ -101,8 +102,9 @@ def run(
     Example: lepton run
     """
     # Imported here because it loads the whole daemon, which would slow down every other command.
-    from node.app.daemon.main import run_daemon
-    from node.web import Dashboard
+    with permanent_imports():
+        from node.app.daemon.main import run_daemon
+        from node.web import Dashboard
 
     root: Path = context.obj.dir
     settings = read_settings(root)
