@@ -20,13 +20,14 @@ from node.base.types import FIRST_HEIGHT, Digest, PeerMessage, Proposal
 from node.edge.storage import FileVoteLog, SqliteReader
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.sharing import Register
-from node.ledger.contracts.training import Phase, training_rounds
+from node.ledger.contracts.training import Phase, Stop, training_rounds
 from node.local.plan import member_names, partition_rows, read_scenario
 from node.local.processes import wipe
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240), pytest.mark.asyncio(loop_scope="module")]
 
-ROUNDS = 26
+ROUNDS = 10_000
+"""More than the tests can use up on any machine. The proposer stops the job."""
 DEADLINE_MS = 5_000
 RECOVERY_S_MAX = 90
 PROPOSAL_S_MAX = 60
@@ -160,6 +161,8 @@ async def test_the_job_ends_with_the_same_bytes_everywhere(trial, tools):
         assert all(job["state"] in ("training", "done") for job in found), found
         return all(job["state"] == "done" and job["model_path"] for job in found)
 
+    async with trial.site.client(trial.orgs[0]) as client:
+        assert (await client.submit("training", "stop", encode(Stop(Digest(trial.job))))).accepted
     for _ in range(JOB_S_MAX * 10):
         if await ended():
             break
@@ -298,7 +301,7 @@ async def killed_and_back(trial, victim, witness, *, is_killed=False):
     # A member that is killed late in one round is missed in the next.
     assert any(victim in record.dropped for record in trial.rounds(witness)[number : number + 2])
     await site.catch_up(victim, witness)
-    print(f"{victim} was killed in training round {number} of {ROUNDS}")
+    print(f"{victim} was killed in training round {number}")
     await joined(trial, victim, witness, restarted_at)
 
 
