@@ -6,9 +6,7 @@ polls until a condition holds, up to a time-out.
 
 import asyncio
 import json
-import os
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -27,6 +25,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import TrainingRound, training_round
 from node.local.processes import LOG, ProcessCluster
 from node.operator import OperatorError
+from tests.tools import forked_cli
 
 T = TypeVar("T")
 
@@ -174,14 +173,7 @@ def assert_clean(logs: Mapping[str, str]) -> None:
 
 def lepton(*words: object, stdin: str = "", check: bool = True) -> subprocess.CompletedProcess[str]:
     """Run the command line as a process of its own; with `check` it must succeed."""
-    done = subprocess.run(
-        [sys.executable, "-P", "-m", "node.cli", *map(str, words)],
-        input=stdin,
-        capture_output=True,
-        text=True,
-        timeout=COMMAND_S_MAX,
-        env={**os.environ, "COLUMNS": "200", "NO_COLOR": "1"},
-    )
+    done = forked_cli.run(words, stdin, COMMAND_S_MAX)
     if check:
         assert done.returncode == 0, f"lepton {words} ended with {done.returncode}: {done.stderr}{done.stdout}"
     return done
