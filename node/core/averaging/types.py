@@ -44,8 +44,15 @@ class FetchLeaves:
 
 
 @dataclass(frozen=True, slots=True)
+class FetchShares:
+    """Fetch this member's shares of a candidate's seeds, verify them and store them durably. No outcome."""
+
+    owner: OrgId
+
+
+@dataclass(frozen=True, slots=True)
 class Reduce:
-    """Sum the leaves [start, stop) of all contributors. Outcome: the result's root."""
+    """Aggregate the leaves [start, stop) of all contributors by the job's rule. Outcome: the result's root."""
 
     start: int
     stop: int
@@ -64,13 +71,23 @@ class FetchResult:
 
 
 @dataclass(frozen=True, slots=True)
+class Unmask:
+    """Collect shares and reconstruct the seeds of the masks that remain in the sum. No outcome, or `Corrupt`."""
+
+    contributors: tuple[OrgId, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class MakeModel:
-    """Compute the new model from the sums of all ranges and write it to disk. Outcome: the model's digest."""
+    """Compute the new model from the sums of all ranges and write it to disk. Outcome: the model's digest.
+
+    In a secure job, the outcome is `Corrupt` if the unmasked sum is out of range.
+    """
 
     training_round: int
 
 
-Work = Train | FetchStatistics | Prepare | FetchLeaves | Reduce | FetchResult | MakeModel
+Work = Train | FetchStatistics | Prepare | FetchLeaves | FetchShares | Reduce | FetchResult | Unmask | MakeModel
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +99,8 @@ class TrainOutcome:
     clipped: int
     metric: int | None = None
     """The base model's quantized score on this member's held-out rows; None if it is not published."""
+    shares: Digest | None = None
+    """The Merkle root of the shares of a masked update."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +112,14 @@ class PrepareOutcome:
     length: int
 
 
-WorkOutcome = TrainOutcome | PrepareOutcome | Digest | None
+@dataclass(frozen=True, slots=True)
+class Corrupt:
+    """An outcome in a secure job: data that matches its commitments does not unmask to a valid sum."""
+
+    reason: str
+
+
+WorkOutcome = TrainOutcome | PrepareOutcome | Corrupt | Digest | None
 
 # Inputs.
 

@@ -38,7 +38,9 @@ from node.ledger.contracts.training.jobs import (
     withdraw,
 )
 from node.ledger.contracts.training.phases import awaited_in, next_round, stand_ins
+from node.ledger.contracts.training.protected_types import ApproveSecure, CommitMasked, FalseSum, JobKey, UnableToUnmask
 from node.ledger.contracts.training.quorums import decisive_reports, round_quorum, upgrade_helps
+from node.ledger.contracts.training.ranges import RangeSum, plan_ranges, sums_of, why_not_leaves
 from node.ledger.contracts.training.rounds import (
     commit,
     commit_evaluated,
@@ -112,6 +114,7 @@ from node.ledger.contracts.training.types import (
     more_than_third,
     quorum,
 )
+from node.ledger.contracts.training.validation import why_not_aggregation
 
 
 def _examples() -> Examples:
@@ -164,15 +167,19 @@ __all__ = [
     "AggregationTerms",
     "Approval",
     "Approve",
+    "ApproveSecure",
     "Commit",
     "CommitFrom",
+    "CommitMasked",
     "Commitment",
     "Complaint",
     "EarlyCommit",
     "EvaluatedCommit",
+    "FalseSum",
     "Have",
     "HaveBy",
     "JobEvent",
+    "JobKey",
     "JobState",
     "JobTerms",
     "JobView",
@@ -188,6 +195,7 @@ __all__ = [
     "Prepared",
     "PreparedBy",
     "Present",
+    "RangeSum",
     "Reduced",
     "Refuse",
     "ReportedMetric",
@@ -196,6 +204,7 @@ __all__ = [
     "Stop",
     "TrainingRound",
     "Unable",
+    "UnableToUnmask",
     "Used",
     "Version",
     "Withdraw",
@@ -209,11 +218,15 @@ __all__ = [
     "more_than_third",
     "newest_jobs",
     "next_round",
+    "plan_ranges",
     "quorum",
     "round_quorum",
     "stand_ins",
+    "sums_of",
     "training_round",
     "training_rounds",
     "upgrade_helps",
+    "why_not_aggregation",
+    "why_not_leaves",
     "why_not_used",
 ]

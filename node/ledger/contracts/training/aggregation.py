@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 AGGREGATION_SINCE = 2
 """The protocol version that introduced these terms."""
+BILLION = 10**9
 
 
 class Rule(enum.IntEnum):
@@ -35,3 +36,13 @@ class Aggregation:
     def is_robust(self) -> bool:
         """Whether the rule tolerates malicious updates."""
         return self.rule is not Rule.FEDAVG
+
+    @property
+    def fixed_exponent(self) -> int | None:
+        """The smallest e with `max_update` ≤ 2^e, which is every round's exponent; None if the scale adapts."""
+        billionths = self.max_update_billionths
+        if not billionths:
+            return None
+        if billionths > BILLION:
+            return (-(-billionths // BILLION) - 1).bit_length()
+        return 1 - (BILLION // billionths).bit_length()

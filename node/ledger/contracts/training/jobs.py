@@ -48,6 +48,7 @@ from node.ledger.contracts.training.types import (
     Refuse,
     Withdraw,
 )
+from node.ledger.contracts.training.validation import why_not_aggregation
 from node.ledger.contracts.training.weights import weights_of
 
 LEAF_SIZES = tuple(1 << power for power in range(LEAF_VALUES.bit_length() - 1, LEAF_VALUES_MAX.bit_length()))
@@ -91,7 +92,18 @@ def propose_with_leaves(context: Context, call: LeafTerms) -> None:
 
 def propose_with_aggregation(context: Context, call: AggregationTerms) -> None:
     """Propose a job with aggregation terms and, optionally, differential privacy."""
-    propose_with_leaves(context, call.proposal)
+    terms = call.proposal.terms
+    if refusal := why_not_aggregation(
+        call.aggregation,
+        participants=len(terms.participants or context.members.orgs),
+        minimum=terms.minimum,
+        privacy_cost=call.privacy_cost,
+        patience=call.proposal.patience,
+    ):
+        raise Rejected(*refusal)
+    if (exponent := call.aggregation.fixed_exponent) is not None:
+        terms = replace(terms, exponent=exponent)
+    propose_with_leaves(context, replace(call.proposal, terms=terms))
     context.store(aggregation_key(context.transaction), AggregationRecord(call.aggregation, call.privacy_cost))
 
 

@@ -6,9 +6,10 @@ from typing import assert_never
 
 from node.base.codec import decode, encode
 from node.base.ports import Writes
-from node.base.types import Digest, Height, OrgId
+from node.base.types import Digest, Height, OrgId, PublicKey
 from node.ledger.contracts.contract import Context, View
 from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.protected_types import FalseSum, FalseSums, JobKey, JobKeys, ShareRoots
 from node.ledger.contracts.training.types import (
     LEAF_VALUES,
     AggregationRecord,
@@ -73,6 +74,44 @@ class JobView:
     aggregation: Aggregation = field(default_factory=Aggregation)
     privacy_cost: int | None = None
     """Each participant's Gaussian DP cost, μ² in millionths; None without differential privacy."""
+    keys: tuple[JobKey, ...] = ()
+    """In a secure job, the public key of each participant that has approved."""
+    share_roots: tuple[ShareRoots, ...] = ()
+    """In a secure job, the commitments to shares in the current and the previous round."""
+    false_sums: tuple[FalseSum, ...] = ()
+    """In a robust job, the reducers that were outvoted. They are also in `left_out`."""
+
+    @property
+    def waits(self) -> bool:
+        """Whether a round with too few members waits for more. Otherwise the job fails."""
+        return AggregationRecord(self.aggregation, self.privacy_cost).waits
+
+    @property
+    def shortfall(self) -> int:
+        """How many members must return before the open round can continue; 0 if it has enough."""
+        record = self.current
+        if not self.waits or not self.active or self.is_evaluating or record is None:
+            return 0
+        if record.phase is Phase.REDUCING:
+            # Every signer has reported, but some range of a robust job lacks enough matching roots.
+            return int(all(range_.root is not None for range_ in record.ranges))
+        if record.phase is not Phase.COMMITTING:
+            return 0
+        return max(0, self.terms.minimum - len(set(record.cohort) - set(record.dropped)))
+
+    @property
+    def waiting_for(self) -> tuple[OrgId, ...]:
+        """The absent members, of which `shortfall` must return; empty if the round has enough members."""
+        return tuple(org for org in self.absent if not self.is_left_out(org)) if self.shortfall else ()
+
+    def key_of(self, org: OrgId) -> PublicKey:
+        """A participant's X25519 key for this secure job. Raises `KeyError` if it has not approved."""
+        return {entry.org: entry.key for entry in self.keys}[org]
+
+    def share_root(self, number: int, org: OrgId) -> Digest | None:
+        """The Merkle root of the shares that `org` dealt in the current or the previous round, if it committed."""
+        roots = (root for entry in self.share_roots if entry.training_round == number for root in entry.roots)
+        return next((root.root for root in roots if root.org == org), None)
 
     @property
     def leaf_values(self) -> int:
@@ -196,7 +235,29 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         protocol=view.protocol,
         aggregation=stored.aggregation,
         privacy_cost=stored.privacy_cost,
+        keys=job_keys(view, id_) if stored.aggregation.secure else (),
+        share_roots=_recent_share_roots(view, id_, record.training_round) if stored.aggregation.secure else (),
+        false_sums=false_sums(view, id_) if stored.aggregation.is_robust else (),
     )
+
+
+def _recent_share_roots(view: View, id_: Digest, number: int) -> tuple[ShareRoots, ...]:
+    return tuple(share_roots(view, id_, recent) for recent in (number - 1, number) if recent > 0)
+
+
+def share_roots(view: View, id_: Digest, number: int) -> ShareRoots:
+    """The commitments to shares in one round of a secure job."""
+    return view.load(ShareRoots, shares_key(id_, number)) or ShareRoots(number, ())
+
+
+def job_keys(view: View, id_: Digest) -> tuple[JobKey, ...]:
+    """The participants' public keys for a secure job, in order of approval."""
+    return (view.load(JobKeys, keys_key(id_)) or JobKeys(())).keys
+
+
+def false_sums(view: View, id_: Digest) -> tuple[FalseSum, ...]:
+    """The outvoted reducers of a robust job."""
+    return (view.load(FalseSums, false_sums_key(id_)) or FalseSums(())).found
 
 
 def aggregation_of(view: View, id_: Digest) -> AggregationRecord:
@@ -253,6 +314,21 @@ def leaves_key(id_: Digest) -> str:
 def aggregation_key(id_: Digest) -> str:
     """The key of a job's aggregation terms."""
     return f"aggregation/{id_.hex()}"
+
+
+def keys_key(id_: Digest) -> str:
+    """The key of the participants' public keys for a secure job."""
+    return f"keys/{id_.hex()}"
+
+
+def shares_key(id_: Digest, number: int) -> str:
+    """The key of a round's commitments to shares."""
+    return f"shares/{id_.hex()}/{number:06d}"
+
+
+def false_sums_key(id_: Digest) -> str:
+    """The key of a robust job's outvoted reducers."""
+    return f"false-sums/{id_.hex()}"
 
 
 def holds_out_key(id_: Digest) -> str:

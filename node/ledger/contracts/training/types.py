@@ -113,6 +113,11 @@ class AggregationRecord:
     aggregation: Aggregation
     privacy_cost: int | None
 
+    @property
+    def waits(self) -> bool:
+        """Whether the job is secure, robust or private. Its rounds then wait for missing members instead of failing."""
+        return self.aggregation.secure or self.aggregation.is_robust or self.privacy_cost is not None
+
 
 @dataclass(frozen=True, slots=True)
 class Used:

@@ -1,0 +1,81 @@
+"""Checks a job's aggregation and privacy terms. Clients call the same function to fail before they submit."""
+
+from node.ledger.contracts.contract import Refusal
+from node.ledger.contracts.training.aggregation import BILLION, Aggregation
+
+BITS = (8, 24, 32)
+SECURE_MINIMUM = 3
+"""With two contributors, each could subtract its own update from the sum."""
+MAX_UPDATE_MAX = 1_000_000
+MOMENTUM_MILLIONTHS_MAX = 999_999
+PRIVACY_COST_MAX = 10**12
+
+
+def why_not_aggregation(
+    aggregation: Aggregation, *, participants: int, minimum: int, privacy_cost: int | None, patience: int | None
+) -> Refusal | None:
+    """Why a job with this many participants cannot have these terms; None if it can."""
+    conditions = [
+        *_encoding(aggregation, is_private=privacy_cost is not None),
+        *(_secure(aggregation, participants, minimum) if aggregation.secure else []),
+        *_rule(aggregation, participants, minimum),
+        *([] if privacy_cost is None else _private(privacy_cost, patience)),
+    ]
+    return next((Refusal("bad-aggregation", reason) for is_met, reason in conditions if not is_met), None)
+
+
+def _encoding(aggregation: Aggregation, *, is_private: bool) -> list[tuple[bool, str]]:
+    max_update = aggregation.max_update_billionths
+    has_fixed_scale = aggregation.secure or is_private
+    return [
+        (aggregation.bits in BITS, f"bits must be 8, 24 or 32, not {aggregation.bits}"),
+        (0 <= aggregation.momentum_millionths <= MOMENTUM_MILLIONTHS_MAX, "momentum must be at least 0 and below 1"),
+        (
+            not has_fixed_scale or 0 < max_update <= MAX_UPDATE_MAX * BILLION,
+            f"secure and private jobs need a max_update between 1e-9 and {MAX_UPDATE_MAX}",
+        ),
+        (has_fixed_scale or max_update == 0, "max_update applies only to secure and private jobs; remove it"),
+    ]
+
+
+def _secure(aggregation: Aggregation, participants: int, minimum: int) -> list[tuple[bool, str]]:
+    return [
+        (
+            not aggregation.is_robust,
+            "secure aggregation hides the values that a robust rule compares; choose one of the two",
+        ),
+        (aggregation.bits == 32, "secure aggregation needs 32-bit values; remove bits or turn secure off"),
+        (
+            participants >= SECURE_MINIMUM,
+            f"secure aggregation needs at least {SECURE_MINIMUM} participants, but the job has {participants}",
+        ),
+        (minimum >= SECURE_MINIMUM, f"secure aggregation needs a minimum of at least {SECURE_MINIMUM}, not {minimum}"),
+    ]
+
+
+def _rule(aggregation: Aggregation, participants: int, minimum: int) -> list[tuple[bool, str]]:
+    faulty = aggregation.max_byzantine
+    if not aggregation.is_robust:
+        return [(faulty == 0, "max_byzantine needs a robust rule; choose trimmed_mean or median, or remove it")]
+    return [
+        (participants >= 4, f"a robust rule needs at least 4 participants, but the job has {participants}"),
+        (faulty >= 1, f"a robust rule needs a max_byzantine of at least 1, not {faulty}"),
+        (
+            participants >= 3 * faulty + 1,
+            f"max_byzantine = {faulty} needs at least {3 * faulty + 1} participants, but the job has {participants}",
+        ),
+        (
+            minimum >= 2 * faulty + 1,
+            f"max_byzantine = {faulty} needs a minimum of at least {2 * faulty + 1}, not {minimum}",
+        ),
+    ]
+
+
+def _private(privacy_cost: int, patience: int | None) -> list[tuple[bool, str]]:
+    return [
+        (
+            1 <= privacy_cost <= PRIVACY_COST_MAX,
+            f"the privacy cost must be 1 to {PRIVACY_COST_MAX} millionths, not {privacy_cost}; change epsilon",
+        ),
+        (patience is None, "a private job publishes no metrics, so it cannot stop early; remove patience"),
+    ]
