@@ -13,10 +13,10 @@ from node.base.ports import Clock, NewBase, Store, TransactionRecord, Transport,
 from node.base.types import (
     Digest,
     Height,
-    HoldBlocks,
     Instant,
     LinkChanged,
     OrgId,
+    PauseBlockSync,
     PeerFault,
     Statement,
     Tick,
@@ -32,21 +32,21 @@ from node.engine.replica import (
     CommitBlock,
     Effect,
     EndSilence,
+    FlushBlocks,
     HaltAt,
     Input,
     KeepSilent,
-    LoseVotes,
     PeerSent,
     ProgressReceived,
     Pruned,
     Replica,
     ReportEvidence,
     Send,
+    SetAsideVoteLog,
     SnapshotApplied,
     Started,
     SubmissionAccepted,
     Submitted,
-    SyncBlocks,
 )
 from node.engine.replica_io import OwnInput
 from node.ledger.errors import LedgerError
@@ -183,7 +183,7 @@ class Engine:
 
     def hold_blocks(self, active: bool) -> None:
         """Stop fetching blocks, or resume."""
-        self._put(HoldBlocks(active))
+        self._put(PauseBlockSync(active))
 
     def pruned(self) -> None:
         """Old blocks were deleted from the store."""
@@ -322,11 +322,11 @@ class Engine:
                 await self._vote_log.append(height, entries)
             case KeepSilent(silence):
                 await self._vote_log.keep_silent(silence)
-            case LoseVotes():
+            case SetAsideVoteLog():
                 await self._vote_log.put_aside()
             case ReportEvidence(first, second):
                 self._on_evidence(first, second)
-            case SyncBlocks():
+            case FlushBlocks():
                 await self._store.sync()
             case ProgressReceived(peer, heard):
                 self._on_heard(peer, heard)

@@ -7,7 +7,17 @@ The daemon, the tests and the simulation all run this class. Its base classes, i
 from typing import assert_never
 
 from node.base.ports import Silence
-from node.base.types import CertifiedBlock, Height, HoldBlocks, Instant, LinkChanged, OrgId, PeerFault, Tick, earliest
+from node.base.types import (
+    CertifiedBlock,
+    Height,
+    Instant,
+    LinkChanged,
+    OrgId,
+    PauseBlockSync,
+    PeerFault,
+    Tick,
+    earliest,
+)
 from node.core import consensus, gossip, mempool
 from node.engine.replica_io import (
     AppendVotes,
@@ -15,20 +25,20 @@ from node.engine.replica_io import (
     CommitBlock,
     Effect,
     EndSilence,
+    FlushBlocks,
     HaltAt,
     Input,
     KeepSilent,
-    LoseVotes,
     PeerSent,
     ProgressReceived,
     Pruned,
     ReportEvidence,
     Send,
+    SetAsideVoteLog,
     SnapshotApplied,
     Started,
     SubmissionAccepted,
     Submitted,
-    SyncBlocks,
 )
 from node.engine.replica_messages import ReplicaMessages
 from node.engine.vote_writes import merge_vote_writes
@@ -39,10 +49,10 @@ __all__ = [
     "CommitBlock",
     "Effect",
     "EndSilence",
+    "FlushBlocks",
     "HaltAt",
     "Input",
     "KeepSilent",
-    "LoseVotes",
     "PeerFault",
     "PeerSent",
     "ProgressReceived",
@@ -50,11 +60,11 @@ __all__ = [
     "Replica",
     "ReportEvidence",
     "Send",
+    "SetAsideVoteLog",
     "SnapshotApplied",
     "Started",
     "SubmissionAccepted",
     "Submitted",
-    "SyncBlocks",
 ]
 
 PEER_MEMPOOL_WAIT_MS = 250
@@ -100,8 +110,8 @@ class Replica(ReplicaMessages):
                     self._tell_mempool(mempool.OwnTransaction(transaction))
             case BlockStored(height):
                 self._committed(height)
-            case HoldBlocks(active):
-                self._tell_gossip(HoldBlocks(active))
+            case PauseBlockSync(active):
+                self._tell_gossip(PauseBlockSync(active))
             case SnapshotApplied():
                 self._state.replaced()  # Clears the read cache.
                 self._resume_from_snapshot()
@@ -121,7 +131,7 @@ class Replica(ReplicaMessages):
         self._drain()
         if self._committing is None and self._unsynced:
             # Catch-up stopped before an fsync. The fetched blocks must be durable before this member signs anything.
-            self._effects.append(SyncBlocks())
+            self._effects.append(FlushBlocks())
             self._begin_height()
             self._drain()
         if self._committing is None and not self._work_announced and not self.is_halted and self._has_work():
@@ -171,7 +181,7 @@ class Replica(ReplicaMessages):
             if key is not None and self.keyring.signer(key) is not None:
                 self._permit.lose_log()
                 self._vote_log = ()
-                self._effects.append(LoseVotes())
+                self._effects.append(SetAsideVoteLog())
                 self._tell_consensus(consensus.SignFrom(None))  # Stops signing.
                 for peer in sorted(self._gossip.links):
                     self._tell_vote_recovery(LinkChanged(peer, up=True))

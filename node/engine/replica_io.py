@@ -7,9 +7,9 @@ from node.base.types import (
     CertifiedBlock,
     Digest,
     Height,
-    HoldBlocks,
     LinkChanged,
     OrgId,
+    PauseBlockSync,
     PeerFault,
     Receipt,
     Statement,
@@ -69,7 +69,7 @@ class EndSilence:
     """The operator's command to sign from the next height on, although the vote log was lost."""
 
 
-OwnInput = Submitted | LinkChanged | HaltAt | EndSilence | HoldBlocks | SnapshotApplied | Pruned
+OwnInput = Submitted | LinkChanged | HaltAt | EndSilence | PauseBlockSync | SnapshotApplied | Pruned
 """Local inputs, as opposed to those from peers, the disk and the clock."""
 Input = Started | PeerSent | BlockStored | Tick | OwnInput
 
@@ -90,7 +90,7 @@ class KeepSilent:
 
 
 @dataclass(frozen=True, slots=True)
-class LoseVotes:
+class SetAsideVoteLog:
     """Set the vote log aside before any later effect, because it lacks votes that this member has signed."""
 
 
@@ -114,8 +114,8 @@ class CommitBlock:
 
 
 @dataclass(frozen=True, slots=True)
-class SyncBlocks:
-    """Sync the committed blocks before any later effect. Needed when the last one was not `durable`."""
+class FlushBlocks:
+    """Flush the committed blocks to disk before any later effect. Needed when the last one was not `durable`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,10 +144,10 @@ class ReportEvidence:
 Effect = (
     AppendVotes
     | KeepSilent
-    | LoseVotes
+    | SetAsideVoteLog
     | Send
     | CommitBlock
-    | SyncBlocks
+    | FlushBlocks
     | PeerFault
     | SubmissionAccepted
     | Refused

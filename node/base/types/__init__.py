@@ -88,7 +88,7 @@ from node.base.types.names import (
 )
 from node.base.types.proposals import CertifiedBlock, CertifiedHeader, PreparedBlock, Proposal
 from node.base.types.statements import Statement, statement_of, statement_signing_bytes
-from node.base.types.steps import HoldBlocks, LinkChanged, SendTo, Tick
+from node.base.types.steps import LinkChanged, PauseBlockSync, SendTo, Tick
 
 __all__ = [
     "ALL_PREPARED",
@@ -123,13 +123,13 @@ __all__ = [
     "GenesisBody",
     "Header",
     "Height",
-    "HoldBlocks",
     "Instant",
     "LinkChanged",
     "Member",
     "MemberSet",
     "OrgId",
     "Parameters",
+    "PauseBlockSync",
     "PeerFault",
     "PeerMessage",
     "PreparedBlock",

@@ -20,7 +20,7 @@ class LinkChanged:
 
 
 @dataclass(frozen=True, slots=True)
-class HoldBlocks:
+class PauseBlockSync:
     """Stop or resume fetching blocks, which are not needed while a snapshot is fetched."""
 
     active: bool

@@ -17,10 +17,10 @@ from node.base.types import (
     CertifiedBlock,
     Digest,
     Height,
-    HoldBlocks,
     Instant,
     LinkChanged,
     OrgId,
+    PauseBlockSync,
     PeerFault,
     SendTo,
     Tick,
@@ -98,7 +98,7 @@ Input = (
     | BlockRefused
     | NewTransactions
     | BodiesWanted
-    | HoldBlocks
+    | PauseBlockSync
     | Tick
 )
 
@@ -197,7 +197,7 @@ class Gossip:
                     self._outbox.add(transaction, now.mono_ms)
             case BodiesWanted(ids, sources):
                 self._bodies.want(ids, sources, now.mono_ms)
-            case HoldBlocks(active):
+            case PauseBlockSync(active):
                 self._catch_up.hold(active)
             case Tick():
                 effects += self._announce(now) + self._repeat(now)

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import assert_never
 
-from node.base.types import Digest, Height, HoldBlocks, Instant, OrgId, PeerFault, Tick, Tip
+from node.base.types import Digest, Height, Instant, OrgId, PauseBlockSync, PeerFault, Tick, Tip
 
 CHUNKS_PER_PEER_MAX = 2
 """Open requests for chunks to one peer."""
@@ -130,7 +130,7 @@ class DiscardSnapshot:
     offer: SnapshotOffer
 
 
-Effect = AskOffers | OpenSnapshot | FetchChunk | HoldBlocks | InstallSnapshot | DiscardSnapshot | PeerFault
+Effect = AskOffers | OpenSnapshot | FetchChunk | PauseBlockSync | InstallSnapshot | DiscardSnapshot | PeerFault
 
 
 @dataclass(slots=True)
@@ -295,7 +295,7 @@ class SnapshotFetch:
     def _resume_blocks(self) -> list[Effect]:
         """Resume block fetching until the next request for offers."""
         held, self._held_since_ms = self._held_since_ms is not None, None
-        return [HoldBlocks(False)] if held else []
+        return [PauseBlockSync(False)] if held else []
 
     # What to do next
 
@@ -336,7 +336,7 @@ class SnapshotFetch:
             # Otherwise many blocks would be fetched, for nothing, before the first response arrives.
             if self._held_since_ms is None:
                 self._held_since_ms = now_ms
-            return [HoldBlocks(True), *asked]
+            return [PauseBlockSync(True), *asked]
         if self._asked:
             return []
         offered = {offer for peer, offers in self._offers.items() for offer in offers if peer not in self._faulty}

@@ -11,7 +11,7 @@ from typing import Any, Protocol, TypeVar, assert_never
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import BadChunk, BulkRefused, Clock, LinkError, NewBase, Verifier, Writes
-from node.base.types import Genesis, Height, HoldBlocks, OrgId, Tick, Tip
+from node.base.types import Genesis, Height, OrgId, PauseBlockSync, Tick, Tip
 from node.core import sync
 from node.core.sync import SnapshotOffer
 from node.core.transfer import ChunkSource
@@ -268,7 +268,7 @@ class SnapshotSync(Capability):
             case sync.FetchChunk(peer, offer, index):
                 assert self._head is not None, "it is open"
                 group.create_task(self._fetch(peer, offer, index, self._head))
-            case HoldBlocks(active):
+            case PauseBlockSync(active):
                 self._engine.hold_blocks(active)
             case sync.InstallSnapshot(offer):
                 assert self._head is not None, "it is open"

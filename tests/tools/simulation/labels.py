@@ -6,7 +6,7 @@ A name is read from the first bytes of a message, because every effect of every 
 from typing import get_args
 
 from node.base.types import PeerMessage, Vote, VoteKind
-from node.engine.replica import AppendVotes, CommitBlock, Effect, KeepSilent, Send, SyncBlocks
+from node.engine.replica import AppendVotes, CommitBlock, Effect, FlushBlocks, KeepSilent, Send
 
 _NAMES: tuple[str, ...] = tuple(kind.__name__ for kind in get_args(PeerMessage))
 _VOTE = _NAMES.index(Vote.__name__)
@@ -34,7 +34,7 @@ def name_effect(effect: Effect) -> str | None:
             return "send " + name_message(message)
         case CommitBlock():
             return "write block" if effect.durable else "write block unsynced"
-        case SyncBlocks():
+        case FlushBlocks():
             return "sync blocks"
         case KeepSilent():
             return "log silence"

@@ -16,16 +16,16 @@ from node.engine.replica import (
     BlockStored,
     CommitBlock,
     Effect,
+    FlushBlocks,
     Input,
     KeepSilent,
-    LoseVotes,
     PeerFault,
     PeerSent,
     Replica,
     ReportEvidence,
     Send,
+    SetAsideVoteLog,
     Started,
-    SyncBlocks,
 )
 from node.testing.signing import HeldSigners
 from tests.tools.simulation.checkers import Checkers, require
@@ -247,7 +247,7 @@ class SimulatedMember:
             if self._rng.random() < 0.5:
                 self._tear(effect)
             self._die(name)
-        elif self.disk_ms and isinstance(effect, AppendVotes | KeepSilent | CommitBlock | SyncBlocks):
+        elif self.disk_ms and isinstance(effect, AppendVotes | KeepSilent | CommitBlock | FlushBlocks):
             self._busy = True
             starts = self.starts
             self._around.at(self._rng.randint(1, self.disk_ms), lambda: self._written(starts))
@@ -272,7 +272,7 @@ class SimulatedMember:
                 self._append(height, entries)
             case KeepSilent(silence):
                 self.disk.keep_silent(silence)
-            case LoseVotes():
+            case SetAsideVoteLog():
                 self.disk.wipe_votes()
             case ReportEvidence(first, second):
                 self._around.report(self.slot, first, second)
@@ -282,7 +282,7 @@ class SimulatedMember:
             case CommitBlock():
                 self._commit(effect)
                 self._committed = BlockStored(effect.certified.block.header.height)
-            case SyncBlocks():
+            case FlushBlocks():
                 self.disk.sync()
             case PeerFault():
                 self.faults_seen.append(effect)

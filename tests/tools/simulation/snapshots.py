@@ -13,7 +13,7 @@ from random import Random
 
 from node.base.codec import decode, encode
 from node.base.crypto import digest
-from node.base.types import Digest, Height, HoldBlocks, Instant, OrgId, Tick, Tip
+from node.base.types import Digest, Height, Instant, OrgId, PauseBlockSync, Tick, Tip
 from node.core import sync
 from node.core.sync import SnapshotOffer
 from node.ledger import system
@@ -232,7 +232,7 @@ class _Taker:
             case sync.PeerFault(peer):
                 require(self.peers[peer].lie is not None, f"{peer} is blamed and told the truth")
                 self.coverage.note(coverage.SNAPSHOT_LIAR)
-            case HoldBlocks():
+            case PauseBlockSync():
                 pass
 
     def _answer(

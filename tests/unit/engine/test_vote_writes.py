@@ -2,7 +2,7 @@
 
 from node.base.ports import Silence
 from node.base.types import Height, OrgId
-from node.engine.replica import AppendVotes, KeepSilent, PeerFault, Send, SyncBlocks
+from node.engine.replica import AppendVotes, FlushBlocks, KeepSilent, PeerFault, Send
 from node.engine.vote_writes import merge_vote_writes
 
 EVE = OrgId("eve")
@@ -34,5 +34,5 @@ def test_all_that_is_written_is_written_before_it_is_sent():
 def test_no_vote_is_drawn_over_another_write_or_into_another_height():
     silent, other = KeepSilent(Silence(Height(4))), AppendVotes(Height(4), (b"prepare",))
 
-    for effects in ([ONE, silent, TWO], [ONE, PREPARE, SyncBlocks(), TWO], [ONE, PREPARE, other]):
+    for effects in ([ONE, silent, TWO], [ONE, PREPARE, FlushBlocks(), TWO], [ONE, PREPARE, other]):
         assert merge_vote_writes(effects) == effects

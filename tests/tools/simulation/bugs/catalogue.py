@@ -361,7 +361,7 @@ BUGS: tuple[Bug, ...] = (
         "reason = verify_final(self.chain_id, self.members, certificate, self._verify)",
         "reason = None",
     ),
-    Bug("votes before the blocks are durable", _REPLICA, "self._effects.append(SyncBlocks())", "pass"),
+    Bug("votes before the blocks are durable", _REPLICA, "self._effects.append(FlushBlocks())", "pass"),
     Bug("the middle of a row counts as durable", _REPLICA, "if commit.durable:", "if True:"),
     Bug(
         "agreement goes on below a fetched block",

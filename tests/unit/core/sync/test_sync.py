@@ -2,7 +2,7 @@
 
 import random
 
-from node.base.types import FIRST_HEIGHT, Digest, Height, HoldBlocks, Instant, OrgId, Tick, Tip
+from node.base.types import FIRST_HEIGHT, Digest, Height, Instant, OrgId, PauseBlockSync, Tick, Tip
 from node.core.sync import (
     AskOffers,
     ChunkStored,
@@ -69,14 +69,14 @@ def test_who_is_not_far_behind_takes_blocks():
 
 def test_who_is_far_behind_asks_all_and_opens_the_highest_offer():
     story = Story()
-    assert story.stand(a=(1_000, 1), b=(1_000, 1)) == [HoldBlocks(True), AskOffers(A), AskOffers(B)]
+    assert story.stand(a=(1_000, 1), b=(1_000, 1)) == [PauseBlockSync(True), AskOffers(A), AskOffers(B)]
     assert story.give(OffersReceived(A, (OLDER,))) == []
     assert story.give(OffersReceived(B, (OLDER, GOOD))) == [OpenSnapshot(B, GOOD)]
 
 
 def test_who_finds_no_blocks_takes_a_snapshot_however_near():
     story = Story(height=890)
-    assert story.stand(a=(905, 895)) == [HoldBlocks(True), AskOffers(A)]
+    assert story.stand(a=(905, 895)) == [PauseBlockSync(True), AskOffers(A)]
     assert story.give(OffersReceived(A, (OLDER, GOOD))) == [OpenSnapshot(A, GOOD)]
     story = Story(height=890)
     assert story.stand(a=(905, 895), b=(892, 1)) == []
@@ -85,9 +85,9 @@ def test_who_finds_no_blocks_takes_a_snapshot_however_near():
 def test_a_snapshot_that_gains_little_is_not_worth_it_and_all_are_asked_again_later():
     story = Story(height=870)
     story.stand(a=(1_000, 1))
-    assert story.give(OffersReceived(A, (OLDER, GOOD))) == [HoldBlocks(False)]
+    assert story.give(OffersReceived(A, (OLDER, GOOD))) == [PauseBlockSync(False)]
     assert story.machine.wake_at == story.now_ms + RETRY_MS
-    assert story.later(RETRY_MS) == [HoldBlocks(True), AskOffers(A)]
+    assert story.later(RETRY_MS) == [PauseBlockSync(True), AskOffers(A)]
 
 
 def test_who_does_not_answer_is_not_waited_for():
@@ -123,7 +123,7 @@ def test_when_all_is_there_it_is_installed_and_blocks_are_fetched_again():
     assert story.give(ChunkStored(A, 7)) == [InstallSnapshot(GOOD)]
     assert story.give(ChunkStored(A, 7), Tick()) == []
     story.height = 900
-    assert story.give(SnapshotInstalled(None)) == [HoldBlocks(False)]
+    assert story.give(SnapshotInstalled(None)) == [PauseBlockSync(False)]
     assert story.stand(height=900, a=(1_000, 1)) == []
 
 
@@ -182,12 +182,12 @@ def test_blocks_have_half_of_the_time_where_only_one_that_gives_nothing_offers_a
     story = Story(height=990)
     waiting = story.stand(a=(10**9, 1), b=(1_000, 1))
     began_ms, held_ms = story.now_ms, 0
-    is_held = HoldBlocks(True) in waiting
+    is_held = PauseBlockSync(True) in waiting
     for _ in range(50):
         before_ms = story.now_ms
         waiting = _while_a_is_silent(story, waiting, {A: (FAKE,), B: ()})
         held_ms += (story.now_ms - before_ms) * is_held
-        is_held = next((effect.active for effect in reversed(waiting) if isinstance(effect, HoldBlocks)), is_held)
+        is_held = next((effect.active for effect in reversed(waiting) if isinstance(effect, PauseBlockSync)), is_held)
     assert story.now_ms - began_ms > 10 * SILENT_MS
     assert held_ms <= (story.now_ms - began_ms) / 2 + SILENT_MS
 
@@ -267,7 +267,7 @@ def test_a_snapshot_that_nobody_has_any_more_is_given_up_for_another():
 
 def test_blocks_that_were_faster_end_the_snapshot():
     story = opened(0, 1)
-    assert story.stand(height=900, a=(1_000, 1)) == [HoldBlocks(False), DiscardSnapshot(GOOD)]
+    assert story.stand(height=900, a=(1_000, 1)) == [PauseBlockSync(False), DiscardSnapshot(GOOD)]
 
 
 def test_one_that_was_begun_before_a_restart_is_gone_on_with_while_it_is_offered():
@@ -279,8 +279,8 @@ def test_one_that_was_begun_before_a_restart_is_gone_on_with_while_it_is_offered
 def test_a_state_that_cannot_be_installed_is_fetched_anew():
     story = opened(0)
     story.give(ChunkStored(A, 0))
-    assert story.give(SnapshotInstalled("a chunk on disk is damaged")) == [HoldBlocks(False), DiscardSnapshot(GOOD)]
-    assert story.later(RETRY_MS) == [HoldBlocks(True), AskOffers(A), AskOffers(B), AskOffers(C)]
+    assert story.give(SnapshotInstalled("a chunk on disk is damaged")) == [PauseBlockSync(False), DiscardSnapshot(GOOD)]
+    assert story.later(RETRY_MS) == [PauseBlockSync(True), AskOffers(A), AskOffers(B), AskOffers(C)]
 
 
 def test_answers_that_nobody_waits_for_change_nothing():
@@ -292,7 +292,7 @@ def test_answers_that_nobody_waits_for_change_nothing():
         RequestFailed(B, "x", is_fault=False, index=3),
         SnapshotInstalled(None),
     )
-    assert [effect for effect in story.give(*noise) if not isinstance(effect, HoldBlocks)] == []
+    assert [effect for effect in story.give(*noise) if not isinstance(effect, PauseBlockSync)] == []
 
 
 def test_a_head_that_comes_when_its_peer_was_asked_for_another_opens_nothing():
@@ -331,7 +331,7 @@ def test_whatever_peers_do_the_machine_comes_to_its_end_and_never_wakes_for_noth
 
 def _answer(story: Story, rng: random.Random, effect: Effect, liar: OrgId, stored: set[int]) -> list[Effect]:
     peer = getattr(effect, "peer", None)
-    if isinstance(effect, HoldBlocks | PeerFault | DiscardSnapshot):
+    if isinstance(effect, PauseBlockSync | PeerFault | DiscardSnapshot):
         return []
     if rng.random() < 0.2:
         return story.give(RequestFailed(peer, "gone", is_fault=False, index=getattr(effect, "index", None)))

@@ -25,6 +25,7 @@ from node.engine.replica import (
     BlockStored,
     CommitBlock,
     Effect,
+    FlushBlocks,
     HaltAt,
     PeerFault,
     PeerSent,
@@ -34,7 +35,6 @@ from node.engine.replica import (
     SnapshotApplied,
     Started,
     Submitted,
-    SyncBlocks,
 )
 from node.engine.serving_quota import AHEAD_MS_MAX, WORK_PER_S
 from node.testing.signing import HashSigner, HeldSigners
@@ -89,7 +89,7 @@ class Behind:
                 if isinstance(effect, CommitBlock):
                     self.disk.commit(effect.certified, effect.receipts, effect.writes, durable=effect.durable)
                     waiting.insert(0, BlockStored(effect.certified.block.header.height))
-                if isinstance(effect, SyncBlocks):
+                if isinstance(effect, FlushBlocks):
                     self.disk.sync()
                 if isinstance(effect, AppendVotes):
                     assert self.disk.is_synced
@@ -114,7 +114,7 @@ def test_only_the_last_block_of_a_row_is_synced_and_agreement_starts_after_it():
     effects = behind.hear(BlocksResponse(Height(1), tuple(behind.chain.certified)))
 
     assert commits(effects) == [(1, False), (2, False), (3, False), (4, False), (5, True)]
-    assert not any(isinstance(effect, SyncBlocks) for effect in effects)
+    assert not any(isinstance(effect, FlushBlocks) for effect in effects)
     assert (behind.replica.height, behind.replica.state_root) == (
         BLOCKS,
         behind.chain.certified[-1].block.header.state_root,
@@ -162,8 +162,8 @@ def test_a_row_that_turns_false_is_synced_before_anything_is_signed_on_it():
     later = behind.give(Submitted((waiting,)))
 
     assert commits(effects) == [(1, False), (2, False)]
-    kinds = [type(effect) for effect in effects if isinstance(effect, CommitBlock | SyncBlocks | PeerFault)]
-    assert kinds == [CommitBlock, CommitBlock, PeerFault, SyncBlocks]
+    kinds = [type(effect) for effect in effects if isinstance(effect, CommitBlock | FlushBlocks | PeerFault)]
+    assert kinds == [CommitBlock, CommitBlock, PeerFault, FlushBlocks]
     assert behind.replica.height == 2
     # Height 3's proposer in round 0 is dot (index 3 of 4): it goes on at once, on a parent that is durable.
     assert any(isinstance(effect, AppendVotes) for effect in later)

@@ -28,13 +28,13 @@ from node.engine.replica import (
     BlockStored,
     CommitBlock,
     Effect,
+    FlushBlocks,
     Input,
     PeerSent,
     Replica,
     Send,
     Started,
     Submitted,
-    SyncBlocks,
 )
 from node.ledger.contracts.sharing import Register
 from node.testing.signing import HeldSigners
@@ -85,7 +85,7 @@ class Member:
                     self.check_signed_once(entry)
             case Send(peer, message):
                 self.sent.append((peer, message))
-            case SyncBlocks():
+            case FlushBlocks():
                 self.disk.sync()
             case CommitBlock():
                 self.disk.commit(effect.certified, effect.receipts, effect.writes, durable=effect.durable)
