@@ -3,16 +3,17 @@
 A granted request permits training only in jobs whose purpose is exactly that of the request. An `authorize` permits any
 purpose. Members may always use their own data.
 
-An expired or revoked grant never becomes valid again, so exclusion from a job is permanent.
+An expired or revoked grant never becomes valid again, so exclusion from a job is permanent. A participant is also
+excluded if its data set gets a privacy budget that the job has not paid.
 """
 
 from dataclasses import replace
 
 from node.base.types import Digest, OrgId, data_owner
-from node.ledger.contracts import access, sharing
+from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import Context, Readable, Refusal, Rejected
-from node.ledger.contracts.training.store import emit
+from node.ledger.contracts.training.store import aggregation_of, emit
 from node.ledger.contracts.training.types import USED_MAX, Job, LeftOut, Used
 
 PERMISSION_CHECK_STEPS = 1_000
@@ -55,6 +56,22 @@ def check_used(context: Context, used: tuple[Used, ...], purpose: str) -> None:
         raise Rejected(*refusal)
 
 
+def charge_budgets(context: Context, id_: Digest, used: tuple[Used, ...]) -> None:
+    """Charge the caller's approval to the privacy budgets of its data sets. Raises `Rejected`."""
+    for dataset in used:
+        # A grantee that cannot have the rows could only waste the budget.
+        refusal = None if dataset.basis is None else privacy.why_key_withheld(context.ledger, dataset.data, context.org)
+        if refusal and not access.store.counts(context.other(access.NAME), dataset.data, context.org).fetches:
+            raise Rejected(*refusal)
+    privacy.charge(context, [dataset.data for dataset in used], id_, aggregation_of(context, id_).privacy_cost)
+
+
+def refund_budgets(context: Context, id_: Digest, job: Job) -> None:
+    """Refund all approvals of a job that ends before it has started."""
+    for approval in job.approvals:
+        privacy.refund(context, [dataset.data for dataset in approval.used], id_, approval.org)
+
+
 def leave_out(context: Context, id_: Digest, job: Job, purpose: str) -> Job:
     """Exclude participants that may no longer use their data, with an event for each. Returns the updated job."""
     excluded = {left.org for left in job.left_out}
@@ -65,6 +82,7 @@ def leave_out(context: Context, id_: Digest, job: Job, purpose: str) -> Job:
         if approval.org in excluded:
             continue
         refusal = why_not_used(context.ledger, approval.used, approval.org, purpose, time_ms=context.time_ms)
+        refusal = refusal or privacy.why_unpaid(context.ledger, [use.data for use in approval.used], id_, approval.org)
         if refusal is None:
             continue
         absent = tuple(org for org in job.absent if org != approval.org)

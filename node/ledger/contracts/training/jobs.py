@@ -5,7 +5,7 @@ from dataclasses import replace
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import Context, Rejected, is_text
-from node.ledger.contracts.training.data_rights import check_used
+from node.ledger.contracts.training.data_rights import charge_budgets, check_used, refund_budgets
 from node.ledger.contracts.training.phases import load_open, open_round
 from node.ledger.contracts.training.quorums import TWO_OF_THREE_SINCE
 from node.ledger.contracts.training.store import (
@@ -147,6 +147,7 @@ def approve(context: Context, call: Approve) -> None:
     if not 1 <= call.rows <= ROWS_MAX:
         raise Rejected("bad-rows", f"a data set has 1 to {ROWS_MAX} training rows")
     check_used(context, call.used, proposed.terms.purpose)
+    charge_budgets(context, call.job, call.used)
     job = replace(job, approvals=(*job.approvals, Approval(context.org, call.data, call.rows, call.used)))
     emit(context, "approved", call.job, 0, context.org)
     if len(job.approvals) < len(proposed.terms.participants):
@@ -170,6 +171,7 @@ def refuse(context: Context, call: Refuse) -> None:
     reason = f"{context.org} refused: {call.why}" if call.why else f"{context.org} refused"
     context.store(job_key(call.job), replace(job, state=JobState.REFUSED, reason=reason))
     emit(context, "refused", call.job, 0, reason)
+    refund_budgets(context, call.job, job)
 
 
 def withdraw(context: Context, call: Withdraw) -> None:
@@ -181,6 +183,7 @@ def withdraw(context: Context, call: Withdraw) -> None:
         raise Rejected("wrong-state", f"the job is {job.state.name.lower()}; only a proposed job can be withdrawn")
     context.store(job_key(call.job), replace(job, state=JobState.WITHDRAWN, reason="withdrawn by its proposer"))
     emit(context, "withdrawn", call.job, 0)
+    refund_budgets(context, call.job, job)
 
 
 def present(context: Context, call: Present) -> None:

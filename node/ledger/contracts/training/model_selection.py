@@ -7,6 +7,7 @@ they start training from, so each model is evaluated in the round after its own.
 from collections.abc import Mapping
 
 from node.base.metrics import STEPS
+from node.base.selection import LOG_STEPS
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.store import best_key, emit, gain_key, holds_out_key, metrics_key, patience_key
@@ -18,16 +19,16 @@ TRIMMED_MIN = 4
 
 def record_metric(context: Context, id_: Digest, training_round: int, org: OrgId, steps: int) -> None:
     """Record a member's metric for this round's model."""
-    check_metric(steps)
+    check_metric(context, steps)
     key = metrics_key(id_, training_round)
     metrics = context.load(RoundMetrics, key)
     reported = () if metrics is None else metrics.reported
     context.store(key, RoundMetrics((*reported, ReportedMetric(org, steps))))
 
 
-def check_metric(steps: int) -> None:
+def check_metric(context: Context, steps: int) -> None:
     """Raise `Rejected` if the metric is out of range."""
-    if not 0 <= steps <= STEPS:
+    if not (0 <= steps <= STEPS or (context.protocol >= 2 and steps in LOG_STEPS)):
         raise Rejected("bad-figure", f"a figure is between 0 and {STEPS} steps")
 
 

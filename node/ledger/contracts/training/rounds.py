@@ -115,7 +115,7 @@ def _commit_early(open_: OpenRound, call: CommitFrom) -> None:
     if context.org not in open_.round.cohort:
         raise Rejected("not-in-cohort", "commit to the next training round when it has opened")
     _check_commitment(open_, call.commit)
-    check_metric(call.figure or 0)
+    check_metric(context, call.figure or 0)
     early_commits = context.load(EarlyCommits, early_key(open_.id)) or EarlyCommits(())
     # An early commitment can be replaced until its round opens, because the base model may be recomputed.
     others = tuple(early for early in early_commits.made if early.org != context.org)

@@ -8,7 +8,7 @@ SECURE_MINIMUM = 3
 """With two contributors, each could subtract its own update from the sum."""
 MAX_UPDATE_MAX = 1_000_000
 MOMENTUM_MILLIONTHS_MAX = 999_999
-PRIVACY_COST_MAX = 10**12
+PRIVACY_COST_MAX = 10**10
 
 
 def why_not_aggregation(
