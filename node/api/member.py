@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from node.api.ledger import Ledger
     from node.api.models import Models
     from node.api.network import Network
+    from node.api.privacy import Privacy
     from node.api.programs import Programs
     from node.api.requests import Requests
     from node.api.resources import Resources
@@ -134,6 +135,13 @@ class Member:
         from node.api.agreements import Agreements
 
         return Agreements(self._session)
+
+    @cached_property
+    def privacy(self) -> "Privacy":
+        """Privacy budgets of data sets."""
+        from node.api.privacy import Privacy
+
+        return Privacy(self._session)
 
     @cached_property
     def network(self) -> "Network":

@@ -1,6 +1,7 @@
 """Requests for access to data sets, and the owners' decisions."""
 
 from node.api.arguments import parse_operation
+from node.api.privacy import note_withheld_key
 from node.api.session import Question, Session
 from node.api.shapes import Request
 from node.base.types import Digest
@@ -71,7 +72,10 @@ class Requests:
         """
         details = await self.get(request)
         id_ = self._confirm_and_get_id(details, "grant this request", ("effect", grant_effect(details)))
-        return await self._session.submit("access", "grant", access.Grant(id_))
+        outcome = await self._session.submit("access", "grant", access.Grant(id_))
+        if parse_operation(details["operation"]) in access.ROW_OPERATIONS:
+            await note_withheld_key(self._session, details["data"], details["requester"])
+        return outcome
 
     async def refuse(self, request: str, why: str) -> Outcome:
         """Refuse a request for a data set of this member. All members can read `why`."""

@@ -8,6 +8,7 @@ from typing import Any
 
 from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
+from node.api.privacy import note_withheld_key
 from node.api.session import Question, Session
 from node.api.shapes import Arrival
 from node.app.folder.commitments import SALT_BYTES, commit_file, keep
@@ -40,7 +41,9 @@ class Sharing:
         self._session.confirm(
             Question((("data", call.data), ("authorised organisation", call.recipient), ("effect", effect)))
         )
-        return await self._session.submit("sharing", "authorize", call)
+        outcome = await self._session.submit("sharing", "authorize", call)
+        await note_withheld_key(self._session, call.data, call.recipient)
+        return outcome
 
     async def unauthorize(self, name: str, to: str) -> Outcome:
         """Revoke an authorization. This doesn't recall data that `to` has already received."""

@@ -117,7 +117,7 @@ class Tasks:
         return await self._session.submit("tasks", "stop", Stop(await self._session.find("task", task), why))
 
     def waiting(self, task: str = "") -> Sequence[Waiting]:
-        """List the results that are held for review because node.toml sets `review`."""
+        """List the results that are held for review because node.toml sets `review` or the data has a budget."""
         return [
             Waiting(held_range.task.hex(), self._task_store.to_review(held_range))
             for held_range in self._task_store.waiting()

@@ -158,7 +158,8 @@ def review(
 ) -> None:
     """Review results computed on your data before they are sent.
 
-    The `review` setting in node.toml holds back the results of other members' tasks until you release them.
+    The `review` setting in node.toml holds back the results of other members' tasks until you release them. Results
+    on a data set with a privacy budget are always held. They have no noise, and the budget does not cover them.
 
     Example: lepton task review
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from node.operator import shapes
+from node.operator import privacy_shapes, shapes
 
 T = TypeVar("T")
 
@@ -31,6 +31,9 @@ CONTRACTS = Topic[dict[str, Any]]("contracts")
 GRANTS = Topic[list[shapes.DataGrant]]("grants")
 IDS = Topic[list[str]]("ids")
 MEMBERSHIP = Topic[shapes.Membership]("membership")
+PRIVACY_BUDGETS = Topic[list[privacy_shapes.LedgerBudget]]("privacy-budgets")
+PRIVACY_CHARGE = Topic[str]("privacy-charge")
+PRIVACY_PRIOR_USE = Topic[privacy_shapes.PriorUse]("privacy-prior-use")
 RESOURCES = Topic[shapes.LedgerLending]("resources")
 SCHEMA = Topic[dict[str, Any]]("schema")
 SCHEMAS = Topic[list[dict[str, Any]]]("schemas")

@@ -301,7 +301,7 @@ class MemberNode:
     def _assemble_training(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         key = split_key(self._folder.split_key, entropy)
         learner = learner_of(self._folder, self._settings, key)
-        sealer = FileSealer(*self._keys.data)
+        sealer, egress = FileSealer(*self._keys.data), EgressPolicy(**self._settings.egress.model_dump())
         rows = ApprovedRows(self.org, self._folder, self.store.state, clock, self._vault)
         self._stack.push_async_callback(rows.close)
         self._stack.push_async_callback(learner.close_all)
@@ -322,7 +322,7 @@ class MemberNode:
             inputs=self._folder.inputs,
             log=lambda text: self._log.info("training", note=text),
             behind=self._is_behind,
-            egress=EgressPolicy(self._settings.egress.norm_max, self._settings.egress.values_max),
+            egress=egress,
             models_kept=self._settings.models.keep,
         )
         self.renewal = Renewal(
@@ -365,7 +365,7 @@ class MemberNode:
             engine=self.engine,
             store=self.store,
             submitter=self.submitter,
-            approvals=Approvals(self.org, self._folder, self.store.state, learner, rows, self._vault, entropy),
+            approvals=Approvals(self.org, self._folder, self.store.state, learner, rows, self._vault, entropy, egress),
             training=self.training,
             transfers=self.transfers,
             renewal=self.renewal,

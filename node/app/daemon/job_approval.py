@@ -6,14 +6,17 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from node.app.daemon.queries.privacy import charge_summary
 from node.app.daemon.transfers import grants_for_data
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
+from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import ProgramRefused, Programs
 from node.base.ports import Entropy, Learner, LearnerError, StateReader, Statistics
 from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault, VaultError, Version
+from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.learning.data.range_errors import require_ranges
 from node.ledger.contracts import sharing
 from node.ledger.contracts.agreements import Operation
@@ -48,6 +51,7 @@ class Approvals:
         rows: ApprovedRows,
         vault: Callable[[], Vault],
         entropy: Entropy,
+        egress: EgressPolicy = NO_LIMITS,
     ) -> None:
         self._org = org
         self._folder = folder
@@ -56,12 +60,15 @@ class Approvals:
         self._rows = rows
         self._vault = vault
         self._entropy = entropy
+        self._egress = egress
         self._programs = Programs(folder)
 
     async def with_file(self, job: JobView, data: str, accept_range: Collection[str] = ()) -> PreparedApproval:
         """Prepare an approval that trains on a file in the member's folder."""
         self._require_not_approved(job)
+        self._require_acceptable(job)
         path = self._resolve_in_folder(data)
+        await self._require_no_bypass(path, ())
         statistics = await self._statistics(job, path, data, accept_range)
         try:
             previous = await asyncio.to_thread(read_selection, self._folder.approvals, job.id)
@@ -75,9 +82,8 @@ class Approvals:
         committed = replace(await asyncio.to_thread(commit_file, path, data, salt), notes=statistics.notes)
         await asyncio.to_thread(archive_selection, self._folder.approvals, job.id)
         await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
-        return PreparedApproval(
-            Approve(job.id, committed.commitment, statistics.rows), (*statistics.reading, *statistics.notes)
-        )
+        charge = charge_summary(self._state, job, "")
+        return PreparedApproval(Approve(job.id, committed.commitment, statistics.rows), _notes(statistics, charge))
 
     async def with_data_set(
         self, job: JobView, data: str, basis: bytes, accept_range: Collection[str] = ()
@@ -88,6 +94,8 @@ class Approvals:
         the fingerprint goes on the ledger.
         """
         self._require_not_approved(job)
+        self._require_acceptable(job)
+        charge = charge_summary(self._state, job, data)
         registered = {
             entry.commitment: entry.number for entry in sharing.versions(view(self._state, sharing.NAME), data)
         }
@@ -103,6 +111,7 @@ class Approvals:
         selection = SelectedDataSet(data, version.number, version.root)
         try:
             path = await self._rows.choose(job.id, selection)
+            await self._require_no_bypass(path, (data,))
             statistics = await self._statistics(job, path, data, accept_range)
             await self._rows.keep(job.id, replace(selection, notes=statistics.notes))
         except LearnerError as error:
@@ -110,9 +119,7 @@ class Approvals:
         finally:
             # Others may approve late or never, so don't keep the data decrypted until the job starts.
             await self._rows.release(job.id)
-        return PreparedApproval(
-            Approve(job.id, version.root, statistics.rows, used), (*statistics.reading, *statistics.notes)
-        )
+        return PreparedApproval(Approve(job.id, version.root, statistics.rows, used), _notes(statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
         """Return the data notes recorded at approval, which may matter to users of the model."""
@@ -129,6 +136,21 @@ class Approvals:
         """Reject a second approval. The ledger would too, but only after we had overwritten the first one's record."""
         if any(approval.org == self._org for approval in job.approvals):
             raise OperatorRefusal("you have approved this job already; it starts when all participants approve it")
+
+    def _require_acceptable(self, job: JobView) -> None:
+        """Reject a job that misstates its privacy or violates the egress policy."""
+        if (why := why_inconsistent(job)) is not None:
+            raise OperatorRefusal(why)
+        try:
+            self._egress.check_job(job)
+        except LearnerError as error:
+            raise OperatorRefusal(str(error)) from error
+
+    async def _require_no_bypass(self, path: Path, declared: tuple[str, ...]) -> None:
+        try:
+            await self._rows.require_no_bypass(path, declared)
+        except LearnerError as error:
+            raise OperatorRefusal(str(error)) from error
 
     async def _statistics(self, job: JobView, path: Path, name: str, accept_range: Collection[str]) -> Statistics:
         try:
@@ -179,3 +201,7 @@ class Approvals:
         if not path.is_file():
             raise OperatorRefusal(f"there is no file {data} in the member's folder")
         return path
+
+
+def _notes(statistics: Statistics, charge: str) -> tuple[str, ...]:
+    return (*statistics.reading, *statistics.notes, *([charge] if charge else []))

@@ -10,11 +10,12 @@ import os
 import shutil
 import tempfile
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.app.folder.commitments import FileCommitment, commit_file, parse_commitment, parse_notes
+from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
 from node.base.documents import read_object
 from node.base.machine import memory_file, seal_memory_file
@@ -23,7 +24,7 @@ from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest, OrgId
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.vault import Vault, VaultError, Version
-from node.ledger.contracts import training
+from node.ledger.contracts import privacy, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView, why_not_used
 from node.ledger.system import later_ms
@@ -77,13 +78,26 @@ class ApprovedRows:
         now_ms = later_ms(self._state, self._clock.now().wall_ms)
         used = next((approval.used for approval in job.approvals if approval.org == self._org), ())
         refusal = why_not_used(self._state, used, self._org, job.terms.purpose, time_ms=now_ms)
-        return None if refusal is None else refusal.reason
+        refusal = refusal or privacy.why_unpaid(self._state, [dataset.data for dataset in used], job.id, self._org)
+        return why_inconsistent(job) if refusal is None else refusal.reason
 
     async def path(self, job: Digest) -> Path:
         job_view = training.job(view(self._state, training.CONTRACT), job)
         approvals = () if job_view is None else job_view.approvals
-        approved = next((approval.data for approval in approvals if approval.org == self._org), None)
-        return await asyncio.to_thread(self._path, job, approved)
+        own = next((approval for approval in approvals if approval.org == self._org), None)
+        path = await asyncio.to_thread(self._path, job, None if own is None else own.data)
+        # Checked in every round, because the budget may be newer than the approval.
+        await self.require_no_bypass(path, [] if own is None else [dataset.data for dataset in own.used])
+        return path
+
+    async def require_no_bypass(self, path: Path, declared: Sequence[str]) -> None:
+        """Raise `LearnerError` if the file is a copy of this member's budgeted data, and no budget is charged for it.
+
+        `declared` are the data sets that the approval names. Raises `OSError`.
+        """
+        budgeted = set(privacy.budgeted(self._state, self._org))
+        if budgeted and budgeted.isdisjoint(declared):
+            await asyncio.to_thread(lambda: require_no_budgeted_copy(path, budgeted, self._vault()))
 
     async def release(self, job: Digest) -> None:
         await asyncio.to_thread(self._release, job)

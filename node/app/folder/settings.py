@@ -29,14 +29,16 @@ import stat
 import tomllib
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Literal, Self
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError, model_validator
 
+from node.base.accounting import DEFAULT_DELTA
 from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId, is_org_id
 from node.edge.compute.settings import Compute
 from node.edge.storage import is_address
+from node.ledger.contracts.training import PARTICIPANTS_MAX
 from node.operator import whose
 
 MODELS_KEPT_MIN = 4
@@ -77,6 +79,20 @@ class Egress(_Strict):
     """Updates are clipped to this L2 norm before they are committed."""
     values_max: Annotated[int, Field(gt=0)] | None = None
     """Updates with more values are not sent."""
+    require_secure: Annotated[bool, Field(strict=True)] = False
+    """Whether jobs must use secure aggregation."""
+    epsilon_max: Annotated[float, Field(ge=0.01, le=1000, strict=True)] | None = None
+    """Each job must use differential privacy, with at most this ε at `delta`."""
+    delta: Annotated[float, Field(ge=1e-30, le=0.01, strict=True)] = DEFAULT_DELTA
+    """The δ at which jobs are compared with `epsilon_max`, whatever δ they state."""
+    contributors_min: Annotated[int, Field(ge=1, le=PARTICIPANTS_MAX, strict=True)] = 1
+    """Each job must require at least this many contributors per round."""
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.delta != DEFAULT_DELTA and self.epsilon_max is None:
+            raise ValueError("delta has no effect without epsilon_max; set both")
+        return self
 
 
 class Snapshots(_Strict):
@@ -134,7 +150,7 @@ class Tasks(_Strict):
     result_bytes: Annotated[int, Field(ge=1)] = 1 << 20
     """Larger results, including their files, are not released."""
     review: bool = False
-    """Whether every result is held until the operator releases it with `lepton task review`."""
+    """Whether every result is held for `lepton task review`. Those on data with a privacy budget always are."""
 
 
 class Web(_Strict):

@@ -10,7 +10,7 @@ from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.base.ports import LearnerError, StateReader
 from node.base.types import Digest
-from node.ledger.contracts import access, sharing
+from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import Task
@@ -32,6 +32,9 @@ class OwnDataSets:
             yield await self._rows.choose(key, SelectedDataSet(data, dataset.number, dataset.commitment))
         finally:
             await self._rows.release(key)
+
+    def has_budget(self, data: str) -> bool:
+        return privacy.budget(self._state, data) is not None
 
 
 def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task], str | None]:

@@ -49,6 +49,10 @@ class DataSets(Protocol):
         """
         ...
 
+    def has_budget(self, data: str) -> bool:
+        """Whether `owner/name` has a privacy budget."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class ReleasePolicy:
@@ -56,7 +60,7 @@ class ReleasePolicy:
 
     bytes_max: int
     is_reviewed: bool
-    """Whether the operator reviews each result before it is released."""
+    """Whether the operator reviews each result before it is released. Results on budgeted data always are."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,10 +103,10 @@ class RangeRunner:
         if not result.exists() and not held.exists():
             with isolate_errors(range_.task) as attempt:
                 outcomes = await self._outcomes(range_, count, task, pool, on_item)
-                await asyncio.to_thread(self._store, range_, task, outcomes)
+                await self._keep(range_, task, outcomes)
             if attempt.has_failed:
                 await asyncio.to_thread(self._task_store.drop_files, range_)
-                await asyncio.to_thread(self._store, range_, task, _all_failed(count, internal_error(self._org)))
+                await self._keep(range_, task, _all_failed(count, internal_error(self._org)))
         while not result.exists():  # noqa: ASYNC110 the operator's command renames it
             await asyncio.sleep(REVIEW_POLL_S)
         return Digest(hashlib.sha256(await asyncio.to_thread(result.read_bytes)).digest())
@@ -221,7 +225,13 @@ class RangeRunner:
                 files[name] = hashlib.file_digest(file, "sha256").hexdigest()
         return outcome(result, files)
 
-    def _store(self, range_: RangeId, task: Task, outcomes: list[Outcome]) -> None:
+    async def _keep(self, range_: RangeId, task: Task, outcomes: list[Outcome]) -> None:
+        # Tasks add no noise, so nothing can be charged for them. Check now: the budget may be newer than the task.
+        sources = task.terms.sources[range_.start : range_.start + len(outcomes)]
+        is_reviewed = self._release_policy.is_reviewed or any(self._data.has_budget(source.data) for source in sources)
+        await asyncio.to_thread(self._store, range_, task, outcomes, is_reviewed)
+
+    def _store(self, range_: RangeId, task: Task, outcomes: list[Outcome], is_reviewed: bool) -> None:
         uses_data = bool(task.terms.sources) and task.owner != self._org
         if uses_data:
             outcomes = [self._redact(range_, item) for item in outcomes]
@@ -244,7 +254,7 @@ class RangeRunner:
         if failure is not None:
             self._task_store.drop_files(range_)
             content = Results(items=_all_failed(len(outcomes), failure)).model_dump_json().encode()
-        self._task_store.keep_run(range_, content, is_held=uses_data and self._release_policy.is_reviewed)
+        self._task_store.keep_run(range_, content, is_held=uses_data and is_reviewed)
 
     def _redact(self, range_: RangeId, item: Outcome) -> Outcome:
         """Redact a failure message. Errors can quote cell values, and a task's author can provoke them on purpose."""

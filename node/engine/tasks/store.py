@@ -128,7 +128,8 @@ class TaskStore:
     def withhold(self, range_id: RangeId) -> None:
         """Replace a held result with a failure for each item, and delete its files."""
         held = Results.model_validate_json(self.held_result(range_id).read_bytes())
-        withheld = [Outcome(seconds=outcome.seconds, failure=WITHHELD) for outcome in held.items]
+        # Without the running times, in which a program could encode the result.
+        withheld = [Outcome(seconds=0, failure=WITHHELD)] * len(held.items)
         self.drop_files(range_id)
         self._write(self.run_result(range_id), Results(items=withheld).model_dump_json().encode())
         self.held_result(range_id).unlink()

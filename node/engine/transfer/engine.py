@@ -25,10 +25,10 @@ from node.engine.transfer.library import Library
 from node.engine.transfer.sealing import DataKeyOf, Sealing, Submit
 from node.engine.transfer.serving import Server
 from node.engine.transfer.target import DownloadTarget
-from node.ledger.contracts import access, agreements, membership, replicas, sharing
+from node.ledger.contracts import access, agreements, membership, privacy, replicas, sharing
 from node.ledger.contracts.contract import touches
 
-CONTRACTS_FOLLOWED = (access.NAME, agreements.NAME, membership.NAME, replicas.NAME, sharing.NAME)
+CONTRACTS_FOLLOWED = (access.NAME, agreements.NAME, membership.NAME, privacy.NAME, replicas.NAME, sharing.NAME)
 """Contracts whose changes may start or end a transfer."""
 CONCURRENT_MAX = 4
 """The maximum number of concurrent transfers of each kind per data owner; further ones wait.

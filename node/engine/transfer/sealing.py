@@ -6,6 +6,7 @@ written to disk before its digest is submitted, and a lost one is sealed again.
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from itertools import islice
 
 from node.base.codec import encode
 from node.base.crypto import SealError
@@ -25,7 +26,7 @@ from node.edge.vault import Envelopes, Vault, VaultError, Version
 from node.engine.submitter import VALID_MS
 from node.engine.transfer.failures import isolate_errors
 from node.engine.transfer.library import Library
-from node.ledger.contracts import access, sharing
+from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.access import Basis, Seal, store
 from node.ledger.contracts.contract import view
 from node.ledger.system import head
@@ -71,7 +72,8 @@ class Sealing:
         now_ms = self._clock.now().mono_ms
         self._pending_until = {key: until for key, until in self._pending_until.items() if until > now_ms}
         due = [key for key in store.due(view(self._state, access.NAME), self._org) if key not in self._pending_until]
-        for basis_id, number in due[:CONCURRENT_MAX]:
+        # Skip keys that a budget withholds without marking them, so that they are sealed as soon as they are released.
+        for basis_id, number in islice((key for key in due if not self._is_withheld(key[0])), CONCURRENT_MAX):
             # Wait until the transaction has expired: after that, it can no longer be included.
             self._pending_until[basis_id, number] = now_ms + VALID_MS
             with isolate_errors(f"the key of version {number} for grant {basis_id.hex()}"):
@@ -89,6 +91,10 @@ class Sealing:
             self._pending_until[basis_id, number] = self._clock.now().mono_ms + VALID_MS
             await self._seal(basis_id, number)
         return None
+
+    def _is_withheld(self, basis_id: Digest) -> bool:
+        basis = access.basis(self._state, basis_id)
+        return basis is not None and privacy.why_key_withheld(self._state, basis.data, basis.recipient) is not None
 
     async def _seal(self, basis_id: Digest, number: int) -> None:
         time_ms = head(self._state).time_ms

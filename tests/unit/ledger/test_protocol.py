@@ -89,12 +89,15 @@ def test_support_refuses_an_upgrade_as_released_versions_did():
     assert Society(ORGS, protocol=1).call("ada", "support", encode(Upgrade(2), Motion)).code == "bad-payload"
 
 
-@pytest.mark.parametrize(("version", "code"), [(1, "unknown-method"), (2, "ok")])
-def test_a_new_method_is_unknown_before_its_version(version, code):
+@pytest.mark.parametrize(
+    ("version", "older", "code"), [(1, ["old"], "unknown-method"), (1, [], "unknown-contract"), (2, [], "ok")]
+)
+def test_a_new_method_or_contract_is_unknown_before_its_version(version, older, code):
     society = Society(ORGS, protocol=version)
     at = society.position()
     frame = Frame(at.chain, at.height, at.time_ms, at.members, at.members, at.parameters, verify_hash)
-    contracts = {"new": Contract("new", {"call": Method(Leave, lambda context, call: None, since=2)})}
+    methods = {"call": Method(Leave, lambda context, call: None, since=2)}
+    contracts = {"new": Contract("new", methods | {name: Method(Leave, lambda context, call: None) for name in older})}
     transaction = replace(society.sign("ada", "call", Leave(), contract="new"), signature=Signature(bytes(64)))
 
     assert apply.run_transaction(Overlay(society.state), contracts, frame, transaction).code == code

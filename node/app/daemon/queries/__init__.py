@@ -15,6 +15,7 @@ from node.app.daemon.queries.contracts import read_contract, read_contracts
 from node.app.daemon.queries.grants import read_grants
 from node.app.daemon.queries.ids import read_ids
 from node.app.daemon.queries.membership import read_membership
+from node.app.daemon.queries.privacy import read_budgets, read_charge, read_prior_use
 from node.app.daemon.queries.schemas import read_schema, read_schemas
 from node.app.daemon.queries.sharing import read_sharing
 from node.app.daemon.queries.tasks import read_basis, read_resources, read_tasks
@@ -32,6 +33,9 @@ QUERIES: Mapping[str, Query] = {
     **topics.GRANTS.bind(read_grants),
     **topics.IDS.bind(read_ids),
     **topics.MEMBERSHIP.bind(read_membership),
+    **topics.PRIVACY_BUDGETS.bind(read_budgets),
+    **topics.PRIVACY_CHARGE.bind(read_charge),
+    **topics.PRIVACY_PRIOR_USE.bind(read_prior_use),
     **topics.SCHEMA.bind(read_schema),
     **topics.SCHEMAS.bind(read_schemas),
     **topics.SHARING.bind(read_sharing),

@@ -24,6 +24,11 @@ from node.testing.contract_bench import ContractBench
 ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
 
 
+def plain_job():
+    terms = SimpleNamespace(recipe=b"", purpose="p", minimum=1)
+    return SimpleNamespace(id=JOB, terms=terms, approvals=(), privacy_cost=None)
+
+
 class Desk:
     """bob's, with ada's rows in his vault, fetched on a grant to download."""
 
@@ -48,6 +53,9 @@ class Desk:
     async def keep(self, job: Digest, chosen: Any) -> None:
         """Nothing has to be there after a restart."""
 
+    async def require_no_bypass(self, path, declared):
+        """No data set has a budget."""
+
     async def release(self, job: Digest) -> None:
         self.open.discard(job)
 
@@ -63,7 +71,7 @@ class Desk:
         approvals = Approvals(
             OrgId("bob"), Folder(Path()), self.bench.state, member, member, lambda: member, SimpleNamespace()
         )
-        job: Any = SimpleNamespace(id=JOB, terms=SimpleNamespace(recipe=b"", purpose="p"), approvals=())
+        job: Any = plain_job()
         (used,) = (await approvals.with_data_set(job, "ada/rows", b"")).approve.used
         return used.basis
 
@@ -122,7 +130,7 @@ async def test_what_was_approved_stays_noted_whatever_is_approved_after_it(tmp_p
     approvals = Approvals(OrgId("bob"), Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, entropy)
     for name in ("a.csv", "b.csv"):
         (tmp_path / name).write_text(name)
-    job: Any = SimpleNamespace(id=JOB, terms=SimpleNamespace(recipe=b"", purpose="p"), approvals=())
+    job: Any = plain_job()
 
     first = (await approvals.with_file(job, "a.csv")).approve
     assert (await approvals.with_file(job, "a.csv")).approve == first, "it was not in a block yet"
@@ -147,7 +155,7 @@ async def test_a_column_outside_the_jobs_range_is_approved_by_its_name_alone(tmp
     (tmp_path / "rows.csv").write_text("income\n7.414\n")
     entropy: Any = SimpleNamespace(bytes=bytes)
     approvals = Approvals(OrgId("bob"), Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, entropy)
-    job: Any = SimpleNamespace(id=JOB, terms=SimpleNamespace(recipe=b"", purpose="p"), approvals=())
+    job: Any = plain_job()
 
     async def approve(*accepted: str) -> Any:
         if data_set:
@@ -168,7 +176,7 @@ async def test_how_a_file_was_read_is_told_once_and_what_matters_to_the_model_is
     (tmp_path / "rows.csv").write_text("a")
     entropy: Any = SimpleNamespace(bytes=bytes)
     approvals = Approvals(OrgId("bob"), Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, entropy)
-    job: Any = SimpleNamespace(id=JOB, terms=SimpleNamespace(recipe=b"", purpose="p"), approvals=())
+    job: Any = plain_job()
 
     prepared = await approvals.with_file(job, "rows.csv")
     job.approvals = (SimpleNamespace(org="bob", data=prepared.approve.data),)

@@ -30,6 +30,9 @@ class Hospital:
     def opened(self, key, data):
         return nullcontext(self._rows)
 
+    def has_budget(self, data):
+        return False
+
     async def run(self, body, bytes_max=1 << 20, pool=MACHINE):
         """Run ada's program, and return the result that she can fetch."""
         inputs = Inputs(name="p", source=f"import random, shutil\ndef run(item, data, config):\n    {body}")

@@ -1,0 +1,126 @@
+"""Reads privacy budgets, and explains what a job would cost them."""
+
+from collections.abc import Iterator
+from itertools import chain, islice
+
+from node.app.common.budgets import further_jobs, largest_epsilon
+from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
+from node.app.daemon.queries.ids import resolve_id
+from node.base.accounting import epsilon_of
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId
+from node.ledger.contracts import access, privacy, sharing, training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import JobState, JobView
+from node.operator import LISTED_MAX, OperatorRefusal
+from node.operator.privacy_shapes import JobUse, LedgerBudget, LedgerCharge, PriorUse
+
+_NEVER_STARTED = (JobState.REFUSED, JobState.WITHDRAWN)
+
+
+def read_budgets(state: StateReader, data: str = "", org: str = "") -> list[LedgerBudget]:
+    """The budget of the data set `data`, if it has one. Without `data`, up to `LISTED_MAX`, those of `org` first.
+
+    Charges are listed only for `data`, or for the data sets of `org`.
+    """
+    own = privacy.budgeted(state, OrgId(org))
+    others = (name for name in privacy.budgeted(state) if not name.startswith(f"{org}/"))
+    names = [data] if data else list(islice(chain(own, others), LISTED_MAX))
+    budgets = {name: budget for name in names if (budget := privacy.budget(state, name)) is not None}
+    if not budgets:
+        return []
+    uncharged = list(_uncharged(state))
+    return [
+        {
+            "data": name,
+            "delta": float(budget.delta),
+            "limit": budget.limit,
+            "spent": privacy.spent(state, name),
+            "charges": _charges(state, name) if data or name.startswith(f"{org}/") else [],
+            "uncharged_jobs": [use for used, use in uncharged if used == name],
+            "key_holders": key_holders(state, name),
+            "key_recipients": list(budget.key_recipients),
+        }
+        for name, budget in budgets.items()
+    ]
+
+
+def read_prior_use(state: StateReader, data: str) -> PriorUse:
+    """What a new budget on this data set would meet: its spending, key holders and uncharged jobs."""
+    return {
+        "spent": privacy.spent(state, data),
+        "key_holders": key_holders(state, data),
+        "uncharged_jobs": [use for used, use in _uncharged(state) if used == data],
+    }
+
+
+def read_charge(state: StateReader, job: str, data: str = "") -> str:
+    """`charge_summary` for the job with this id prefix."""
+    job_view = training.job(view(state, training.CONTRACT), resolve_id(state, "job", job, "lepton job list"))
+    assert job_view is not None, "the id was resolved on the ledger"
+    return charge_summary(state, job_view, data)
+
+
+def charge_summary(state: StateReader, job: JobView, data: str) -> str:
+    """Say what approving the job with this data set ("" for a file) charges; "" if privacy plays no part.
+
+    Raises `OperatorRefusal` if the data set's budget does not allow the job.
+    """
+    budget, cost = privacy.budget(state, data) if data else None, job.privacy_cost
+    if budget is None:
+        subject = f"{data} has no privacy budget" if data else "a file has no privacy budget"
+        return "" if cost is None else f"Nothing is charged for this job: {subject}."
+    delta, remaining = float(budget.delta), budget.limit - privacy.spent(state, data)
+    if cost is None:
+        raise OperatorRefusal(
+            f"{data} has a privacy budget, but the job does not use differential privacy. Ask {job.proposer} to "
+            f"propose it with a [privacy] table; {further_jobs(largest_epsilon(remaining, delta))}"
+        )
+    needs = f"ε = {epsilon_of(cost, delta):g} at δ = {delta:g}"
+    total = f"the privacy budget of {data} (ε = {epsilon_of(budget.limit, delta):g})"
+    if cost > remaining:
+        raise OperatorRefusal(
+            f"the job needs {needs}, which would overdraw {total}: jobs have spent ε = "
+            f"{epsilon_of(budget.limit - remaining, delta):g}, and {further_jobs(largest_epsilon(remaining, delta))}. "
+            f"Ask {job.proposer} for a smaller epsilon, or have the owner raise the budget with lepton privacy budget"
+        )
+    return (
+        f"This job charges {needs} to {total}, without a refund once it starts. After it, "
+        f"{further_jobs(largest_epsilon(remaining - cost, delta))}."
+    )
+
+
+def key_holders(state: StateReader, data: str) -> list[str]:
+    """The members that have fetched the data set, were issued a key or were handed a file, sorted."""
+    entries = view(state, access.NAME)
+    counts = access.store.counts_by_member(entries, data)
+    holders = {org for org, count in counts.items() if count.fetches}
+    # A granted request yields a key before any fetch, and stays relevant after it is revoked.
+    for org in counts.keys() - holders:
+        requests = [Digest(bytes.fromhex(id_)) for id_ in entries.listed(f"by-{org}", SCAN_ENTRIES_MAX)]
+        sealed = (access.basis(state, id_) for id_ in requests if access.store.sealed_versions(entries, id_))
+        # A grantee cannot drop off this list by burying its grant under newer requests.
+        if len(requests) == SCAN_ENTRIES_MAX or any(basis is not None and basis.data == data for basis in sealed):
+            holders.add(org)
+    # Files that were handed over outside Lepton.
+    holders |= {OrgId(key.split("/")[3]) for key, _ in view(state, sharing.NAME).scan(f"share/{data}/")}
+    return sorted(holders)
+
+
+def _charges(state: StateReader, data: str) -> list[LedgerCharge]:
+    entries = view(state, training.CONTRACT)
+    jobs = ((charge, training.job(entries, charge.job)) for charge in privacy.charges(state, data, LISTED_MAX))
+    return [{**_use(job, charge.org), "cost": charge.cost} for charge, job in jobs if job is not None]
+
+
+def _uncharged(state: StateReader) -> Iterator[tuple[str, JobUse]]:
+    """The data sets that recent jobs used without a charge."""
+    for job in training.newest_jobs(view(state, training.CONTRACT), LISTED_MAX):
+        for approval in () if job.state in _NEVER_STARTED else job.approvals:
+            for data in dict.fromkeys(used.data for used in approval.used):
+                if privacy.charge_of(state, data, job.id, approval.org) is None:
+                    yield data, _use(job, approval.org)
+
+
+def _use(job: JobView, org: OrgId) -> JobUse:
+    return {"job": job.id.hex(), "name": job.name, "state": job.state.name.lower(), "org": org}

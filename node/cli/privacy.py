@@ -1,0 +1,129 @@
+"""`lepton privacy`: set and show the privacy budgets of data sets."""
+
+from typing import Annotated
+
+import typer
+
+from node.app.common.budgets import further_jobs
+from node.cli.common import CommandError, Json, Yes, call_member, print_json, print_table, print_text, publish
+from node.operator.privacy_shapes import JobUse, PrivacyBudget
+
+commands = typer.Typer(
+    no_args_is_help=True,
+    help="Limit what training may reveal about your data.\n\nA data set with a privacy budget can be used only by jobs "
+    "with differential privacy. The ledger charges each job when it is approved, and rejects an overdraft.",
+)
+
+OwnDataSet = Annotated[str, typer.Argument(help="The name of one of your registered data sets.")]
+Recipient = Annotated[str, typer.Option(help="The other member.")]
+
+
+@commands.command()
+def budget(
+    context: typer.Context,
+    dataset: OwnDataSet,
+    epsilon: Annotated[
+        float | None, typer.Option(help="The ε of all jobs together, including those that were already charged.")
+    ] = None,
+    delta: Annotated[
+        float | None, typer.Option(help="The δ at which ε holds. Default: the current budget's, or 1e-5.")
+    ] = None,
+    remove: Annotated[bool, typer.Option("--remove", help="Remove the budget and all its restrictions.")] = False,
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Set or change a data set's privacy budget.
+
+    All its versions and grantees share the budget. Your daemon then releases its key to nobody, and holds the results
+    of other members' tasks on it for your review. Jobs that were approved earlier continue without it.
+
+    Example: lepton privacy budget patients --epsilon 8
+    """
+    if remove and epsilon is None and delta is None:
+        done = f"Removed the privacy budget of {dataset}."
+        publish(context.obj, lambda member: member.privacy.remove_budget(dataset), yes=yes, json=json, done=done)
+        return
+    if remove or epsilon is None:
+        raise CommandError("specify either --epsilon, such as --epsilon 8, or --remove")
+    publish(
+        context.obj,
+        lambda member: member.privacy.set_budget(dataset, epsilon=epsilon, delta=delta),
+        yes=yes,
+        json=json,
+        done=f"Set the privacy budget of {dataset} to ε = {epsilon:g}. To train on it, approve a private job with "
+        f"--dataset {dataset}.",
+    )
+
+
+@commands.command()
+def show(
+    context: typer.Context,
+    dataset: Annotated[
+        str, typer.Argument(help="A data set: OWNER/NAME, or NAME for your own. Default: all that have a budget.")
+    ] = "",
+    json: Json = False,
+) -> None:
+    """Show privacy budgets, what each job spent, and who has the key.
+
+    The ε of several jobs together is less than the sum of theirs: a budget of 8 pays for three jobs with ε = 4.
+
+    Example: lepton privacy show patients
+    """
+    budgets = call_member(context.obj, lambda member: member.privacy.show(dataset))
+    if json:
+        print_json(budgets)
+    elif not budgets:
+        print_text(
+            f"{f'{dataset} has no' if dataset else 'No data set has a'} privacy budget. The owner sets one with: "
+            f"lepton privacy budget {dataset or 'DATASET'} --epsilon 8"
+        )
+    else:
+        for entry in budgets:
+            _print_budget(entry)
+
+
+@commands.command()
+def release_key(
+    context: typer.Context, dataset: OwnDataSet, to: Recipient, yes: Yes = False, json: Json = False
+) -> None:
+    """Let a member fetch a data set despite its privacy budget.
+
+    The member also needs a download or train grant. Its jobs are charged, but the budget cannot limit what else it does
+    with the rows.
+
+    Example: lepton privacy release-key patients --to east
+    """
+    done = f"{to} can fetch {dataset} under a download or train grant."
+    publish(context.obj, lambda member: member.privacy.release_key(dataset, to), yes=yes, json=json, done=done)
+
+
+@commands.command()
+def withhold_key(context: typer.Context, dataset: OwnDataSet, to: Recipient, json: Json = False) -> None:
+    """Undo release-key. What the member has already received cannot be taken back.
+
+    Example: lepton privacy withhold-key patients --to east
+    """
+    done = f"{to} can no longer fetch {dataset}."
+    publish(context.obj, lambda member: member.privacy.withhold_key(dataset, to), json=json, done=done)
+
+
+def _cells(use: JobUse) -> tuple[str, str, str, str]:
+    return use["job"][:12], use["name"], use["org"], use["state"]
+
+
+def _print_budget(entry: PrivacyBudget) -> None:
+    data, remaining = entry["data"], 1 - entry["spent"] / entry["limit"]
+    print_text(f"{data}: budget ε = {entry['epsilon']:g} at δ = {entry['delta']:g}")
+    print_text(f"Spent ε = {entry['spent_epsilon']:g}. {remaining:.0%} remains: {further_jobs(entry['next_epsilon'])}.")
+    rows = [(*_cells(use), f"{use['epsilon']:g}", f"{use['cost'] / entry['limit']:.1%}") for use in entry["charges"]]
+    rows += [(*_cells(use), "not covered", "") for use in entry["uncharged_jobs"]]
+    if rows:
+        print_table("", ["job", "name", "participant", "state", "ε", "share of the budget"], rows)
+    if sum(use["cost"] for use in entry["charges"]) < entry["spent"]:
+        print_text(f"Not all charges are shown. To see more: lepton privacy show {data}, or lepton audit --data {data}")
+    if entry["key_holders"]:
+        print_text(f"Not bound by the budget, because they have the rows or a key: {', '.join(entry['key_holders'])}")
+    if entry["key_recipients"]:
+        print_text(f"May fetch the rows despite the budget: {', '.join(entry['key_recipients'])}")
+    if not entry["key_holders"] and not entry["key_recipients"]:
+        print_text("No other member has the key.")
