@@ -1,5 +1,6 @@
 """The types of the JSON documents that the client returns and that commands print with `--json`."""
 
+from node.operator.privacy_shapes import Charge, JobUse, PrivacyBudget
 from node.operator.shapes import (
     Account,
     Aggregation,
@@ -37,12 +38,14 @@ __all__ = [
     "Application",
     "Arrival",
     "Card",
+    "Charge",
     "DataGrant",
     "DataSet",
     "Figures",
     "ItemFailure",
     "Job",
     "JobSummary",
+    "JobUse",
     "Lease",
     "Lending",
     "ListedDataSet",
@@ -51,6 +54,7 @@ __all__ = [
     "Motion",
     "Offer",
     "Peer",
+    "PrivacyBudget",
     "Request",
     "Standing",
     "Status",

@@ -1,5 +1,6 @@
 """`lepton spawn`: try Lepton with a whole network on this machine."""
 
+from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
 
@@ -9,6 +10,14 @@ from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
 
 SEED_MAX = (1 << 53) - 1
 """The largest seed that a training recipe accepts."""
+
+
+class RuleName(StrEnum):
+    """The choices for `--rule`."""
+
+    FEDAVG = "fedavg"
+    TRIMMED_MEAN = "trimmed_mean"
+    MEDIAN = "median"
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -39,6 +48,26 @@ def spawn(
     seed: Annotated[
         int, typer.Option(min=0, max=SEED_MAX, help="Random seed for the train/test split and for training.")
     ] = 0,
+    secure: Annotated[
+        bool | None,
+        typer.Option(
+            "--secure/--no-secure",
+            help="Use secure aggregation, so that members see only the sum of the updates. Default: the job file's "
+            "setting; in built-in scenarios, on with four or more members and FedAvg.",
+            show_default=False,
+        ),
+    ] = None,
+    rule: Annotated[
+        RuleName | None,
+        typer.Option(
+            help="The aggregation rule. trimmed_mean and median tolerate malicious updates, but exclude --secure. "
+            "Default: the job file's, or fedavg."
+        ),
+    ] = None,
+    epsilon: Annotated[
+        float | None,
+        typer.Option(help="Train with differential privacy at this epsilon. Smaller values add more noise."),
+    ] = None,
     keep: Annotated[bool, typer.Option("--keep", help="Leave the network running afterwards.")] = False,
     dir: Annotated[
         Path | None, typer.Option(help="Where to create the network. Default: a new folder in clusters/.")
@@ -56,15 +85,21 @@ def spawn(
 
     lepton spawn --members 7 --seed 3           seven members
 
+    lepton spawn --epsilon 4                    differential privacy
+
+    lepton spawn --rule trimmed_mean            robust aggregation
+
     lepton spawn --keep --dir hospitals         keep the network running
 
     Example: lepton spawn --scenario drives
     """
     # Imported here because it loads torch, which would slow down every other command.
     from node.local.command import SpawnOptions, spawn
+    from node.local.protections import Protections
 
     dir_source = None if context.parent is None else context.parent.get_parameter_source("dir")
     if dir is None and dir_source is not None and dir_source.name == "COMMANDLINE":
         # `lepton --dir X spawn`: the global --dir normally names a member's folder, but here the network's.
         dir = context.obj.dir
-    raise typer.Exit(spawn(SpawnOptions(scenario, members, rounds, seed, keep, dir, json)))
+    protections = Protections(secure, None if rule is None else rule.value, epsilon)
+    raise typer.Exit(spawn(SpawnOptions(scenario, members, rounds, seed, keep, dir, json, protections)))

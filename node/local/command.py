@@ -6,7 +6,7 @@ import os
 import sys
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,7 @@ from node.learning.spec.recipe import custom_program_in
 from node.local.comparison import Comparison, measure
 from node.local.plan import Scenario, member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
+from node.local.protections import Protections, check, protect
 from node.local.run import Ended, allow_unsandboxed_programs, propose_and_approve, settle, watch
 from node.local.screen import Screen, counted, print_line, short_path, show_comparison
 from node.local.signals import until_signalled
@@ -35,6 +36,7 @@ class SpawnOptions:
     keep: bool
     dir: Path | None
     json: Path | None
+    protections: Protections = field(default_factory=Protections)
 
 
 def spawn(options: SpawnOptions) -> int:
@@ -44,9 +46,15 @@ def spawn(options: SpawnOptions) -> int:
 
 async def _run(options: SpawnOptions) -> int:
     started = time.monotonic()
-    scenario = read_scenario(options.scenario)
+    # The baselines use the scenario's own settings, so that the comparison shows what the protections cost.
+    baseline = read_scenario(options.scenario)
+    baseline = replace(
+        baseline, rounds=options.rounds or baseline.rounds, recipe=baseline.recipe | {"seed": options.seed}
+    )
+    scenario = protect(baseline, options.protections)
     members = member_names(scenario, options.members)
     rounds = options.rounds or scenario.rounds
+    check(scenario, len(members), rounds)
     root = root_of(options.dir, scenario.name)
     if options.json is not None:
         require_writable(options.json)
@@ -75,7 +83,7 @@ async def _run(options: SpawnOptions) -> int:
             ended = await settle(cluster, job)
             screen.say(f"Finished {counted(ended.job['training_round'], 'round')} of federated training.")
             comparison = await asyncio.to_thread(
-                measure, scenario, shares, rounds, ended.model, screen.step, screen.say
+                measure, baseline, shares, baseline.rounds, ended.model, screen.step, screen.say
             )
         _report(console, options, scenario, rounds, cluster, ended, comparison, time.monotonic() - started)
         return 0
@@ -172,6 +180,7 @@ def as_json(
         "scenario": scenario,
         "seed": seed,
         "rounds": rounds,
+        "aggregation": ended.job["aggregation"],
         "height": head["height"],
         "head_digest": head["head_digest"],
         "model_digest": ended.job["model"],

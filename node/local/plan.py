@@ -126,15 +126,19 @@ def write_job(scenario: Scenario, root: Path, seed: int) -> tuple[Scenario, Path
     """Write the job file that the first member will propose. Returns the scenario with this seed, and the file."""
     seeded = replace(scenario, recipe={**scenario.recipe, "seed": seed})
     path = root / "job.json"
-    job = {
-        "name": seeded.title,
-        "purpose": seeded.purpose,
-        "rounds": seeded.rounds,
-        "recipe": seeded.recipe,
-        **seeded.settings,
-    }
-    path.write_text(json.dumps(job, indent=2))
+    path.write_text(json.dumps(job_of(seeded), indent=2))
     return seeded, path
+
+
+def job_of(scenario: Scenario) -> dict[str, Any]:
+    """The contents of the scenario's job file."""
+    return {
+        "name": scenario.title,
+        "purpose": scenario.purpose,
+        "rounds": scenario.rounds,
+        "recipe": scenario.recipe,
+        **scenario.settings,
+    }
 
 
 def member_names(scenario: Scenario, count: int | None) -> list[tuple[str, str]]:

@@ -19,7 +19,7 @@ from node.base.documents import read_json
 from node.base.errors import ExplainedError
 from node.base.types import OrgId, is_org_id
 from node.learning.program.catalog import builtin_programs
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.recipe import parse_recipe, privacy_in
 from node.ledger.contracts.training import (
     AGGREGATION_SINCE,
     DEADLINE_MS_MAX,
@@ -31,6 +31,7 @@ from node.ledger.contracts.training import (
     AggregationTerms,
     JobTerms,
     LeafTerms,
+    why_not_aggregation,
 )
 
 FILE_BYTES_MAX = 1 << 20
@@ -74,6 +75,7 @@ def read_proposal(
     *,
     count: int,
     protocol: int,
+    job: dict[str, Any] | None = None,
     rounds: int | None = None,
     participants: Sequence[str] = (),
     minimum: int | None = None,
@@ -83,9 +85,10 @@ def read_proposal(
 ) -> JobProposal:
     """The proposal of the job in `file` to a network of `count` members. Raises `JobFileError`, `LearnerError`.
 
-    The optional arguments override the file. `warn` is called for each unknown field.
+    `job` replaces the file's contents, and the other optional arguments override single fields. `warn` is called for
+    each unknown field.
     """
-    job = read_job_file(file)
+    job = read_job_file(file) if job is None else job
     terms = _terms(file, job, rounds, participants, minimum, count, deadline_ms, warn)
     count = len(terms.participants) or count
     chosen_minimum = terms.minimum if minimum is not None or "minimum" in job else None
@@ -94,10 +97,15 @@ def read_proposal(
         table = tables.read_aggregation(job)
         secure, reason = tables.resolve_secure(table, count, chosen_minimum, supported=protocol >= AGGREGATION_SINCE)
         aggregation = tables.aggregation_terms(table, count, secure=secure, private="privacy" in job)
-        terms = replace(terms, minimum=chosen_minimum or tables.default_minimum(aggregation, count))
-        tables.check_size(aggregation, count, terms.minimum)
     except ValueError as error:
         raise JobFileError(f"{file}: {error}") from error
+    terms = replace(terms, minimum=chosen_minimum or tables.default_minimum(aggregation, count))
+    privacy = privacy_in(terms.recipe)
+    cost = None if privacy is None else privacy.cost
+    if refusal := why_not_aggregation(
+        aggregation, participants=count, minimum=terms.minimum, privacy_cost=cost, patience=patience
+    ):
+        raise JobFileError(f"{file}: {refusal.reason}")
     return JobProposal(terms, aggregation, patience, (reason,) if reason else ())
 
 

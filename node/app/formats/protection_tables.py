@@ -14,12 +14,11 @@ from pydantic import Field, ValidationError, field_validator
 from node.base.errors import describe_errors
 from node.learning.spec.recipe import Privacy, StrictModel
 from node.ledger.contracts.training import PARTICIPANTS_MAX, Aggregation, Rule, quorum
+from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
 TABLES: Final = ("aggregation", "privacy")
 AUTO_PARTICIPANTS_MIN: Final = 4
 """With fewer participants, a secure job could not tolerate a dropout."""
-SECURE_CONTRIBUTORS_MIN: Final = 3
-"""Of two contributors, each could subtract its own update from the sum."""
 MAX_UPDATE: Final = 4.0
 """The default for `max_update`."""
 UPGRADE: Final = "needs protocol version 2; to adopt it, run: lepton network upgrade"
@@ -130,8 +129,8 @@ def resolve_secure(table: AggregationTable, count: int, minimum: int | None, *, 
         reason = f"{table.conflict} needs the values that masks hide"
     elif count < AUTO_PARTICIPANTS_MIN:
         reason = f"it needs {AUTO_PARTICIPANTS_MIN} participants to tolerate a dropout, and the job has {count}"
-    elif minimum is not None and minimum < SECURE_CONTRIBUTORS_MIN:
-        reason = f"it needs a minimum of {SECURE_CONTRIBUTORS_MIN} contributors, and the job's is {minimum}"
+    elif minimum is not None and minimum < SECURE_MINIMUM:
+        reason = f"it needs a minimum of {SECURE_MINIMUM} contributors, and the job's is {minimum}"
     elif not supported:
         reason = f"it {UPGRADE}"
     else:
@@ -142,8 +141,7 @@ def resolve_secure(table: AggregationTable, count: int, minimum: int | None, *, 
 def aggregation_terms(table: AggregationTable, count: int, *, secure: bool, private: bool) -> Aggregation:
     """The ledger's terms for a job of `count` participants, with the defaults filled in."""
     rule = Rule[table.rule.upper()]
-    # At least 1, so that a job that is too small for a robust rule is rejected rather than left unprotected.
-    max_byzantine = 0 if rule is Rule.FEDAVG else table.max_byzantine or max(1, (count - 1) // 3)
+    max_byzantine = 0 if rule is Rule.FEDAVG else table.max_byzantine or (count - 1) // 3
     return Aggregation(
         secure=secure,
         rule=rule,
@@ -159,22 +157,6 @@ def default_minimum(aggregation: Aggregation, count: int) -> int:
     if aggregation.secure or aggregation.is_robust:
         return quorum(count)
     return max(min(count, 2), count // 2)
-
-
-def check_size(aggregation: Aggregation, count: int, minimum: int) -> None:
-    """Raise `ValueError` if the job has too few participants or contributors for its protections."""
-    faults = aggregation.max_byzantine
-    if aggregation.secure:
-        setting, participants, contributors = "secure = true", SECURE_CONTRIBUTORS_MIN, SECURE_CONTRIBUTORS_MIN
-    elif aggregation.is_robust:
-        setting = f'rule = "{aggregation.rule.name.lower()}" with max_byzantine = {faults}'
-        participants, contributors = 3 * faults + 1, 2 * faults + 1
-    else:
-        return
-    if count < participants:
-        raise ValueError(f"{setting} needs at least {participants} participants, but the job has {count}")
-    if minimum < contributors:
-        raise ValueError(f"{setting} needs a `minimum` of at least {contributors} contributors, not {minimum}")
 
 
 def _table(job: Mapping[str, Any], name: str) -> dict[str, Any]:

@@ -1,0 +1,69 @@
+"""Applies the protection options of `lepton spawn` to a scenario's job."""
+
+import json
+from dataclasses import dataclass, replace
+from typing import Any
+
+from node.app.formats.jobfile import JobFileError, read_proposal
+from node.ledger.protocol import LATEST
+from node.local.plan import SCENARIOS, Scenario, job_of
+
+PRIVATE_SETTINGS = "private.json"
+"""The changes that a built-in scenario needs for differential privacy.
+
+It may have `rounds`, `privacy` (such as `max_grad_norm`), `aggregation`, `ranges` (by column name) and `recipe`, whose
+fields replace those of the scenario's recipe.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Protections:
+    """Options that override the job file. None keeps its setting."""
+
+    secure: bool | None = None
+    rule: str | None = None
+    epsilon: float | None = None
+
+
+def protect(scenario: Scenario, options: Protections) -> Scenario:
+    """Return the scenario with these options."""
+    is_builtin = scenario.folder.parent == SCENARIOS
+    if is_builtin and options.epsilon is not None:
+        scenario = _with_private_settings(scenario)
+    settings = dict(scenario.settings)
+    if options.epsilon is not None:
+        settings["privacy"] = {**settings.get("privacy", {}), "epsilon": options.epsilon}
+    aggregation = dict(settings.get("aggregation", {}))
+    if options.secure is not None:
+        aggregation["secure"] = options.secure
+    if options.rule is not None:
+        aggregation["rule"] = options.rule
+    # An option that turns a protection off also removes the settings that depend on it.
+    if options.secure is False and "privacy" not in settings:
+        aggregation.pop("max_update", None)
+    if options.rule == "fedavg":
+        aggregation.pop("max_byzantine", None)
+    return replace(scenario, settings=settings | ({"aggregation": aggregation} if aggregation else {}))
+
+
+def check(scenario: Scenario, count: int, rounds: int) -> None:
+    """Raise `JobFileError` or `LearnerError` if a new network of `count` members could not run the scenario's job."""
+    try:
+        read_proposal(scenario.folder, job=job_of(scenario), count=count, protocol=LATEST, rounds=rounds)
+    except JobFileError as error:
+        # The cause may be an option, so don't blame the file.
+        raise JobFileError(str(error).removeprefix(f"{scenario.folder}: ")) from error
+
+
+def _with_private_settings(scenario: Scenario) -> Scenario:
+    path = scenario.folder / PRIVATE_SETTINGS
+    changes: dict[str, Any] = json.loads(path.read_bytes()) if path.exists() else {}
+    recipe, ranges = scenario.recipe | changes.get("recipe", {}), changes.get("ranges", {})
+    recipe["columns"] = [
+        column | {"range": ranges[column["name"]]} if column["name"] in ranges else column
+        for column in recipe["columns"]
+    ]
+    tables = {name: changes[name] for name in ("aggregation", "privacy") if name in changes}
+    return replace(
+        scenario, rounds=changes.get("rounds", scenario.rounds), recipe=recipe, settings=scenario.settings | tables
+    )
