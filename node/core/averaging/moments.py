@@ -51,6 +51,22 @@ class Moments:
         second = _integers(np.ldexp(np.exp(log_variances), 2 * FRACTION_BITS)) + first * first
         return np.concatenate([*_split(first, MEAN_LIMBS), *_split(second, SQUARE_LIMBS)]).astype(np.int32)
 
+    def encode_weighted(
+        self, model: NDArray[np.float32], weight: int, dither: NDArray[np.float64]
+    ) -> NDArray[np.int32]:
+        """The limbs of one member's moments times `weight`, for a sum without weights. They must `fit`.
+
+        `dither` is uniform in [-1/2, 1/2), one per statistic. It blurs the float32 grid: see `Masker.quantize`.
+        """
+        means, log_variances = self._read(model)
+        mean_dither, variance_dither = dither.reshape(2, -1)
+        means += mean_dither * np.maximum(np.spacing(np.abs(means).astype(np.float32)), 2.0**-FRACTION_BITS)
+        log_variances += variance_dither * np.spacing(np.maximum(np.abs(log_variances), 1.0).astype(np.float32))
+        first = _integers(np.ldexp(means * weight, FRACTION_BITS))
+        second = _integers(np.ldexp(np.exp(log_variances) * weight, 2 * FRACTION_BITS)) + first * first // weight
+        limbs = [*_split_balanced(first, MEAN_LIMBS), *_split_balanced(second, SQUARE_LIMBS)]
+        return np.concatenate(limbs).astype(np.int32)
+
     def pool(self, sums: NDArray[np.int32], weight: int, model: NDArray[np.float32]) -> None:
         """Write the pooled statistics into `model`. They are finite for any `sums`, even malicious ones."""
         limbs = sums.astype(object).reshape(VALUES_PER_CHANNEL, self._means.size)
@@ -82,6 +98,13 @@ def _split(numbers: NDArray[Any], count: int) -> list[NDArray[Any]]:
     """Limbs, least significant first; the last one has the sign."""
     low = [(numbers >> LIMB_BITS * at) & ((1 << LIMB_BITS) - 1) for at in range(count - 1)]
     return [*low, numbers >> LIMB_BITS * (count - 1)]
+
+
+def _split_balanced(numbers: NDArray[Any], count: int) -> list[NDArray[Any]]:
+    """Limbs that each have a sign. With `_split`, the sum of the last limbs would count the negative numbers."""
+    half = 1 << LIMB_BITS - 1
+    *low, top = _split(numbers + sum(half << LIMB_BITS * at for at in range(count - 1)), count)
+    return [*(limb - half for limb in low), top]
 
 
 def _join(limbs: NDArray[Any]) -> Any:

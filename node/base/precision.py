@@ -1,0 +1,106 @@
+"""Reports which tensors of an update do not fit the fixed-point scale that `max_update` sets.
+
+The report describes one member's update, so it must stay on that member's machine.
+"""
+
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.base.normalization import NormLayer
+
+STEP_BITS: Final = 21
+"""The scale's step is 2^-21 times `max_update` rounded up to a power of two."""
+UNDERFLOW_SHARE: Final = 0.5
+"""Underflow is reported if more than this share of a tensor's changed values are below one step. A few always are."""
+TENSORS_NAMED_MAX: Final = 3
+_BLOCK_VALUES: Final = 1 << 16
+
+
+@dataclass(frozen=True, slots=True)
+class TensorPrecision:
+    """How one tensor's changes fit the scale."""
+
+    name: str
+    changed: int
+    """The number of values that training changed."""
+    clipped: int
+    """The number of changes above `max_update`."""
+    underflowed: int
+    """The number of changes below one step, which rounding noise drowns."""
+    peak: float
+    """The largest change."""
+
+    @property
+    def underflows(self) -> bool:
+        """Whether most changes are below one step."""
+        return self.underflowed > UNDERFLOW_SHARE * self.changed
+
+
+def precision_report(
+    base: NDArray[np.float32],
+    new: NDArray[np.float32],
+    tensors: Iterable[tuple[str, int]],
+    max_update: float,
+    exempt: Sequence[NormLayer] = (),
+) -> tuple[TensorPrecision, ...]:
+    """The tensors of the update `new - base` that are clipped or underflow.
+
+    `tensors` are the names and sizes in the order of the flat vectors. The statistics of the `exempt` layers are
+    skipped, because they have their own encoding.
+    """
+    skipped = {offset for layer in exempt for offset in (layer.mean, layer.variance)}
+    report, start = [], 0
+    for name, size in tensors:
+        if start not in skipped:
+            report.append(_measure(name, base[start : start + size], new[start : start + size], max_update))
+        start += size
+    return tuple(tensor for tensor in report if tensor.clipped or tensor.underflows)
+
+
+def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tuple[str, ...]:
+    """Describe a report in at most two warnings, one for clipping and one for underflow."""
+    clipped = sorted((tensor for tensor in report if tensor.clipped), key=lambda tensor: -tensor.peak)
+    small = sorted((tensor for tensor in report if tensor.underflows), key=lambda tensor: -tensor.underflowed)
+    notes = []
+    if clipped:
+        counts = _listed([(tensor, tensor.clipped) for tensor in clipped])
+        notes.append(
+            f"Changes of up to {clipped[0].peak:.3g} exceed max_update = {max_update:g} and are clipped in {counts}. "
+            "Raise max_update in the job's [aggregation] table, or lower the learning rate."
+        )
+    if small:
+        counts = _listed([(tensor, tensor.underflowed) for tensor in small])
+        notes.append(
+            f"Changes are below the resolution of {_step(max_update):.2g} in {counts}. If the model does not learn, "
+            f"lower max_update in the job's [aggregation] table; it is {max_update:g}."
+        )
+    return tuple(notes)
+
+
+def _measure(name: str, base: NDArray[np.float32], new: NDArray[np.float32], max_update: float) -> TensorPrecision:
+    changed = clipped = underflowed = 0
+    peak, step = 0.0, _step(max_update)
+    for start in range(0, base.size, _BLOCK_VALUES):
+        change = new[start : start + _BLOCK_VALUES] - base[start : start + _BLOCK_VALUES]
+        block_peak = float(np.abs(change, out=change).max())
+        unchanged = int(np.count_nonzero(change == 0))
+        changed += change.size - unchanged
+        underflowed += int(np.count_nonzero(change < step)) - unchanged
+        clipped += int(np.count_nonzero(change > max_update)) if block_peak > max_update else 0
+        peak = max(peak, block_peak)
+    return TensorPrecision(name, changed, clipped, underflowed, peak)
+
+
+def _step(max_update: float) -> float:
+    return math.ldexp(1.0, math.ceil(math.log2(max_update)) - STEP_BITS)
+
+
+def _listed(counts: Sequence[tuple[TensorPrecision, int]]) -> str:
+    named = [f"{tensor.name} ({count:,} of {tensor.changed:,})" for tensor, count in counts[:TENSORS_NAMED_MAX]]
+    more = len(counts) - len(named)
+    return ", ".join(named) + (f" and {more} more" if more else "")

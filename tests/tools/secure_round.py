@@ -1,0 +1,50 @@
+"""One round of secure aggregation without a network: the keys, seeds, shares and masks of all participants."""
+
+import hashlib
+
+from node.base.crypto import exchange_public_key
+from node.base.types import Digest, OrgId
+from node.core.averaging.masking import Masker, Unmasker
+from node.core.averaging.shares import Dealing, SecureRound, SeedRecovery, derive_seeds, reveal, share_table
+
+
+def secret(*words):
+    """32 reproducible bytes."""
+    return hashlib.sha256(repr(words).encode()).digest()
+
+
+class Participants:
+    """Members named a, b, c, ... with the given weights."""
+
+    def __init__(self, weights, threshold=2, training_round=1):
+        self.orgs = tuple(OrgId(chr(ord("a") + at)) for at in range(len(weights)))
+        self.weights = dict(zip(self.orgs, weights, strict=True))
+        self.round = SecureRound(Digest(secret("job")), training_round, Digest(secret("base")), self.orgs, threshold)
+        keys = {org: exchange_public_key(secret("key", org)) for org in self.orgs}
+        self.seeds = {org: derive_seeds(self.round, org, secret(org), secret("key", org), keys) for org in self.orgs}
+        self.tables = {org: share_table(self.round, self.seeds[org], secret(org)) for org in self.orgs}
+
+    def dealing(self, org):
+        """The member's commitment to its table."""
+        return Dealing(self.round, org, self.tables[org])
+
+    def masker(self, org, exponent=2, max_update=4.0):
+        """The member's masker."""
+        weight = self.weights[org]
+        return Masker(
+            self.round, org, self.seeds[org], secret(org), weight=weight, exponent=exponent, max_update=max_update
+        )
+
+    def recovery(self, contributors, holders):
+        """A recovery that has received what these holders reveal."""
+        dealings = {org: self.dealing(org) for org in contributors}
+        recovery = SeedRecovery(self.round, {org: dealing.root for org, dealing in dealings.items()})
+        for holder in holders:
+            for org, dealing in dealings.items():
+                recovery.add(holder, reveal(self.round, contributors, org, dealing.shares_for(holder)))
+        return recovery
+
+    def unmasker(self, contributors):
+        """An unmasker whose seeds are reconstructed from the fewest shares that suffice."""
+        seeds = self.recovery(contributors, contributors[-self.round.threshold :]).seeds()
+        return Unmasker(seeds, sum(self.weights[org] for org in contributors))

@@ -1,0 +1,34 @@
+"""The local report on clipping and underflow."""
+
+import numpy as np
+
+from node.base.normalization import NormLayer
+from node.base.precision import precision_notes, precision_report
+
+TENSORS = {
+    "fine": [0.1, -3.0, 1e-9, 0.0],
+    "large": [5.0, -7.5, 1.0],
+    "tiny": [1e-7, -1e-6, 1e-3, 0.0, 0.0],
+    "unused": [0.0, 0.0],
+    "mean": [90.0],
+    "variance": [1e-9],
+}
+
+
+def notes(max_update):
+    new = np.concatenate(list(TENSORS.values())).astype(np.float32)
+    sizes = [(name, len(values)) for name, values in TENSORS.items()]
+    report = precision_report(np.zeros_like(new), new, sizes, max_update, [NormLayer(14, 15, 1)])
+    return precision_notes(report, max_update)
+
+
+def test_the_notes_name_clipped_and_underflowing_tensors_except_batch_norm_statistics():
+    clipping, underflow = notes(4.0)
+
+    assert clipping.startswith("Changes of up to 7.5 exceed max_update = 4 and are clipped in large (2 of 3). Raise")
+    assert underflow.startswith("Changes are below the resolution of 1.9e-06 in tiny (2 of 3). ")
+
+
+def test_a_suitable_max_update_removes_its_note():
+    assert ["resolution" in note for note in notes(8.0)] == [True]
+    assert ["resolution" in note for note in notes(0.01)] == [False]
