@@ -84,7 +84,7 @@ def check(
     """Test a job file by training on your data only.
 
     Reports the metrics, what a federated run would share, and what could keep other members from joining. Every fourth
-    row is held out for evaluation. Nothing leaves this machine.
+    row is held out for evaluation. A private job is trained with and without noise. Nothing leaves this machine.
 
     Example: lepton job check job.toml --data rows.csv
     """
@@ -96,6 +96,12 @@ def check(
         print_json(trial_as_json(terms.recipe, terms.rounds, trial))
         return
     print_trial(file, data, terms.rounds, trial)
+    if (guarantee := _guarantee(terms.recipe)) is not None:
+        console.print(
+            f"Differential privacy: {guarantee}. The noise differs on every run, and it matters less in a federated "
+            "run, which averages the members' noise. The metrics above are not private.",
+            soft_wrap=True,
+        )
     print_table("what could keep other members from joining", ["cause", "details"], _obstacle_rows(terms.recipe, trial))
 
 
@@ -118,11 +124,13 @@ def trial_progress(*, quiet: bool) -> Iterator[Callable[[int, int], None]]:
 
 def print_trial(file: Path, data: Path, rounds: int, trial: "Trial") -> None:
     """Print a dry run's metrics, and what a federated run would share."""
+    noiseless = [] if trial.without_noise is None else _metric_rows(trial.without_noise)
     print_table(
         f"local-only run of {file} on {data}",
         ["", ""],
         [
             *_metric_rows(trial.held_out),
+            *((f"without noise: {name}", value) for name, value in noiseless),
             ("trained on", f"{counted(trial.trained_on, 'row')}, {counted(rounds, 'round')}"),
             ("time per round", f"{trial.round_s:.2f} s"),
         ],
@@ -152,6 +160,7 @@ def _metric_rows(evaluation: "Evaluation") -> list[tuple[str, str]]:
 def _shared_rows(trial: "Trial") -> list[tuple[str, str]]:
     statistics = trial.told
     size = trial.update_values * VALUE_BYTES / 1024
+    update = "update" if trial.without_noise is None else "update with noise"
     return [
         ("all members", f"your row count ({trial.rows:,}) and a salted hash of the file"),
         ("participants", f"approximate statistics of: {', '.join(statistics.numeric) or 'no columns'}"),
@@ -160,7 +169,7 @@ def _shared_rows(trial: "Trial") -> list[tuple[str, str]]:
             for name, categories in statistics.categories.items()
             if categories
         ),
-        ("participants, in shards", f"one update per round: up to {trial.update_values:,} values ({size:,.1f} KiB)"),
+        ("participants, in shards", f"one {update} per round: up to {trial.update_values:,} values ({size:,.1f} KiB)"),
     ]
 
 
@@ -168,19 +177,32 @@ def _obstacle_rows(recipe: bytes, trial: "Trial") -> list[tuple[str, str]]:
     columns = _recipe_columns(recipe)
     categorical = [column for column in columns if column["kind"] == "categorical"]
     ranged = [column["name"] for column in columns if column.get("range")]
+    few_rows = (
+        "too few rows",
+        "a member needs at least 5 rows with the same label; values in fewer than 5 rows are excluded",
+    )
     rows = [
         ("[egress] limits", f"values_max below {trial.update_values:,} blocks the job"),
         ("[egress] limits", f"norm_max below {trial.update_norm:.2g} clips updates like yours"),
-        (
-            "too few rows",
-            "a member needs at least 5 rows with the same label; values in fewer than 5 rows are excluded",
-        ),
+        *([few_rows] if trial.without_noise is None else []),
         ("missing column", f"all {len(columns)} columns are required; any but the label may be empty"),
     ]
     rows += [
         ("different category names", f"{column['name']}: {', '.join(column['categories'])}") for column in categorical
     ]
     return rows + [("values out of range", ", ".join(ranged))] * bool(ranged)
+
+
+def _guarantee(recipe: bytes) -> str | None:
+    # Imported lazily: they slow down the start of every command.
+    from node.learning.spec.privacy import describe_privacy
+    from node.learning.spec.recipe import parse_recipe
+
+    return describe_privacy(parse_recipe(recipe))
+
+
+def _evaluation_as_json(evaluation: "Evaluation") -> dict[str, Any]:
+    return {**asdict(evaluation), "auc_error": evaluation.auc_error}
 
 
 def _recipe_columns(content: bytes) -> list[dict[str, Any]]:
@@ -198,7 +220,10 @@ def trial_as_json(recipe: bytes, rounds: int, trial: "Trial") -> dict[str, Any]:
         "rounds": rounds,
         "rows": trial.rows,
         "trained_on": trial.trained_on,
-        "held_out": {**asdict(trial.held_out), "auc_error": trial.held_out.auc_error},
+        "held_out": _evaluation_as_json(trial.held_out),
+        "without_noise": None if trial.without_noise is None else _evaluation_as_json(trial.without_noise),
+        "privacy": _guarantee(recipe),
+        "precision": [asdict(tensor) for tensor in trial.precision],
         "round_s": trial.round_s,
         "notes": trial.notes,
         "leaves": {

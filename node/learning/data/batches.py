@@ -3,7 +3,8 @@
 import hashlib
 import itertools
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeVar
 
 import numpy as np
 import torch
@@ -14,6 +15,8 @@ from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 
 _PROGRESS_INTERVAL_S = 5.0
+
+T = TypeVar("T")
 
 
 class Batches:
@@ -40,11 +43,23 @@ class Batches:
 
     def epoch(self, number: int) -> Iterator[tuple[torch.Tensor, torch.Tensor, torch.Tensor | None]]:
         """Yield one shuffled epoch as (inputs, targets, weights) batches."""
+        for rows in self._with_progress(number, next(self._orders)):
+            yield self.take(rows)
+
+    def chunks(self, number: int, rows_max: int) -> Iterator[torch.Tensor]:
+        """Yield the row indices of a private job's epoch: every row exactly once, in chunks of up to `rows_max`."""
+        return self._with_progress(number, torch.arange(self.rows).split(rows_max))
+
+    def take(self, indices: torch.Tensor | None) -> tuple[torch.Tensor, torch.Tensor, torch.Tensor | None]:
+        """Return (inputs, targets, weights) of these rows, or of all rows."""
+        rows = slice(None) if indices is None else indices
+        weights = None if self._weights is None else self._weights[rows].to(self._device)
+        return self._inputs[rows].to(self._device), self._targets[rows].to(self._device), weights
+
+    def _with_progress(self, number: int, batches: Iterable[T]) -> Iterator[T]:
         line, reported_s = f"epoch {number} of {self._training.epochs}", time.monotonic()
-        for batch in next(self._orders):
-            rows = slice(None) if batch is None else batch
-            weights = None if self._weights is None else self._weights[rows].to(self._device)
-            yield self._inputs[rows].to(self._device), self._targets[rows].to(self._device), weights
+        for batch in batches:
+            yield batch
             if time.monotonic() - reported_s > _PROGRESS_INTERVAL_S:
                 reported_s = time.monotonic()
                 self._progress(line)

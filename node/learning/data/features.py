@@ -78,6 +78,9 @@ def weights_of(recipe: Recipe, rows: Rows) -> Floats | None:
     if recipe.classes:
         class_weights = np.array([recipe.training.class_weights.get(name, 1.0) for name in recipe.classes])
         weights = weights * class_weights[rows.labels.astype(np.int64)]
+    if recipe.privacy is not None:
+        # Normalizing would let one row change how the others count. Clipping limits heavy rows instead.
+        return weights
     # Without the cap, one heavy row could dominate the update and be revealed by it.
     normalized: Floats = np.minimum(weights / weights.mean(), WEIGHT_MAX)
     return normalized
@@ -87,6 +90,9 @@ def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Matrix, Flo
     """Return features, labels and weights, with small groups suppressed for privacy. Raises `LearnerError`."""
     features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)
     weights = weights_of(preprocessing.recipe, rows)
+    if preprocessing.recipe.privacy is not None:
+        # Suppression would let one row change how the others count. The noise protects small groups instead.
+        return features, labels, weights
     if isinstance(preprocessing.recipe.label, Numeric):
         # A rare label value would show in the update, just like a rare feature value.
         labels = suppress_rare_values(labels.astype(np.float32).reshape(-1, 1)).astype(np.float64).reshape(-1)
@@ -133,6 +139,8 @@ def suppress_rare_values(features: Matrix) -> Matrix:
 
 def statistics_of(recipe: Recipe, rows: Rows, *, withhold: bool = True) -> bytes:
     """Return the encoded statistics of these rows. With `withhold`, small groups are suppressed."""
+    if recipe.privacy is not None:
+        return write_blob({}, {})
     numeric = {}
     categories = {}
     for column in recipe.columns:

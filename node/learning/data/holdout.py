@@ -6,6 +6,7 @@ evaluated an earlier model.
 
 import hashlib
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -25,7 +26,11 @@ Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]
 
 
 def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> tuple[Rows, Rows | None]:
-    """Return (training rows, held-out rows). The latter is None if the recipe doesn't set `held_out`."""
+    """Return (training rows, held-out rows). The latter is None if the recipe doesn't set `held_out`.
+
+    In a private job, held-out rows stay among the training rows with weight 0. The row count and the duration of a
+    round then reveal nothing about the split.
+    """
     if not recipe.held_out:
         return rows, None
     setting = recipe.held_out
@@ -33,12 +38,16 @@ def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> t
         if isinstance(setting, Latest):
             is_held_out = latest_rows(data, setting.latest)
         else:
-            is_held_out = held_out_rows(data, split_key, setting if isinstance(setting, str) else None)
+            is_held_out = _hashed_rows(data, split_key, setting if isinstance(setting, str) else None)
     elif setting is not True:
         raise LearnerError("held_out cannot name a column when the program uses load_data. Set held_out = true.")
     else:
-        is_held_out = _clear_if_all(np.array([_is_held_out(example.tobytes(), split_key) for example in rows.examples]))
+        is_held_out = np.array([_is_held_out(example.tobytes(), split_key) for example in rows.examples])
     assert len(is_held_out) == rows.count, "both passes read the same rows"
+    if recipe.privacy is not None:
+        weights = np.where(is_held_out, 0.0, 1.0 if rows.weights is None else rows.weights)
+        return replace(rows, weights=weights), rows.part(np.flatnonzero(is_held_out).tolist())
+    is_held_out = _clear_if_all(is_held_out)
     return rows.part(np.flatnonzero(~is_held_out).tolist()), rows.part(np.flatnonzero(is_held_out).tolist())
 
 
@@ -48,6 +57,10 @@ def held_out_rows(path: Path, key: bytes, group: str | None = None) -> Mask:
     With `group`, only that column is hashed, unless its cell is empty. `key` is a secret of at most 64 bytes that keeps
     others from predicting the split. If every row would be held out, none is. Raises `LearnerError`.
     """
+    return _clear_if_all(_hashed_rows(path, key, group))
+
+
+def _hashed_rows(path: Path, key: bytes, group: str | None) -> Mask:
     is_held_out: list[bool] = []
     try:
         source = file_source(path)
@@ -64,7 +77,7 @@ def held_out_rows(path: Path, key: bytes, group: str | None = None) -> Mask:
             is_held_out += [_is_held_out(row.encode(), key) for row in rows]
     except TableError as error:
         raise LearnerError(f"{error}.") from error
-    return _clear_if_all(np.array(is_held_out, np.bool_))
+    return np.array(is_held_out, np.bool_)
 
 
 def latest_rows(path: Path, column: str) -> Mask:

@@ -60,7 +60,7 @@ def _are_identical(rows: Rows) -> bool:
 def _notes_on_classes(recipe: Recipe, labels: Floats) -> list[str]:
     """Return warnings about classes that are too small, and about data with a single class."""
     names = recipe.classes or ("0", "1")
-    is_trainable = rows_to_train_on(recipe, labels)
+    is_trainable = rows_to_train_on(recipe, labels) if recipe.privacy is None else np.ones(len(labels), np.bool_)
     notes = [
         f"column {recipe.label_name}: excluded label {names[index]} from training; it has fewer than "
         f"{CATEGORY_ROWS_MIN} rows, which an update could reveal"

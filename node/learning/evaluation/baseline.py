@@ -21,9 +21,9 @@ def train_baseline(recipe_json: bytes, data: Sequence[Path], rounds: int) -> byt
     """Train one model on all files in `data`, and return the model file. Raises `LearnerError`.
 
     Uses the same recipe and number of rounds as the federated job, with scaling computed from these rows. Small groups
-    are not suppressed, because nothing is shared. Empty columns are ignored.
+    are not suppressed and no noise is added, because nothing is shared. Empty columns are ignored.
     """
-    recipe, start = with_start_file(parse_recipe(recipe_json))
+    recipe, start = with_start_file(parse_recipe(recipe_json).model_copy(update={"privacy": None}))
     rows = _concatenate([read_rows(recipe, path, labelled=True) for path in data])
     blobs = {OrgId("alone"): statistics_of(recipe, rows, withhold=False)}
     preprocessing, parameters = prepare_from(recipe, combine(recipe, blobs, withheld=False), start)
@@ -39,6 +39,8 @@ def train_rounds(
     labels: Floats,
     rounds: int,
     weights: Floats | None = None,
+    *,
+    add_noise: bool = True,
 ) -> Iterator[bytes]:
     """Train without aggregation, and yield the parameters after each round. Raises `LearnerError`."""
     for training_round in range(1, rounds + 1):
@@ -51,6 +53,7 @@ def train_rounds(
             training_round=training_round,
             stream="alone",
             progress=lambda _line: None,
+            add_noise=add_noise,
         )
         yield parameters
 

@@ -4,6 +4,7 @@ Loading, small-group suppression and training are the same as in a real job, but
 """
 
 import time
+from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +14,7 @@ import numpy as np
 import torch
 from pydantic import TypeAdapter
 
+from node.base.precision import TensorPrecision, precision_notes, precision_report
 from node.base.types import OrgId
 from node.learning.data.examples import read_rows
 from node.learning.data.features import statistics_of, training_data
@@ -21,9 +23,10 @@ from node.learning.data.summary import summarize
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import evaluate_rows
-from node.learning.spec.preprocessing import prepare
+from node.learning.spec.preprocessing import pooled_layers, prepare, write_preprocessing
 from node.learning.spec.recipe import Numeric, Recipe, parse_recipe
 from node.learning.spec.statistics import Blob, Scaling, categories_of, combine, read_blob
+from node.learning.training.model import check_private_program
 from node.learning.training.start_model import prepare_from, with_start_file
 
 
@@ -48,6 +51,10 @@ class Trial:
     """The notes that approving the job would print."""
     outside: Mapping[str, str]
     """Out-of-range columns that would block approval, with the reasons."""
+    without_noise: Evaluation | None = None
+    """For a private job, the metrics of the same training with clipping but no noise."""
+    precision: tuple[TensorPrecision, ...] = ()
+    """For a job with `max_update`, the tensors that are clipped or underflow, each in its worst round."""
 
 
 TRIAL: Final = TypeAdapter(Trial)
@@ -55,12 +62,16 @@ TRIAL: Final = TypeAdapter(Trial)
 
 
 def try_job(
-    recipe_json: bytes, data: Path, rounds: int, progress: Callable[[int], None] = lambda _round: None
+    recipe_json: bytes,
+    data: Path,
+    rounds: int,
+    progress: Callable[[int], None] = lambda _round: None,
+    max_update: float | None = None,
 ) -> Trial:
     """Train on three quarters of the rows and evaluate on the rest.
 
-    `progress` is called with the number of each completed round. Raises `LearnerError` if the job cannot train on this
-    data.
+    `progress` is called with the number of each completed round. `max_update` is that of a secure or private job.
+    Raises `LearnerError` if the job cannot train on this data.
     """
     # Match the worker's thread count, so that the timing is representative.
     torch.set_num_threads(1)
@@ -68,18 +79,32 @@ def try_job(
     summary, (blob,) = summarize(recipe_json, data)
     rows = read_rows(recipe, data, labelled=True)
     assert rows.labels is not None, "labelled rows have labels"
+    check_private_program(recipe, rows)
     # Stratify by class. Regression labels form a single stratum.
     strata = [0] * rows.count if isinstance(recipe.label, Numeric) else rows.labels.tolist()
     train_rows, test_rows = (rows.part(indices) for indices in split_rows(strata))
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
-    preprocessing, parameters = prepare_from(recipe, scaling, start)
+    preprocessing, initial = prepare_from(recipe, scaling, start)
     features, labels, weights = training_data(preprocessing, train_rows)
-    norm, started_s = 0.0, time.monotonic()
+    pooled = pooled_layers(write_preprocessing(preprocessing))
+    reports: list[TensorPrecision] = []
+    parameters, norm, started_s = initial, 0.0, time.monotonic()
     for number, trained in enumerate(train_rounds(preprocessing, parameters, features, labels, rounds, weights), 1):
-        update = np.frombuffer(trained, "<f4") - np.frombuffer(parameters, "<f4")
-        norm, parameters = max(norm, float(np.linalg.norm(update))), trained
+        base, new = np.frombuffer(parameters, "<f4"), np.frombuffer(trained, "<f4")
+        if max_update is not None:
+            sizes = [(tensor.name, tensor.length) for tensor in preprocessing.layout]
+            reports += precision_report(base, new, sizes, max_update, pooled)
+        norm, parameters = max(norm, float(np.linalg.norm(new - base))), trained
         progress(number)
     round_s = (time.monotonic() - started_s) / rounds
+    worst = {report.name: report for report in sorted(reports, key=lambda report: (report.clipped, report.underflowed))}
+    precision = tuple(worst.values())
+    without_noise = None
+    if recipe.privacy is not None:
+        (noiseless,) = deque(
+            train_rounds(preprocessing, initial, features, labels, rounds, weights, add_noise=False), 1
+        )
+        without_noise = evaluate_rows(preprocessing, noiseless, [test_rows])
     return Trial(
         rows=summary["rows"],
         trained_on=len(labels),
@@ -88,8 +113,10 @@ def try_job(
         told=read_blob(recipe, blob),
         update_values=preprocessing.length if recipe.start else _max_parameter_count(recipe, scaling),
         update_norm=norm,
-        notes=(*summary["reading"], *summary["notes"]),
+        notes=(*summary["reading"], *summary["notes"], *(precision_notes(precision, max_update) if max_update else ())),
         outside=summary["outside"],
+        without_noise=without_noise,
+        precision=precision,
     )
 
 

@@ -66,9 +66,15 @@ class Preprocessing(StrictModel):
     categories: dict[str, tuple[str, ...]]
     """For each categorical or boolean column, the categories that get a feature, in recipe order."""
     tensors: Shapes
+    epsilon_excludes_starting_model: bool = False
+    """Tells readers of a private job's model file that the guarantee says nothing about the model it started from."""
+
+    added = ("epsilon_excludes_starting_model",)
 
     @model_validator(mode="after")
     def _check(self) -> Self:
+        if self.epsilon_excludes_starting_model != self.recipe.is_private_with_start:
+            raise ValueError("epsilon_excludes_starting_model: must be true exactly for private jobs with a `start`")
         if set(self.numeric) != {column.name for column in self.recipe.numeric}:
             raise ValueError("numeric: must match the recipe's numeric columns")
         declared = all_categories(self.recipe)
@@ -150,7 +156,14 @@ def prepare(recipe: Recipe, scaling: Scaling, tensors: Shapes | None = None) -> 
         except ValueError as error:
             raise LearnerError(f"Invalid recipe: {error}.") from error
     try:
-        return Preprocessing(version=1, recipe=recipe, numeric=numeric, categories=categories, tensors=tensors)
+        return Preprocessing(
+            version=1,
+            recipe=recipe,
+            numeric=numeric,
+            categories=categories,
+            tensors=tensors,
+            epsilon_excludes_starting_model=recipe.is_private_with_start,
+        )
     except ValidationError as error:
         raise LearnerError(f"The initial parameters do not match the recipe: {describe_errors(error)}.") from error
 

@@ -6,6 +6,7 @@ rejected.
 
 import hashlib
 import json
+from pathlib import PurePosixPath
 from typing import Annotated, Any, ClassVar, Final, Literal, Self
 
 from pydantic import (
@@ -23,8 +24,10 @@ from pydantic import (
 from node.base.accounting import DEFAULT_DELTA, cost_of
 from node.base.errors import describe_errors
 from node.base.ports import LearnerError
+from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
 
 RECIPE_BYTES_MAX: Final = 48 * 1024
+"""Limit on a recipe, not counting a source that is kept off the ledger."""
 COLUMNS_MAX: Final = 512
 CATEGORIES_MAX: Final = 1024
 CLASSES_MIN: Final = 2
@@ -35,7 +38,9 @@ THREADS_VARIABLE: Final = "LEPTON_THREADS"
 FILES_VARIABLE: Final = "LEPTON_FILES"
 """Environment variable for the folder with a program's extra files. A process without it refuses to run programs."""
 SOURCE_CHARACTERS_MAX: Final = 24 * 1024
-"""Limit on a program's source. The ledger accepts recipes of up to 32 KiB."""
+"""Limit on a source that is stored on the ledger, which accepts recipes of up to 32 KiB."""
+EXTRA_FILES_MAX: Final = 64
+SHARED_FILE_BYTES_MAX: Final = 64 << 30
 PARAMETERS_MAX: Final = 2**26
 """Limit on a model's float32 values (256 MiB)."""
 VALUE_MAX: Final = 1e30
@@ -51,7 +56,7 @@ def _require_printable(text: str) -> str:
 Text = Annotated[str, StringConstraints(min_length=1, max_length=128), AfterValidator(_require_printable)]
 Number = Annotated[float, Field(ge=-VALUE_MAX, le=VALUE_MAX, allow_inf_nan=False)]
 Setting = bool | int | Number | Annotated[str, StringConstraints(max_length=1024)]
-FileName = Annotated[str, StringConstraints(pattern="^[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}$")]
+FileName = Annotated[str, StringConstraints(pattern=PATH_PATTERN)]
 Sha256 = Annotated[str, StringConstraints(pattern="^[0-9a-f]{64}$")]
 
 
@@ -143,22 +148,48 @@ class Perceptron(StrictModel):
 
 
 class Program(StrictModel):
-    """A custom model: a Python file whose `build_model` returns a `torch.nn.Module`.
+    """A custom model: a Python file or folder whose `build_model` returns a `torch.nn.Module`.
 
-    The recipe contains the source, so participants approve and retain exactly the code that they run.
+    The recipe contains the source or its digest, so participants approve and retain exactly the code that they run.
     """
 
+    added = ("source", "sha256", "shared")
     kind: Literal["program"]
-    source: str = Field(min_length=1, max_length=SOURCE_CHARACTERS_MAX)
+    source: str = Field(default="", max_length=SOURCE_BYTES_MAX)
+    """One file, or a folder packed by `node.programs.bundle`."""
+    sha256: Sha256 | None = None
+    """Set for a folder or a large file. The ledger's recipe then omits `source`; workers and model files have it."""
     config: dict[Text, Setting | tuple[Setting, ...]] = Field(default={}, max_length=64)
     """Settings passed to the program's functions."""
-    files: dict[FileName, Sha256] = Field(default={}, max_length=16)
-    """SHA-256 of each extra file, such as pretrained weights, by name. Every participant supplies its own copy."""
+    files: dict[FileName, Sha256] = Field(default={}, max_length=EXTRA_FILES_MAX)
+    """SHA-256 of each extra file, such as pretrained weights, by relative path."""
+    shared: dict[FileName, Annotated[int, Field(ge=0, le=SHARED_FILE_BYTES_MAX)]] = {}
+    """The size of each extra file that the proposer distributes. Participants supply their own copies of the others."""
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.sha256 is None and not 1 <= len(self.source) <= SOURCE_CHARACTERS_MAX:
+            raise ValueError(f"source: must have 1 to {SOURCE_CHARACTERS_MAX} characters; use `file` for more")
+        if self.source and self.sha256 not in (None, hashlib.sha256(self.source.encode()).hexdigest()):
+            raise ValueError("source: does not match sha256")
+        if not self.shared.keys() <= self.files.keys():
+            raise ValueError("shared: may list only names from `files`")
+        if (name := conflicting_path(self.files)) is not None:
+            raise ValueError(f"files: the name {name} is used twice")
+        if code := [name for name in self.shared if name.lower().endswith((".py", ".pyc", ".pyd", ".so"))]:
+            raise ValueError(f"files: {code[0]} is code, which belongs in the program's folder where it is reviewed")
+        return self
+
+    @property
+    def file_names(self) -> list[str]:
+        """The keys of `config["files"]`: the extra files, and the folders that contain them."""
+        folders = {str(folder) for name in self.files for folder in PurePosixPath(name).parents[:-1]}
+        return [*self.files, *sorted(folders)]
 
     @property
     def digest(self) -> str:
         """SHA-256 of the source. Operators allow a program by this digest."""
-        return hashlib.sha256(self.source.encode()).hexdigest()
+        return self.sha256 or hashlib.sha256(self.source.encode()).hexdigest()
 
 
 Model = Annotated[Logistic | Perceptron | Program, Field(discriminator="kind")]
@@ -220,7 +251,7 @@ class Privacy(StrictModel):
 
     epsilon: float = Field(gt=0, le=1000)
     delta: float = Field(default=DEFAULT_DELTA, gt=0, lt=1)
-    max_grad_norm: float = Field(default=1.0, gt=0, le=1e6)
+    max_grad_norm: float = Field(default=1.0, ge=1e-6, le=1e6)
     """Each example's gradient is clipped to this L2 norm."""
     rounds: int = Field(ge=1, le=100_000)
     """The job's number of rounds, over which the guarantee is spread."""
@@ -294,6 +325,22 @@ class Recipe(StrictModel):
             raise ValueError("training: positive_weight requires a 0/1 label")
         return self
 
+    @model_validator(mode="after")
+    def _check_privacy(self) -> Self:
+        if self.privacy is None:
+            return self
+        if unbounded := [column.name for column in self.numeric if column.range is None]:
+            raise ValueError(
+                "privacy: a private job computes no statistics, so every numeric column needs a `range` from public "
+                f"knowledge; add one to {', '.join(unbounded)}"
+            )
+        if isinstance(self.held_out, Latest):
+            raise ValueError(
+                "privacy: with held_out.latest, one row could change which others are trained on; "
+                "set held_out to true, false or a column name"
+            )
+        return self
+
     @property
     def label_name(self) -> str:
         """Name of the label column."""
@@ -315,6 +362,14 @@ class Recipe(StrictModel):
         return self.start is not None and self.start.version > 1
 
     @property
+    def is_private_with_start(self) -> bool:
+        """Whether the job is private, but starts from a model that its guarantee does not cover.
+
+        That includes every program, because `build_model` may load pretrained weights.
+        """
+        return self.privacy is not None and (self.start is not None or isinstance(self.model, Program))
+
+    @property
     def uses_load_data(self) -> bool:
         """Whether the program loads the data with `load_data` instead of declaring columns."""
         return not self.columns
@@ -328,7 +383,9 @@ class Recipe(StrictModel):
 
 def parse_recipe(data: bytes) -> Recipe:
     """Parse a recipe from JSON, which need not be canonical. Raises `LearnerError` listing the invalid fields."""
-    if len(data) > RECIPE_BYTES_MAX:
+    program = custom_program_in(data) if RECIPE_BYTES_MAX < len(data) <= 4 * SOURCE_BYTES_MAX else None
+    off_ledger_bytes = 0 if program is None or program.sha256 is None else len(json.dumps(program.source))
+    if len(data) - off_ledger_bytes > RECIPE_BYTES_MAX:
         raise LearnerError(f"The recipe has {len(data)} bytes; at most {RECIPE_BYTES_MAX} are allowed.")
     try:
         return Recipe.model_validate_json(data)

@@ -18,6 +18,7 @@ from pydantic import Field, ValidationError
 from node.base.errors import describe_errors
 from node.base.ports import LearnerError
 from node.base.types import OrgId
+from node.learning.spec.privacy import public_scale
 from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Recipe, StrictModel, canonical_json
 
 BLOB_BYTES_MAX: Final = 1024 * 1024
@@ -139,8 +140,10 @@ def combine(recipe: Recipe, blobs: Mapping[OrgId, bytes], *, withheld: bool = Tr
 
     Invalid blobs are skipped, so that one member cannot fail the job for everyone. Raises `LearnerError` if no blob is
     valid, or if no member reports some column. With `withheld=False`, for local-only training, such a column is ignored
-    instead.
+    instead. Private jobs ignore the blobs, and use the recipe's ranges and categories.
     """
+    if recipe.privacy is not None:
+        return _public_scaling(recipe)
     valid, notes = [], []
     for org in sorted(blobs):
         try:
@@ -166,6 +169,14 @@ def combine(recipe: Recipe, blobs: Mapping[OrgId, bytes], *, withheld: bool = Tr
                 f"needs {VALUES_MIN} values in a numeric column, or {CATEGORY_ROWS_MIN} rows of one category."
             )
     return Scaling(numeric, categories, tuple(notes))
+
+
+def _public_scaling(recipe: Recipe) -> Scaling:
+    scales = {column.name: public_scale(column) for column in recipe.numeric}
+    return Scaling(
+        {name: (mean, max(scale, SPREAD_MIN)) for name, (mean, scale) in scales.items()},
+        {column.name: categories_of(column) for column in recipe.columns if not isinstance(column, Numeric)},
+    )
 
 
 def mean_and_scale(parts: Sequence[Moments]) -> tuple[float, float]:

@@ -17,11 +17,12 @@ from torch import nn
 from node.base.ports import LearnerError
 from node.learning.data.batches import Batches
 from node.learning.data.features import Matrix
-from node.learning.data.table import Floats, untransformed
+from node.learning.data.table import Floats, Rows, untransformed
 from node.learning.program.devices import select_device
 from node.learning.program.instance import instance_of
 from node.learning.program.loader import (
     ProgramError,
+    build,
     config_of,
     load_tensors,
     program_function,
@@ -34,6 +35,7 @@ from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Numeric, Program, Recipe
 from node.learning.training.batchnorm import adjusted_for_pooling
 from node.learning.training.optimizers import Adam, Optimizer, Sgd
+from node.learning.training.proximal import ProximalTerm
 
 PROBE_ROWS_MAX: Final = 32
 """Number of rows used to test whether a program's predictions depend on unsaved state."""
@@ -101,6 +103,7 @@ def train(
     training_round: int,
     stream: str,
     progress: Callable[[str], None],
+    add_noise: bool = True,
 ) -> tuple[bytes, float]:
     """Run one round of local training.
 
@@ -113,6 +116,7 @@ def train(
         training_round: The round number, starting at 1.
         stream: The member's name. It seeds the shuffle, along with the data, the recipe's seed and the round.
         progress: Called with a progress line at least once per epoch.
+        add_noise: False omits a private job's noise, for local previews.
 
     Returns:
         The new parameters and the mean loss of the last epoch.
@@ -121,6 +125,10 @@ def train(
         LearnerError: The loss or a parameter is not finite, or the program failed.
     """
     recipe = preprocessing.recipe
+    if recipe.privacy is not None:
+        network = load(preprocessing, base)
+        batches = Batches(recipe, features, labels, weights, "", next(network.parameters()).device, progress)
+        return _train_private(preprocessing, base, network, batches, training_round, add_noise)
     seed = f"{recipe.seed} {stream} {training_round} {_digest(features, labels)}"
     instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
     with nullcontext() if instance is None else instance.training():
@@ -140,6 +148,39 @@ def train(
     return parameters, loss
 
 
+def _train_private(
+    preprocessing: Preprocessing,
+    base: bytes,
+    network: nn.Module,
+    batches: Batches,
+    training_round: int,
+    add_noise: bool,
+) -> tuple[bytes, float]:
+    """Run one round of a private job. Only the noisy steps affect the result, or carry over to the next round."""
+    from node.learning.training.private import train_privately, with_base_buffers
+
+    recipe = preprocessing.recipe
+    instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
+    with nullcontext() if instance is None else instance.training(), training_mode(network):
+        loss_of, step = _loss(recipe), _stepper(recipe, network, training_round)
+        loss = train_privately(
+            recipe, network, batches, loss_of, step, training_round=training_round, add_noise=add_noise
+        )
+        parameters = with_base_buffers(preprocessing, dump(preprocessing, network), base)
+    if instance is not None:
+        instance.reset()
+    finite_parameters(preprocessing, parameters, f"After round {training_round}, the model")
+    return parameters, loss
+
+
+def check_private_program(recipe: Recipe, rows: Rows | None = None) -> None:
+    """Raise `ProgramError` if the job is private and its program is unfit for that. Pass `rows` if they are loaded."""
+    if recipe.privacy is not None and isinstance(recipe.model, Program):
+        from node.learning.training.private_checks import require_private
+
+        require_private(recipe, build(recipe), _loss(recipe), rows)
+
+
 def _probe(preprocessing: Preprocessing, parameters: bytes, features: Matrix) -> torch.Tensor:
     """Score a few rows, with torch's generator seeded so that the result is repeatable."""
     network = load(preprocessing, parameters).eval()
@@ -152,14 +193,14 @@ def _probe(preprocessing: Preprocessing, parameters: bytes, features: Matrix) ->
 
 def _default_loop(recipe: Recipe, network: nn.Module, batches: Batches, training_round: int) -> float:
     """Run the default training loop, and return the mean loss of the last epoch."""
-    optimizer, loss_of = _optimizer(recipe, network, training_round), _loss(recipe)
+    step, loss_of = _stepper(recipe, network, training_round), _loss(recipe)
     total = math.nan
     for epoch in range(1, recipe.training.epochs + 1):
         total = 0.0
         for inputs, targets, weights in batches.epoch(epoch):
             loss = loss_of(network, inputs, targets, weights)
             loss.backward()  # type: ignore[no-untyped-call]
-            optimizer.step()
+            step()
             total += loss.item() * len(targets)
         _require_finite(total, f"epoch {epoch} of round {training_round}")
     return total / batches.rows
@@ -174,7 +215,7 @@ def _custom_loop(
         "device": str(next(network.parameters()).device),
         "learning_rate": _learning_rate(recipe, training_round),
     }
-    with wrap_program_errors("train"):
+    with wrap_program_errors("train"), ProximalTerm(network, recipe.training.proximal_mu).in_torch_optimizers():
         loss = custom(network, batches, config)
     network.zero_grad()
     if loss is None:
@@ -286,6 +327,18 @@ def _scheduled_round(recipe: Recipe, training_round: int) -> int:
 def _learning_rate(recipe: Recipe, training_round: int) -> float:
     training = recipe.training
     return training.learning_rate * training.learning_rate_decay ** _scheduled_round(recipe, training_round)
+
+
+def _stepper(recipe: Recipe, network: nn.Module, training_round: int) -> Callable[[], None]:
+    """Return a function that applies and clears the gradients. Call this while the network holds the base model."""
+    optimizer = _optimizer(recipe, network, training_round)
+    proximal = ProximalTerm(network, recipe.training.proximal_mu)
+
+    def step() -> None:
+        proximal.add_gradient()
+        optimizer.step()
+
+    return step
 
 
 def _optimizer(recipe: Recipe, network: nn.Module, training_round: int) -> Optimizer:

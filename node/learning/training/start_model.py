@@ -16,6 +16,7 @@ from node.learning.spec.preprocessing import Preprocessing, prepare, read_prepro
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.spec.statistics import Scaling
 from node.learning.training.initialization import initial_parameters
+from node.learning.training.model import check_private_program
 
 
 def build_start_file(recipe: Recipe) -> bytes:
@@ -25,6 +26,9 @@ def build_start_file(recipe: Recipe) -> bytes:
     if not all(np.isfinite(value).all() for value in tensors.values()):
         raise LearnerError("build_model returned a model with NaN or infinite parameters.")
     _, frozen = frozen_digests(module)
+    del module
+    if recipe.privacy is not None:
+        check_private_program(recipe)
     return write_start(tensors, frozen)
 
 
@@ -57,7 +61,8 @@ def _continue_from(recipe: Recipe, model: bytes) -> tuple[Preprocessing, bytes]:
     """Continue from an earlier model. Its scaling is reused, because the parameters were trained for it."""
     preprocessing_json, parameters = open_model(model)
     previous = read_preprocessing(preprocessing_json)
+    changes = {"recipe": recipe, "epsilon_excludes_starting_model": recipe.is_private_with_start}
     try:
-        return previous.model_validate({**dict(previous), "recipe": recipe}), parameters
+        return previous.model_validate(dict(previous) | changes), parameters
     except ValidationError as error:
         raise LearnerError(f"Cannot continue from this model: {describe_errors(error)}.") from error

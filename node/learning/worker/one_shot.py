@@ -28,10 +28,15 @@ def build_start_file(learner: ProcessLearner, recipe: bytes) -> bytes:
 
 
 def try_program(
-    learner: ProcessLearner, recipe: bytes, data: Path, rounds: int, progress: Callable[[int], None]
+    learner: ProcessLearner,
+    recipe: bytes,
+    data: Path,
+    rounds: int,
+    progress: Callable[[int], None],
+    max_update: float | None = None,
 ) -> Trial:
     """Run `dry_run.try_job` in a worker."""
-    request = {"do": "try", "rounds": rounds}
+    request = {"do": "try", "rounds": rounds, "max_update": max_update}
     reply = learner.call(_JOB, request, [recipe], JsonReply, lambda line: progress(int(line)), data)
     _, (body,) = _run(learner, reply)
     return _validate(TRIAL, body)

@@ -1,0 +1,126 @@
+"""Which programs a private job accepts, and how it treats rows on which they misbehave."""
+
+import json
+
+import numpy as np
+import pytest
+
+from node.base.ports import LearnerError
+from node.learning.spec.modelfile import write_model
+from node.learning.spec.preprocessing import write_preprocessing
+from node.learning.spec.privacy import describe_privacy
+from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
+from node.learning.spec.statistics import combine
+from node.learning.training.model import train
+from node.learning.training.start_model import prepare_from, with_start_file
+
+FEATURES = np.random.default_rng(0).standard_normal((12, 2), np.float32)
+LABELS = np.arange(12) % 2.0
+LINEAR = "nn.Linear(2, 1)"
+
+
+@pytest.fixture(autouse=True)
+def _programs_enabled(monkeypatch, tmp_path):
+    monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
+
+
+def propose(model, extra=""):
+    """Return the preprocessing and initial parameters of a private job, as its proposer would build them."""
+    source = f"import torch\nfrom torch import nn\n{extra}\ndef build_model(config):\n    return {model}\n"
+    recipe = {
+        "label": "y",
+        "columns": [{"kind": "numeric", "name": name, "range": [-2, 2], "indicate_missing": False} for name in "ab"],
+        "model": {"kind": "program", "source": source},
+        "training": {"epochs": 1, "batch_rows": 5, "optimiser": "sgd", "learning_rate": 1},
+        "privacy": {"epsilon": 4, "rounds": 2},
+        "seed": 0,
+    }
+    recipe, start = with_start_file(parse_recipe(json.dumps(recipe).encode()))
+    return prepare_from(recipe, combine(recipe, {}), start)
+
+
+def noiseless_update(preprocessing, base, features=FEATURES, weights=None):
+    new, _ = train(
+        preprocessing, base, features, LABELS, weights, training_round=1, stream="a", progress=print, add_noise=False
+    )
+    return np.frombuffer(new, "<f4") - np.frombuffer(base, "<f4")
+
+
+def wrapper(forward):
+    """The source of a module `Net` with a linear layer and a buffer."""
+    return (
+        "class Net(nn.Module):\n"
+        "    def __init__(self):\n"
+        "        super().__init__()\n"
+        "        self.layer = nn.Linear(2, 1)\n"
+        "        self.register_buffer('seen', torch.full((2,), 0.3))\n"
+        f"    def forward(self, x):\n        {forward}\n"
+    )
+
+
+def loss(expression):
+    return f"def loss(model, batch):\n    scores, y = model(batch[0]).squeeze(1), batch[1]\n    return {expression}\n"
+
+
+@pytest.mark.parametrize(
+    ("model", "extra", "reason"),
+    [
+        (f"nn.Sequential(nn.BatchNorm1d(2), {LINEAR})", "", "BatchNorm"),
+        (f"nn.Sequential(nn.BatchNorm1d(2, affine=False, track_running_stats=False), {LINEAR})", "", "BatchNorm"),
+        ("nn.LSTM(2, 1)", "", "DPLSTM"),
+        (LINEAR, "def train(model, batches, config): pass", "defines `train`"),
+        (LINEAR, "def collate(examples): pass", "defines `collate`"),
+        (LINEAR, loss("-((scores - scores.logcumsumexp(0)) * y).mean()"), "depends on the other examples"),
+        (LINEAR, loss("((scores - y) ** 2).sum()"), "must return the mean"),
+        (LINEAR, loss("((scores - y) ** 2).mean() + model.weight.abs().sum()"), "weight_decay"),
+        ("Net()", wrapper("return self.layer(x - x.mean(0))"), "depends on the other examples"),
+        ("Net()", wrapper("self.seen += x.sum(0); return self.layer(x)"), "changes the buffers `seen`"),
+    ],
+)
+def test_an_incompatible_program_is_rejected_when_proposed(model, extra, reason):
+    with pytest.raises(LearnerError, match=rf"cannot train with \[privacy\].*{reason}"):
+        propose(model, extra)
+
+
+@pytest.mark.parametrize(
+    ("model", "extra"),
+    [
+        ("nn.Sequential(nn.Linear(2, 8), nn.ReLU(True), nn.LayerNorm(8), nn.Dropout(0.2), nn.Linear(8, 1))", ""),
+        (f"nn.Sequential(nn.BatchNorm1d(2).requires_grad_(False), {LINEAR})", ""),
+        (LINEAR, loss("nn.functional.smooth_l1_loss(scores, y)")),
+    ],
+)
+def test_a_compatible_program_trains_repeatedly_within_the_clipping_norm(model, extra):
+    preprocessing, base = propose(model, extra)
+
+    for _ in range(2):
+        assert 0 < np.linalg.norm(noiseless_update(preprocessing, base)) <= 1
+
+
+def test_a_row_on_which_the_program_fails_counts_as_zero():
+    preprocessing, base = propose("Net()", wrapper("assert x.max() < 50; return self.layer(x)"))
+    failing, not_a_number = FEATURES.copy(), FEATURES.copy()
+    failing[7], not_a_number[7] = 99, -np.inf
+
+    expected = noiseless_update(preprocessing, base, weights=(np.arange(12) != 7).astype(float))
+
+    assert np.abs(expected).max() > 0.01
+    assert noiseless_update(preprocessing, base, failing) == pytest.approx(expected, abs=1e-6)
+    assert noiseless_update(preprocessing, base, not_a_number) == pytest.approx(expected, abs=1e-6)
+
+
+def test_a_buffer_that_only_an_unusual_row_changes_is_not_sent():
+    preprocessing, base = propose("Net()", wrapper("self.seen += (x > 50).sum(0); return self.layer(x)"))
+
+    update = noiseless_update(preprocessing, base, np.full_like(FEATURES, 99))
+
+    assert preprocessing.layout[-1].name.startswith("seen")
+    assert update[:-2].all()
+    assert not update[-2:].any()
+
+
+def test_reports_and_model_files_say_that_epsilon_excludes_the_starting_model():
+    preprocessing, base = propose(LINEAR)
+
+    assert describe_privacy(preprocessing.recipe) == "ε = 4, δ = 1e-05 per row; ε excludes the starting model"
+    assert rb"\"epsilon_excludes_starting_model\":true" in write_model(write_preprocessing(preprocessing), base)
