@@ -1,8 +1,10 @@
-"""What a private job derives from its recipe alone: the feature scaling, and the statement of its guarantee."""
+"""The parts of differential privacy that need only the recipe: feature scaling, and the guarantee and its wording."""
 
+import json
 from decimal import Context, Decimal
 
-from node.learning.spec.recipe import Numeric, Recipe
+from node.base.ports import LearnerError
+from node.learning.spec.recipe import Numeric, Program, Recipe, canonical_json, parse_recipe, privacy_in
 
 
 def public_scale(column: Numeric) -> tuple[float, float]:
@@ -16,6 +18,29 @@ def _signed_log(value: float) -> float:
     # Every member must get the same bits, and the C library's logarithm rounds differently across machines.
     context = Context(prec=40)
     return float(context.ln(context.add(Decimal(abs(value)), 1))) * (-1 if value < 0 else 1)
+
+
+def require_approved_recipe(approved: bytes, preprocessing: bytes) -> None:
+    """Raise `LearnerError` if the job is private and the base model's preprocessing has a different recipe.
+
+    The worker trains with the recipe in the base model's file, and colluding participants can choose that file.
+    """
+    if privacy_in(approved) is None:
+        return
+    actual = parse_recipe(canonical_json(json.loads(preprocessing)["recipe"]))
+    if _comparable(actual) != _comparable(parse_recipe(approved)):
+        raise LearnerError(
+            "Refusing to train: the model that the other participants agreed on has a different recipe than the "
+            "private job that this member approved."
+        )
+
+
+def _comparable(recipe: Recipe) -> Recipe:
+    """The ledger may hold only the digest of a program's source."""
+    if not isinstance(recipe.model, Program):
+        return recipe
+    program = recipe.model.model_copy(update={"source": "", "sha256": recipe.model.digest})
+    return recipe.model_copy(update={"model": program})
 
 
 def describe_privacy(recipe: Recipe) -> str | None:
