@@ -76,7 +76,10 @@ class Jobs:
         return await self._session.client.jobs()
 
     async def get(self, job: str) -> Job:
-        """Return a job with its recipe (columns, model and training settings) and its metrics (`figures`)."""
+        """Return a job with its recipe (columns, model and training settings) and its metrics (`figures`).
+
+        `protections` says which protections it has and what the other members learn.
+        """
         return await self._session.client.job(await self._session.find("job", job))
 
     async def watch(self, job: str) -> AsyncIterator[tuple[Job, Status]]:

@@ -27,6 +27,7 @@ from node.cli.common import (
     publish,
     sanitize,
 )
+from node.cli.jobprotections import print_protections, review_approval
 from node.cli.jobstatus import Notices, unused_rows
 from node.cli.jobterms import print_job
 from node.cli.metrics import comparison_rows, print_metrics, round_line
@@ -56,7 +57,7 @@ def propose(
             min=1,
             max=PARTICIPANTS_MAX,
             help="Minimum number of contributors per round. Default: the file's `minimum`, or half of the "
-            "participants.",
+            "participants (more than two thirds in secure and robust jobs).",
         ),
     ] = None,
     deadline_ms: Annotated[
@@ -99,7 +100,7 @@ def propose(
             patience=patience,
         ),
         json=json,
-        done=_proposal_summary,
+        done=lambda outcome: "" if json else _proposal_summary(context.obj, outcome),
     )
 
 
@@ -115,13 +116,16 @@ def continue_job(
 ) -> None:
     """Propose a job that resumes training from a finished job.
 
-    The new job has the same terms and starts from the final model of the old one. The learning-rate schedule continues
-    from the round of that model.
+    The new job has the same terms and protections, and starts from the final model of the old one. The learning-rate
+    schedule continues from the round of that model. A private job pays its privacy cost again.
 
     Example: lepton job continue 3f9a --rounds 10
     """
     publish(
-        context.obj, lambda member: member.jobs.continue_from(job, rounds=rounds), json=json, done=_proposal_summary
+        context.obj,
+        lambda member: member.jobs.continue_from(job, rounds=rounds),
+        json=json,
+        done=lambda outcome: "" if json else _proposal_summary(context.obj, outcome),
     )
 
 
@@ -148,9 +152,12 @@ def approve(
             help="Accept this column even though most of its values are outside the job's range. May be repeated."
         ),
     ] = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
     """Approve a job and choose the data to train on.
+
+    Shows the job's protections and what the others will learn. On a terminal, it then asks for confirmation.
 
     Your rows stay on this machine. The ledger permanently records your approval and your number of training rows. For a
     file it also records a salted hash; for a data set, its name, its version and the grant that you use.
@@ -165,6 +172,8 @@ def approve(
         raise CommandError("specify either --data FILE or --dataset NAME to train on")
     if basis is not None and not dataset:
         raise CommandError("--basis can only be used with --dataset")
+    if not json:
+        call_member(context.obj, lambda member: review_approval(member, job, dataset, ask=not yes))
     publish(
         context.obj,
         lambda member: member.jobs.approve(
@@ -255,7 +264,7 @@ def list_jobs(context: typer.Context, json: Json = False) -> None:
 
 @commands.command()
 def show(context: typer.Context, job: JobId, json: Json = False) -> None:
-    """Show a job's terms, participants, recipe and metrics.
+    """Show a job's terms, protections, participants, recipe and metrics.
 
     The recipe defines the columns, the model and the training settings.
 
@@ -338,7 +347,10 @@ async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
     return current, status
 
 
-def _proposal_summary(outcome: Outcome) -> str:
+def _proposal_summary(folder: MemberFolder, outcome: Outcome) -> str:
+    # The proposal is already on the ledger, so a failed query must not fail the command.
+    with suppress(OperatorError):
+        print_protections(call_member(folder, lambda member: member.jobs.get(outcome.id))["protections"])
     return (
         f"Proposed job {outcome.id[:16]}. Training starts once every participant has approved it.\n"
         f"To review it, run: lepton job show {outcome.id[:16]}\n"

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from itertools import groupby
 
 from node.api.shapes import Job, Status
+from node.app.common.units import counted
 
 UPGRADE_ADVICE = (
     "After a protocol upgrade, two of three participants can continue without the third. "
@@ -33,6 +34,9 @@ class Notices:
         messages = [f"note: {note}" for note in notes]
         if reason := status["failing_jobs"].get(job["id"]):
             messages.append(f"This member cannot train: {reason}")
+        messages += false_sums(job)
+        if job["shortfall"]:
+            messages.append(paused(job))
         wait = (job["training_round"], job["phase"], job["awaited"])
         self._polls = self._polls + 1 if wait == self._wait else 1
         self._wait = wait
@@ -46,6 +50,28 @@ class Notices:
                 messages.append(UPGRADE_ADVICE)
         shown, self._shown = self._shown, set(messages)
         return [message for message in dict.fromkeys(messages) if message not in shown]
+
+
+def paused(job: Job) -> str:
+    """Why a round waits for more members, and what to do; empty if it has enough."""
+    if not job["shortfall"]:
+        return ""
+    missing = f" Missing: {', '.join(job['missing'])}." if job["missing"] else ""
+    return (
+        f"Training round {job['training_round']} is paused: it needs {counted(job['shortfall'], 'more participant')}."
+        f"{missing} It resumes when enough are back. To end the job instead, {job['proposer']} can run: "
+        f"lepton job stop {job['id'][:16]}"
+    )
+
+
+def false_sums(job: Job) -> list[str]:
+    """One message for each reducer that was outvoted."""
+    return [
+        f"{entry['org']} signed a false sum in training round {entry['training_round']}. It was outvoted and is "
+        "excluded from this job. Its machine is faulty or malicious: contact its operator, and consider: "
+        f"lepton network suspend {entry['org']}"
+        for entry in job["false_sums"]
+    ]
 
 
 def unused_rows(job: Job) -> str:

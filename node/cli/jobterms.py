@@ -3,15 +3,17 @@
 import json
 from typing import Any
 
-from node.api.shapes import Job
+from node.api.shapes import Aggregation, Job
 from node.app.common.units import counted
 from node.cli.common import print_table
-from node.cli.jobstatus import UPGRADE_ADVICE, unused_rows
+from node.cli.jobprotections import print_protections
+from node.cli.jobstatus import UPGRADE_ADVICE, false_sums, paused, unused_rows
 
 
 def print_job(job: Job) -> None:
     """Print everything about a job except its metrics."""
     print_table(job["name"], ["", ""], [(name, value) for name, value in _terms(job) if value])
+    print_protections(job["protections"])
     columns = ["member", "status", "training rows", "weight", "data sets"]
     print_table("participants", columns, [_participant(job, org) for org in job["participants"]])
     print_table("recipe", ["", ""], _recipe(job["recipe"]))
@@ -27,6 +29,9 @@ def _terms(job: Job) -> list[tuple[str, object]]:
         ("training round", f"{job['training_round']} of {job['rounds']}{phase}"),
         ("waiting for", ", ".join(job["awaited"])),
         ("to continue", job["upgrade_helps"] and UPGRADE_ADVICE),
+        ("paused", paused(job)),
+        *(("false sum", message) for message in false_sums(job)),
+        ("aggregation", _aggregation(job["aggregation"])),
         ("early stopping", job["patience"] and f"after {counted(job['patience'], 'round')} without improvement"),
         ("minimum contributors", job["minimum"]),
         ("timeout", f"{job['deadline_ms'] / 1000:g} s without progress"),
@@ -36,6 +41,15 @@ def _terms(job: Job) -> list[tuple[str, object]]:
         ("model file", job["model_path"]),
         *(("note on your data", note) for note in (*job["notes"], unused_rows(job))),
     ]
+
+
+def _aggregation(aggregation: Aggregation) -> str:
+    parts = [aggregation["rule"], "8-bit updates" if aggregation["bits"] == 8 else "full precision"]
+    if aggregation["momentum"]:
+        parts.append(f"server momentum {aggregation['momentum']:g}")
+    if aggregation["max_update"]:
+        parts.append(f"max_update {aggregation['max_update']:g}")
+    return ", ".join(parts)
 
 
 def _participant(job: Job, org: str) -> tuple[object, ...]:

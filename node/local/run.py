@@ -8,6 +8,7 @@ from pathlib import Path
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import read_proposal
 from node.app.jobs.proposal import ready_to_propose
+from node.app.jobs.protections import TOPICS
 from node.app.tasks.allowlist import Programs
 from node.learning.spec.recipe import custom_program_in
 from node.local.plan import Share
@@ -57,6 +58,13 @@ async def propose_and_approve(
     async with cluster.client(shares[0].org) as client:
         proposed = await client.submit("training", *replace(proposal, terms=terms).call(protocol))
     _require(proposed, f"{shares[0].org} could not propose the job")
+    async with cluster.client(shares[0].org) as client:
+        protections = (await client.job(proposed.transaction))["protections"]
+    for note in proposal.notes if not proposal.aggregation.secure else ():
+        screen.say(note)
+    screen.say("Protections:")
+    for topic in ("secure", "robust", "privacy"):
+        screen.note(TOPICS[topic], protections[topic])
     # Some members may be a block behind and not know the job yet.
     await cluster.until(
         lambda statuses: all(status["height"] >= proposed.height for status in statuses.values()),

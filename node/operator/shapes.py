@@ -121,6 +121,26 @@ class Aggregation(TypedDict):
     momentum: float
 
 
+class Privacy(TypedDict):
+    """A job's differential privacy guarantee for each row."""
+
+    epsilon: float
+    delta: float
+    max_grad_norm: float
+
+
+class FalseSum(TypedDict):
+    """A reducer of a robust job signed a sum of the leaves [start, stop) and was outvoted."""
+
+    org: str
+    training_round: int
+    start: int
+    stop: int
+    root: str
+    agreed: str
+    """The root that the others signed."""
+
+
 class JobSummary(TypedDict):
     """An entry in the list of training jobs."""
 
@@ -137,6 +157,8 @@ class JobSummary(TypedDict):
     deadline_ms: int
     weight_cap: float
     aggregation: Aggregation
+    privacy_cost: int | None
+    """Each participant's Gaussian DP cost, μ² in millionths; None without differential privacy."""
     participants: list[str]
     approved: list[str]
     rows: dict[str, int]
@@ -149,6 +171,11 @@ class JobSummary(TypedDict):
     """The members that the current phase is waiting for."""
     upgrade_helps: bool
     """Whether the job would continue without them after a protocol upgrade."""
+    shortfall: int
+    """How many members must return before a secure, robust or private job continues; 0 if it has enough."""
+    missing: list[str]
+    """The members whose return would reduce `shortfall`."""
+    false_sums: list[FalseSum]
     contributors: list[str]
     absent: list[str]
     left_out: dict[str, str]
@@ -171,6 +198,9 @@ class Job(JobSummary):
     """The rounds, among the last 200, that closed without this participant's update."""
     figures: list[Figures]
     recipe: dict[str, Any] | None
+    privacy: Privacy | None
+    protections: dict[str, str]
+    """A sentence or two on each of `secure`, `robust`, `privacy`, `learned` and, in private jobs, `budget`."""
 
 
 class ModelVersion(TypedDict):

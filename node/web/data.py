@@ -17,7 +17,7 @@ async def data(member: Member, request: Request) -> PageData:
     status, sets, requests, agreements, network = await asyncio.gather(
         member.status(), member.data.list(), member.requests.list(), member.agreements.list(), member.network.members()
     )
-    org = status["org"]
+    org, budgets = status["org"], await member.privacy.show()
     return PageData(
         "data.html",
         "Data",
@@ -26,6 +26,7 @@ async def data(member: Member, request: Request) -> PageData:
             "own": [data_set for data_set in sets if data_set["owner"] == org],
             "others": [data_set for data_set in sets if data_set["owner"] != org],
             "grants": [grant for data_set in sets for grant in data_set["grants"]],
+            "budgets": budgets,
             "requests": requests,
             "agreements": agreements,
             "operations": OPERATIONS,

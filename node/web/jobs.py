@@ -6,7 +6,9 @@ from typing import Any
 from starlette.requests import Request
 
 from node.api import Member
+from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
+from node.operator import DaemonRefused
 from node.web.pages import PageData
 
 GRID_ROUNDS_MAX = 60
@@ -25,13 +27,17 @@ async def job_detail(member: Member, request: Request) -> PageData:
         member.jobs.get(id_), member.models.list(id_), member.status(), member.data.list()
     )
     is_worked_on = status["worked_on"] == job["id"]
+    usable = [entry["data"] for entry in data if entry["owner"] == status["org"] or entry["here"]]
+    is_asked = job["state"] == "proposed" and status["org"] in set(job["participants"]) - set(job["approved"])
     return PageData(
         "job.html",
         job["name"],
         {
             "job": job,
             "org": status["org"],
-            "usable": [entry["data"] for entry in data if entry["owner"] == status["org"] or entry["here"]],
+            "usable": usable,
+            "protections": [(TOPICS[line.topic], line) for line in describe(job)],
+            "charges": await _charges(member, job["id"], usable) if is_asked else [],
             "program": await _program_to_review(member, job, status["org"]),
             "measure": _metric_name(job),
             "versions": versions[::-1],
@@ -47,6 +53,17 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "notes": [*job["notes"], *(status["notes"] if is_worked_on else ())],
         },
     )
+
+
+async def _charges(member: Member, job: str, data_sets: list[str]) -> list[tuple[str, str]]:
+    """For each of the data sets that has a privacy budget, what approving would charge, or why it would fail."""
+    charges = []
+    for data_set in sorted({budget["data"] for budget in await member.privacy.show()}.intersection(data_sets)):
+        try:
+            charges.append((data_set, await member.privacy.charge_summary(job, data_set)))
+        except DaemonRefused as refusal:
+            charges.append((data_set, str(refusal)))
+    return charges
 
 
 async def _program_to_review(member: Member, job: dict[str, Any], org: str) -> str | None:

@@ -18,7 +18,7 @@ from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import recipe_for_display
-from node.app.jobs.protections import aggregation_as_json
+from node.app.jobs.protections import aggregation_as_json, describe, privacy_as_json
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import LearnerError, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
@@ -28,7 +28,15 @@ from node.engine.submitter import Submitter
 from node.engine.training import TrainingEngine
 from node.engine.transfer import TransferEngine
 from node.ledger.contracts.contract import View, view
-from node.ledger.contracts.training import JobState, JobView, awaited, newest_jobs, training_round, upgrade_helps
+from node.ledger.contracts.training import (
+    FalseSum,
+    JobState,
+    JobView,
+    awaited,
+    newest_jobs,
+    training_round,
+    upgrade_helps,
+)
 from node.ledger.contracts.training import job as read_job
 from node.ledger.messages import refusal_message
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, shapes
@@ -96,7 +104,10 @@ class Backend:
             "figures": read_figures(training, job, self._training.figures(job.id)),
             "unused_rounds": read_unused_rounds(training, job, self._org),
             "recipe": recipe_for_display(job.terms.recipe),
+            "privacy": privacy_as_json(job),
+            "protections": {},
         }
+        details["protections"] = {line.topic: line.text() for line in describe(details)}
         return [details]
 
     def models(self, job_id: bytes) -> list[shapes.ModelVersion]:
@@ -284,6 +295,7 @@ class Backend:
             "deadline_ms": job.terms.progress_deadline_ms,
             "weight_cap": job.terms.weight_cap_permille / 1000,
             "aggregation": aggregation_as_json(job.aggregation),
+            "privacy_cost": job.privacy_cost,
             "participants": list(job.terms.participants),
             "approved": [approval.org for approval in job.approvals],
             "rows": {approval.org: approval.rows for approval in job.approvals},
@@ -293,6 +305,9 @@ class Backend:
             "cohort": list(current.cohort) if current is not None else [],
             "awaited": list(awaited(current)) if current is not None and job.active else [],
             "upgrade_helps": current is not None and job.active and upgrade_helps(current, job.terms, job.protocol),
+            "shortfall": job.shortfall,
+            "missing": list(job.waiting_for),
+            "false_sums": [_false_sum_json(false_sum) for false_sum in job.false_sums],
             "contributors": list(current.candidates) if current is not None else [],
             "absent": list(job.absent),
             "left_out": {left.org: left.why for left in job.left_out},
@@ -307,3 +322,14 @@ class Backend:
             "model_round": None if result is None else result.training_round,
             "model_path": None if path is None else str(path),
         }
+
+
+def _false_sum_json(false_sum: FalseSum) -> shapes.FalseSum:
+    return {
+        "org": false_sum.org,
+        "training_round": false_sum.training_round,
+        "start": false_sum.start,
+        "stop": false_sum.stop,
+        "root": false_sum.root.hex(),
+        "agreed": false_sum.agreed.hex(),
+    }

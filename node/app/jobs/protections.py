@@ -1,7 +1,63 @@
 """Describes a job's protections, as its terms on the ledger define them."""
 
-from node.ledger.contracts.training import Aggregation, Rule
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from node.base.accounting import DEFAULT_DELTA, epsilon_of
+from node.learning.spec.recipe import privacy_in
+from node.ledger.contracts.training import Aggregation, JobView, Rule
 from node.operator import shapes
+
+TOPICS: Final = {
+    "secure": "Secure aggregation",
+    "robust": "Robust aggregation",
+    "privacy": "Differential privacy",
+    "learned": "What others learn",
+    "budget": "Privacy budget",
+}
+
+# The dashboard translates these sentences; each needs an entry in its catalogues.
+SECURE_ON: Final = "On. Participants see only sums of at least {minimum} updates, unless {colluders} of them collude."
+SECURE_OFF: Final = "Off. Each participant sees about {share} of every raw update, and more if some are offline."
+SINGLE_PARTICIPANT: Final = "Off. The job has only one participant."
+ONE_CONTRIBUTOR: Final = "A round with one or two contributors reveals whole updates."
+TWO_CONTRIBUTORS: Final = "In a round with two contributors, each can compute the other's whole update."
+ROBUST_ON: Final = (
+    "On ({rule}). Up to {faults} of the {count} participants may be malicious, and {signers} must agree on each sum."
+)
+ROBUST_OFF: Final = "Off. One malicious participant can corrupt the model."
+ROBUST_OFF_MASKED: Final = "Off. One malicious participant can corrupt the model without being identified."
+PRIVACY_ON: Final = "On. ε = {epsilon} and δ = {delta} for each row over the whole job, even if all others collude."
+LARGE_DELTA: Final = "At the usual δ = {usual_delta}, this is ε = {usual_epsilon}."
+CUSTOM_PROGRAM: Final = "This holds only if the job's program is honest and treats examples independently."
+STARTING_MODEL: Final = "ε excludes whatever the starting model already reveals."
+PRIVACY_OFF: Final = "Off. Nothing bounds what the sums and the model reveal about a row."
+PRIVACY_INVALID: Final = "Invalid. The job's privacy terms contradict each other. Do not approve it."
+LEARN_ROWS: Final = "All members learn your row count and the rounds that you contribute to."
+LEARN_ROWS_AND_SCORES: Final = (
+    "All members learn your row count, your validation scores and the rounds that you contribute to."
+)
+LEARN_MODELS: Final = "Participants also get every round's model."
+LEARN_MODELS_AND_STATISTICS: Final = "Participants also get every round's model and coarse statistics of your columns."
+BUDGET: Final = (
+    "Approving charges the data set's budget. For a file or a data set without a budget, nothing is charged."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Protection:
+    """One line of a job's summary."""
+
+    topic: str
+    """A key of `TOPICS`."""
+    sentences: tuple[str, ...]
+    """English format strings, filled in from `values`."""
+    values: Mapping[str, object] = field(default_factory=dict)
+
+    def text(self, translate: Callable[[str], str] = str) -> str:
+        """The sentences with their values."""
+        return " ".join(translate(sentence).format_map(self.values) for sentence in self.sentences)
 
 
 def aggregation_as_json(aggregation: Aggregation) -> shapes.Aggregation:
@@ -26,3 +82,63 @@ def aggregation_from_json(document: shapes.Aggregation) -> Aggregation:
         max_update_billionths=round((document["max_update"] or 0) * 1e9),
         momentum_millionths=round(document["momentum"] * 1e6),
     )
+
+
+def privacy_as_json(job: JobView) -> shapes.Privacy | None:
+    """The job's differential privacy guarantee; None if it has none, or if its terms contradict each other."""
+    privacy = privacy_in(job.terms.recipe)
+    if privacy is None or privacy.cost != job.privacy_cost or privacy.rounds < job.terms.rounds:
+        return None
+    return {"epsilon": privacy.epsilon, "delta": privacy.delta, "max_grad_norm": privacy.max_grad_norm}
+
+
+def describe(job: shapes.Job) -> list[Protection]:
+    """Say which protections a job has, and what the other members will learn."""
+    recipe = job["recipe"] if isinstance(job["recipe"], dict) else {}
+    lines = [_secure(job), _robust(job), _private(job, recipe), _learned(job, recipe)]
+    return [*lines, Protection("budget", (BUDGET,))] if job["privacy"] else lines
+
+
+def _secure(job: shapes.Job) -> Protection:
+    count, minimum, aggregation = len(job["participants"]), job["minimum"], job["aggregation"]
+    if aggregation["secure"]:
+        return Protection("secure", (SECURE_ON,), {"minimum": minimum, "colluders": minimum - 1})
+    if count == 1:
+        return Protection("secure", (SINGLE_PARTICIPANT,))
+    share = (aggregation["max_byzantine"] + 1) / count
+    few = {1: (ONE_CONTRIBUTOR,), 2: (TWO_CONTRIBUTORS,)}.get(minimum, ())
+    return Protection("secure", (SECURE_OFF, *few), {"share": f"{share:.0%}"})
+
+
+def _robust(job: shapes.Job) -> Protection:
+    aggregation = job["aggregation"]
+    if aggregation["rule"] == "fedavg":
+        return Protection("robust", (ROBUST_OFF_MASKED if aggregation["secure"] else ROBUST_OFF,))
+    faults = aggregation["max_byzantine"]
+    values = {"rule": aggregation["rule"], "faults": faults, "count": len(job["participants"]), "signers": faults + 1}
+    return Protection("robust", (ROBUST_ON,), values)
+
+
+def _private(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
+    privacy, cost = job["privacy"], job["privacy_cost"]
+    if privacy is None or cost is None:
+        is_claimed = cost is not None or recipe.get("privacy") is not None
+        return Protection("privacy", (PRIVACY_INVALID if is_claimed else PRIVACY_OFF,))
+    sentences = [PRIVACY_ON]
+    values = {"epsilon": f"{privacy['epsilon']:g}", "delta": f"{privacy['delta']:g}"}
+    if privacy["delta"] > DEFAULT_DELTA:
+        # A large δ would let a proposer advertise a small ε with little noise.
+        sentences.append(LARGE_DELTA)
+        values |= {"usual_epsilon": f"{epsilon_of(cost):g}", "usual_delta": f"{DEFAULT_DELTA:g}"}
+    if isinstance(model := recipe.get("model"), dict) and model.get("kind") == "program":
+        sentences.append(CUSTOM_PROGRAM)
+    if recipe.get("start") is not None:
+        sentences.append(STARTING_MODEL)
+    return Protection("privacy", tuple(sentences), values)
+
+
+def _learned(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
+    if job["privacy"]:
+        return Protection("learned", (LEARN_ROWS, LEARN_MODELS))
+    public = LEARN_ROWS_AND_SCORES if recipe.get("held_out") else LEARN_ROWS
+    return Protection("learned", (public, LEARN_MODELS_AND_STATISTICS if recipe.get("columns") else LEARN_MODELS))

@@ -23,6 +23,7 @@ JOB = {
     "approved": ["bob"],
     "cohort": ["ada"],
     "awaited": [],
+    "protections": {"privacy": "On.", "budget": "It depends."},
 }
 STATUS = {
     "height": 3,
@@ -49,6 +50,8 @@ class FakeMember:
     def __init__(self, job):
         self._job = job
         self.jobs = SimpleNamespace(propose=self._accept, approve=self._accept, get=self._get)
+        self.privacy = SimpleNamespace(charge_summary=self._charge_summary)
+        self.accepted = 0
 
     async def __aenter__(self):
         return self
@@ -57,18 +60,25 @@ class FakeMember:
         pass
 
     async def _accept(self, *_, **__):
+        self.accepted += 1
         return OUTCOME
+
+    async def _charge_summary(self, job, data_set):
+        return f"Charged to {data_set}."
 
     async def _get(self, _):
         if isinstance(self._job, Exception):
-            raise self._job
+            if self.accepted:
+                raise self._job
+            return JOB
         return self._job
 
 
 @pytest.fixture
 def output_of(tmp_path, monkeypatch):
     def run(*arguments, job=JOB):
-        monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: FakeMember(job))
+        member = FakeMember(job)
+        monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: member)
         result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", *arguments])
         assert result.exit_code == 0, result.exception
         return result.stdout.splitlines()
@@ -93,6 +103,29 @@ def test_a_proposal_says_how_to_approve_it(output_of):
 )
 def test_an_approval_says_what_comes_next(output_of, job, next_step):
     assert output_of("approve", "3f9a", "--data", "rows.csv", job=job) == [f"Approved job 3f9a. {next_step}", RECEIPT]
+
+
+def test_a_proposal_and_an_approval_show_the_protections(output_of):
+    proposal = "".join(output_of("propose", "job.toml"))
+    approval = "".join(output_of("approve", "3f9a", "--dataset", "rows", job=JOB | {"state": "proposed"}))
+
+    assert "Differential privacy" in proposal
+    assert "Differential privacy" in approval
+    assert "Charged to rows." in approval
+    assert "It depends." not in approval
+
+
+@pytest.mark.parametrize(("options", "answer", "approvals"), [([], "n\n", 0), ([], "y\n", 1), (["--yes"], "", 1)])
+def test_on_a_terminal_an_approval_needs_confirmation(tmp_path, monkeypatch, options, answer, approvals):
+    member = FakeMember(JOB | {"state": "proposed"})
+    monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: member)
+    monkeypatch.setattr("node.cli.jobprotections._is_interactive", lambda: True)
+
+    CliRunner().invoke(
+        lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x", *options], input=answer
+    )
+
+    assert member.accepted == approvals
 
 
 def test_with_json_an_approval_prints_only_the_document(output_of):

@@ -8,6 +8,8 @@ JOB = {
     "phase": "committing",
     "awaited": [],
     "upgrade_helps": False,
+    "shortfall": 0,
+    "false_sums": [],
     "notes": [],
     "unused_rounds": [],
 }
@@ -25,6 +27,17 @@ def test_a_lasting_wait_is_reported_once_and_a_short_one_never():
     assert messages(*[waiting] * (WAITING_POLLS - 1), {}) == []
     assert messages(*[waiting] * 20) == ["Training round 2 is waiting for: cid."]
     assert messages(*[waiting] * 20, waiting | {"upgrade_helps": True})[1:] == [UPGRADE_ADVICE]
+
+
+def test_a_paused_round_and_a_false_sum_are_reported_once_with_what_to_do():
+    paused = {"shortfall": 1, "missing": ["bob", "cid"], "proposer": "ada"}
+    outvoted = {"false_sums": [{"org": "dot", "training_round": 1}]}
+
+    pause, false_sum = messages(paused, paused, outvoted, outvoted)
+
+    assert "needs 1 more participant. Missing: bob, cid." in pause
+    assert pause.endswith("ada can run: lepton job stop 3f9a")
+    assert false_sum.startswith("dot signed a false sum in training round 1.")
 
 
 def test_an_awaited_member_without_a_connection_is_marked():

@@ -3,13 +3,16 @@
 import pytest
 
 from node.api.shapes import Job
+from node.app.jobs.protections import aggregation_as_json
 from node.cli.common import console
 from node.cli.jobterms import print_job
+from node.ledger.contracts.training import Aggregation
 
 JOB = {
     **dict.fromkeys(Job.__required_keys__),
-    **{name: [] for name in ("absent", "awaited", "contributors", "notes")},
-    **{name: {} for name in ("weights", "left_out", "used")},
+    **{name: [] for name in ("absent", "awaited", "contributors", "notes", "false_sums")},
+    **{name: {} for name in ("weights", "left_out", "used", "protections")},
+    "aggregation": aggregation_as_json(Aggregation()),
     "name": "heart",
     "state": "proposed",
     "deadline_ms": 5_000,
@@ -39,6 +42,20 @@ def test_it_names_whom_the_job_waits_for_and_advises_the_upgrade_only_if_it_help
     assert "waiting for west" in shown(**waiting)
     assert "upgrade" not in shown(**waiting)
     assert "lepton network upgrade" in shown(**waiting, upgrade_helps=True)
+
+
+def test_it_shows_protections_false_sums_and_a_paused_round():
+    text = shown(
+        id="3f9a",
+        protections={"secure": "On."},
+        false_sums=[{"org": "west", "training_round": 3}],
+        shortfall=2,
+        missing=["east"],
+    )
+
+    assert "Secure aggregation On." in text
+    assert "west signed a false sum in training round 3" in text
+    assert "needs 2 more participants" in text
 
 
 def test_it_lists_the_rounds_without_this_members_rows():

@@ -40,6 +40,7 @@ def test_a_command_loads_no_other_command():
         "common",
         "job",
         "jobfile",
+        "jobprotections",
         "jobstatus",
         "jobterms",
         "lazy_commands",

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import node.web
+from node.app.jobs import protections
 
 PLACE = Path(node.web.__file__).parent
 TEXT = r'"((?:[^"\\]|\\.)+)"'
@@ -14,7 +15,8 @@ TEXT = r'"((?:[^"\\]|\\.)+)"'
 
 def english():
     """The texts in templates, the titles of pages, what a person is told, and what waits for one."""
-    found = set()
+    found = {text for name, text in vars(protections).items() if name.isupper() and isinstance(text, str)}
+    found |= set(protections.TOPICS.values())
     for path in PLACE.glob("templates/*.html"):
         found |= {one or other for one, other in re.findall(r"""\b_\(\s*(?:"([^"]+)"|'([^']+)')""", path.read_text())}
     for path in PLACE.glob("*.py"):

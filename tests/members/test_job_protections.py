@@ -1,0 +1,73 @@
+"""A job file's protections reach the ledger, the Python API and the dashboard."""
+
+import html
+import json
+
+import pytest
+
+from node.api import Member
+from node.app.formats.jobfile import JobFileError
+from node.base.accounting import cost_of
+from node.testing.cluster import Cluster
+from tests.members.test_web import dashboard
+from tests.tools.sharing import add_rows
+
+JOB = {
+    "name": "illness",
+    "purpose": "tests",
+    "rounds": 10,
+    "recipe": {
+        "label": "ill",
+        "columns": [{"kind": "numeric", "name": "age", "range": [0, 120]}],
+        "model": {"kind": "logistic"},
+        "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
+        "seed": 0,
+    },
+    "aggregation": {"secure": "auto"},
+}
+
+
+def job_file(folder, **fields):
+    (folder / "job.json").write_text(json.dumps(JOB | fields))
+    return folder / "job.json"
+
+
+async def test_the_api_and_the_dashboard_state_the_protections_and_the_charge(tmp_path):
+    async with (
+        Cluster(members=4, network="memory") as cluster,
+        dashboard(cluster) as (m1, _, browser),
+        Member(m1.folder.root) as member,
+    ):
+        for name, epsilon in (("ample", 8), ("scarce", 1)):
+            await add_rows(cluster, f"m1/{name}", "age,ill\n" + "30,1\n40,0\n" * 10, tmp_path)
+            await member.privacy.set_budget(name, epsilon=epsilon)
+
+        proposed = await member.jobs.propose(job_file(tmp_path, privacy={"epsilon": 4}), rounds=3)
+        job = await member.jobs.get(proposed.id)
+        page = html.unescape((await browser.open(f"/jobs/{proposed.id}"))[2])
+        chinese = (await browser.open(f"/jobs/{proposed.id}", **{"Accept-Language": "zh"}))[2]
+        data_page = (await browser.open("/data"))[2]
+
+        assert "secure aggregation is on" in proposed.notes[0]
+        assert (job["aggregation"]["secure"], job["minimum"], job["privacy_cost"]) == (True, 3, cost_of(4))
+        assert job["privacy"] == {"epsilon": 4, "delta": 1e-5, "max_grad_norm": 1}
+        assert all(text in page for text in job["protections"].values())
+        assert await member.privacy.charge_summary(proposed.id, "ample") in page
+        assert "<dt>m1/scarce</dt>" in page
+        assert "每行数据满足 ε = 4" in chinese
+        assert "Privacy budgets" in data_page
+
+
+async def test_at_version_1_auto_is_off_and_true_is_an_error(tmp_path):
+    async with (
+        Cluster(members=4, network="memory", protocol=1) as cluster,
+        dashboard(cluster) as (m1, _, _),
+        Member(m1.folder.root) as member,
+    ):
+        proposed = await member.jobs.propose(job_file(tmp_path))
+        with pytest.raises(JobFileError, match="lepton network upgrade"):
+            await member.jobs.propose(job_file(tmp_path, aggregation={"secure": True}))
+
+        assert "lepton network upgrade" in proposed.notes[0]
+        assert (await member.jobs.get(proposed.id))["protections"]["secure"].startswith("Off.")
+        assert len(await member.jobs.list()) == 1

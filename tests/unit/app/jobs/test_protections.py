@@ -1,0 +1,85 @@
+"""The summary of a job's protections follows the terms on the ledger."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from node.app.jobs.protections import aggregation_as_json, aggregation_from_json, describe, privacy_as_json
+from node.base.accounting import cost_of
+from node.ledger.contracts.training import Aggregation, Rule
+
+PLAIN = Aggregation()
+SECURE = Aggregation(secure=True, max_update_billionths=4 * 10**9)
+ROBUST = Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=2, bits=8, momentum_millionths=290_000)
+PRIVATE = {"privacy": {"epsilon": 4.0, "rounds": 10}, "columns": [{}], "held_out": True}
+
+
+def summary(aggregation=PLAIN, *, count=4, minimum=3, recipe=None, cost=None, rounds=10):
+    view = SimpleNamespace(terms=SimpleNamespace(recipe=json.dumps(recipe).encode(), rounds=rounds), privacy_cost=cost)
+    job = {
+        "participants": [f"m{index}" for index in range(count)],
+        "minimum": minimum,
+        "aggregation": aggregation_as_json(aggregation),
+        "privacy_cost": cost,
+        "privacy": privacy_as_json(view),
+        "recipe": recipe,
+    }
+    return {line.topic: line.text() for line in describe(job)}
+
+
+@pytest.mark.parametrize("aggregation", [PLAIN, SECURE, ROBUST, Aggregation(max_update_billionths=10**15 - 1)])
+def test_aggregation_terms_survive_json(aggregation):
+    assert aggregation_from_json(json.loads(json.dumps(aggregation_as_json(aggregation)))) == aggregation
+
+
+def test_a_plain_job_says_what_it_exposes():
+    lines = summary(minimum=2, recipe={"columns": [{}], "held_out": True})
+
+    assert [lines[topic][:4] for topic in ("secure", "robust", "privacy")] == ["Off."] * 3
+    assert "25% of every raw update" in lines["secure"]
+    assert "two contributors" in lines["secure"]
+    assert "validation scores" in lines["learned"]
+    assert "statistics" in lines["learned"]
+
+
+def test_a_secure_job_names_the_coalition_that_breaks_it():
+    assert "at least 5 updates, unless 4 of them collude" in summary(SECURE, count=7, minimum=5)["secure"]
+
+
+def test_a_robust_job_says_how_much_of_each_update_reducers_see():
+    lines = summary(ROBUST, count=7, minimum=5)
+
+    assert "43% of every raw update" in lines["secure"]
+    assert "Up to 2 of the 7" in lines["robust"]
+
+
+def test_a_private_job_shares_no_statistics_and_states_the_exceptions_that_apply():
+    lines = summary(recipe=PRIVATE, cost=cost_of(4))
+    custom = summary(recipe=PRIVATE | {"model": {"kind": "program"}, "start": {}}, cost=cost_of(4))
+
+    assert lines["privacy"].startswith("On. ε = 4 and δ = 1e-05")
+    assert "nothing is charged" in lines["budget"]
+    assert not any(word in lines["learned"] for word in ("statistics", "scores"))
+    assert all(word in custom["privacy"] and word not in lines["privacy"] for word in ("program", "starting model"))
+
+
+def test_a_large_delta_cannot_hide_a_weak_guarantee():
+    recipe = {"privacy": {"epsilon": 0.1, "delta": 0.9, "rounds": 10}}
+
+    assert "At the usual δ = 1e-05, this is ε = 19." in summary(recipe=recipe, cost=cost_of(0.1, 0.9))["privacy"]
+
+
+@pytest.mark.parametrize(
+    "terms",
+    [
+        {"recipe": PRIVATE},
+        {"recipe": PRIVATE, "cost": 1},
+        {"recipe": PRIVATE, "cost": cost_of(4), "rounds": 11},
+        {"recipe": {}, "cost": cost_of(4)},
+        {"recipe": [1], "cost": cost_of(4)},
+        {"recipe": {"privacy": "yes"}},
+    ],
+)
+def test_contradictory_terms_are_never_shown_as_private(terms):
+    assert summary(**terms)["privacy"].startswith("Invalid.")
