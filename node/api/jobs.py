@@ -13,7 +13,8 @@ from node.api.session import Progress, Session, accepted, no_progress, run_in_th
 from node.api.shapes import Job, JobSummary, Status
 from node.api.tables import find_schema
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import JobProposal, read_proposal, terms_from_file
+from node.app.formats.jobfile import JobProposal, read_job_file, read_proposal, terms_from_file
+from node.app.formats.protection_tables import max_update_of
 from node.app.jobs.protections import aggregation_from_json
 from node.app.tasks.allowlist import local_learner
 from node.learning.spec.recipe import custom_program_in
@@ -36,14 +37,18 @@ class Draft:
     source: str
     job: "JobDraft"
 
-    def text(self, file: Path | str, *, name: str = "", purpose: str = "") -> str:
-        """Render the job as TOML for editing. `file` is the path that it will be saved under."""
+    def text(self, file: Path | str, *, name: str = "", purpose: str = "", epsilon: float | None = None) -> str:
+        """Render the job as TOML for editing. `file` is the path that it will be saved under.
+
+        With `epsilon`, the job is differentially private. Its ranges and categories must then be public knowledge.
+        """
         label = self.job.label.name
         return self.job.text(
             source=self.source,
             out=str(file),
             name=name or f"Predict {label}",
             purpose=purpose or f"to predict {label}",
+            epsilon=epsilon,
         )
 
 
@@ -141,15 +146,21 @@ class Jobs:
 
         file, data, session = Path(file), Path(data), self._session
         terms = self.read(file, rounds=rounds)
+        max_update = max_update_of(read_job_file(file))
 
         def show(done: int) -> None:
             progress(done, terms.rounds)
 
         if custom_program_in(terms.recipe) is None:
-            return Tried(terms, await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show)))
+            return Tried(
+                terms, await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show, max_update))
+            )
         learner = local_learner(session.folder, file.parent)
         return Tried(
-            terms, await run_in_thread(lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show))
+            terms,
+            await run_in_thread(
+                lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show, max_update)
+            ),
         )
 
     def read(self, file: Path | str, *, rounds: int | None = None) -> training.JobTerms:

@@ -12,6 +12,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from node.api import Member
 from node.app.common.units import counted
+from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE
 from node.cli.common import CommandError, Json, call_member, console, print_json, print_note, print_table, write_out
 from node.cli.progress import byte_bar
 from node.cli.table import ReadAs, print_notes
@@ -42,6 +43,9 @@ def new(
     out: Annotated[Path, typer.Option("--out", "-o", help="The job file to write.")] = Path("job.toml"),
     name: Annotated[str | None, typer.Option(help="The job name that other members see.")] = None,
     purpose: Annotated[str | None, typer.Option(help="What the model will be used for.")] = None,
+    epsilon: Annotated[
+        float | None, typer.Option(min=0.01, max=1000, help="Draft a differentially private job with this epsilon.")
+    ] = None,
     read_as: ReadAs = None,
 ) -> None:
     """Draft a job file from a table or a schema.
@@ -49,6 +53,8 @@ def new(
     Nothing is published. Review and edit the draft before you propose it.
 
     Example: lepton job new rows.csv --label disease --out job.toml
+
+    Example: lepton job new rows.csv --label disease --epsilon 4 --out private.toml
 
     Example: lepton job new --schema cleveland/heart --label disease
     """
@@ -64,8 +70,10 @@ def new(
             ),
         )
     print_notes(draft.job.notes)
-    write_out(out, draft.text(out, name=name or "", purpose=purpose or ""), private=True)
+    write_out(out, draft.text(out, name=name or "", purpose=purpose or "", epsilon=epsilon), private=True)
     print_table(f"columns in {out}", ["column", "kind", "notes"], [_draft_row(column) for column in draft.job.inputs])
+    if epsilon is not None:
+        print_note(PUBLIC_KNOWLEDGE)
     # Validate after writing, so that a draft that exceeds a limit is there to be edited.
     Member(context.obj.dir, say=print_note).jobs.read(out)
     data = "FILE" if table is None else table

@@ -152,6 +152,13 @@ def aggregation_terms(table: AggregationTable, count: int, *, secure: bool, priv
     )
 
 
+def max_update_of(job: Mapping[str, Any]) -> float | None:
+    """The limit on updates that a valid job file has in a large enough network; None if it has none."""
+    table = read_aggregation(job)
+    may_be_secure = table.secure is not False and not table.conflict
+    return (table.max_update or MAX_UPDATE) if may_be_secure or "privacy" in job else None
+
+
 def default_minimum(aggregation: Aggregation, count: int) -> int:
     """The default for `minimum`: a quorum in secure and robust jobs; otherwise half, but two if there are that many."""
     if aggregation.secure or aggregation.is_robust:

@@ -4,6 +4,7 @@ The draft explains why each excluded column was left out. Statistics about the r
 not published. The daemon never imports this module, because it reads raw data.
 """
 
+import math
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
@@ -15,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.app.formats.schemafile import RARE_ROWS, quoted
+from node.app.jobs import draft_templates as templates
 from node.base.errors import ExplainedError
 from node.learning.spec.recipe import COLUMNS_MAX
 from node.ledger.contracts.schemas import SchemaColumn
@@ -46,53 +48,6 @@ SKEW_MAX: Final = 3.0
 LOGISTIC_ROWS_MAX: Final = 2_000
 """With more rows, the draft uses an MLP instead of logistic regression."""
 
-_HEAD = """\
-# Drafted from {source}. Review every line before you propose the job.
-# Proposing publishes these settings to all members permanently, including column names, categories and ranges.
-# Comments describe your data and are never published.
-# Every participant's data must have all of these columns, but a column may be empty.
-# To catch unit mismatches, give numeric columns a unit and a plausible range: unit = "mg/dl", range = [0, 1000].
-# Test locally: lepton job check {out} --data FILE
-# Then propose: lepton job propose {out}
-name = {name}
-purpose = {purpose}    # data granted for a different purpose cannot be used
-rounds = {rounds}
-patience = 10    # early stopping: end after this many rounds without improvement
-# participants = ["north", "south"]    # default: all members
-
-[recipe]
-{label}
-held_out = true    # each member holds out 20% of its rows to evaluate each round's model
-seed = 0
-
-{settings}"""
-
-_LOGISTIC = """\
-[recipe.model]
-kind = "logistic"    # suits small data sets. With thousands of rows per member, try kind = "mlp", hidden = [32, 16]
-
-[recipe.training]    # local training, per member and round
-epochs = 5
-batch_rows = 16
-optimiser = "sgd"
-learning_rate = {rate}
-learning_rate_decay = 0.95
-weight_decay = 0.01
-"""
-_MLP = """\
-[recipe.model]
-kind = "mlp"    # a small neural network. For small data sets, use kind = "logistic" and remove hidden
-hidden = [32, 16]
-
-[recipe.training]    # local training, per member and round
-epochs = 1
-batch_rows = 64
-optimiser = "adam"
-learning_rate = 0.003
-learning_rate_decay = 0.9
-weight_decay = 0.1
-"""
-
 
 class JobDraftError(ExplainedError):
     """A job cannot be drafted from this input."""
@@ -114,6 +69,8 @@ class Input:
     missing: tuple[int | float | str, ...] = ()
     transform: str = ""
     range: tuple[str, str] | None = None
+    observed: tuple[float, float] | None = None
+    """The minimum and maximum in the local data."""
     remarks: tuple[str, ...] = ()
     """Comments that describe the local data."""
 
@@ -136,20 +93,33 @@ class JobDraft:
     label: Input
     """The column to predict; `boolean` for a column of 0 and 1."""
 
-    def text(self, *, source: str, out: str, name: str, purpose: str) -> str:
-        """The file's content."""
-        is_small = self.rows is None or self.rows <= LOGISTIC_ROWS_MAX
-        head = _HEAD.format(
+    def text(self, *, source: str, out: str, name: str, purpose: str, epsilon: float | None = None) -> str:
+        """The file's content. With `epsilon`, the job is differentially private."""
+        label, inputs = self.label, self.inputs
+        # Regression gradients are unbounded, so they need a lower learning rate to avoid diverging.
+        is_regression = label.kind == "numeric"
+        if epsilon is None:
+            is_small = self.rows is None or self.rows <= LOGISTIC_ROWS_MAX
+            settings = templates.LOGISTIC.format(rate=0.01 if is_regression else 0.1) if is_small else templates.MLP
+            privacy = templates.NOT_PRIVATE
+        else:
+            label, inputs = _with_range(label), tuple(map(_with_range, inputs))
+            settings = templates.PRIVATE_LOGISTIC.format(rate=0.2 if is_regression else 1.0)
+            privacy = templates.PRIVACY.format(
+                epsilon=repr(epsilon), warning=templates.PUBLIC_KNOWLEDGE.replace(". ", ".\n# ")
+            )
+        head = templates.HEAD.format(
             source=source,
             out=out,
             name=quoted(name),
             purpose=quoted(purpose),
             rounds=20,
-            label=_label_lines(self.label),
-            # Regression gradients are unbounded, so they need a lower learning rate to avoid diverging.
-            settings=_LOGISTIC.format(rate=0.01 if self.label.kind == "numeric" else 0.1) if is_small else _MLP,
+            patience=templates.PATIENCE if epsilon is None else "",
+            privacy=privacy,
+            label=_label_lines(label),
+            settings=settings,
         )
-        return head + "".join(f"\n{_entry(column)}" for column in self.inputs)
+        return head + "".join(f"\n{_entry(column)}" for column in inputs)
 
 
 def draft_from_rows(
@@ -302,7 +272,20 @@ def _numeric(column: DraftColumn, cells: Any) -> Input:
         numbers = numbers[~is_sentinel]
     remarks.append(f"range in your data: {numbers.min():.6g} to {numbers.max():.6g}")
     transform = "signed_log" if _needs_log(numbers) else ""
-    return Input(column.name, "numeric", missing=missing, transform=transform, remarks=tuple(remarks))
+    observed = (float(numbers.min()), float(numbers.max()))
+    return Input(
+        column.name, "numeric", missing=missing, transform=transform, observed=observed, remarks=tuple(remarks)
+    )
+
+
+def _with_range(column: Input) -> Input:
+    """Give a numeric column the range that a private job needs, rounded outwards to hide the exact extremes."""
+    if column.range or column.observed is None or not 0 < (width := column.observed[1] - column.observed[0]) < math.inf:
+        return column
+    step = 10.0 ** math.floor(math.log10(width))
+    low, high = math.floor(column.observed[0] / step) * step, math.ceil(column.observed[1] / step) * step
+    remark = "the range is rounded from your rows: replace it with limits that are public knowledge"
+    return replace(column, range=(f"{low:.15g}", f"{high:.15g}"), remarks=(remark, *column.remarks))
 
 
 def _missing_sentinel(numbers: np.ndarray[Any, Any]) -> float | None:

@@ -130,9 +130,10 @@ def _private(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
         # A large δ would let a proposer advertise a small ε with little noise.
         sentences.append(LARGE_DELTA)
         values |= {"usual_epsilon": f"{epsilon_of(cost):g}", "usual_delta": f"{DEFAULT_DELTA:g}"}
-    if isinstance(model := recipe.get("model"), dict) and model.get("kind") == "program":
+    has_program = isinstance(model := recipe.get("model"), dict) and model.get("kind") == "program"
+    if has_program:
         sentences.append(CUSTOM_PROGRAM)
-    if recipe.get("start") is not None:
+    if has_program or recipe.get("start") is not None:
         sentences.append(STARTING_MODEL)
     return Protection("privacy", tuple(sentences), values)
 

@@ -40,7 +40,7 @@ def recipe(model, decay=0.5):
     return json.dumps({"label": "ill", "columns": columns, "model": model, "training": training, "seed": 0}).encode()
 
 
-def terms_after(model, model_round, data):
+def terms_after(model, model_round, data, **fields):
     """The terms that continue a job of ten rounds, whose best model is from `model_round`."""
     path = data.with_name("model.safetensors")
     path.write_bytes(model)
@@ -49,7 +49,18 @@ def terms_after(model, model_round, data):
         **{"deadline_ms": 5000, "weight_cap": 1, "model": "00", "model_path": path, "model_round": model_round},
         "recipe": read_preprocessing(open_model(model)[0]).recipe.model_dump(),
     }
-    return continued(job, Folder(data.parent), None)
+    return continued(job | fields, Folder(data.parent), None)
+
+
+def test_a_continued_private_job_spreads_the_same_epsilon_over_its_own_rounds(data):
+    private = json.loads(recipe({"kind": "logistic"})) | {"privacy": {"epsilon": 4.0, "rounds": 3}}
+    private["columns"][0]["range"] = [0, 100]
+    model = train_baseline(json.dumps(private).encode(), [data], 1)
+
+    terms = terms_after(model, 1, data, recipe=private)
+
+    privacy = parse_recipe(terms.recipe).privacy
+    assert (privacy.epsilon, privacy.rounds, terms.rounds) == (4, 10, 10)
 
 
 def train_on(model, model_round, data, rounds):

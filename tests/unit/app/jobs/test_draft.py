@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from node.app.formats.jobfile import terms_from_file
+from node.app.formats.jobfile import read_proposal, terms_from_file
 from node.app.jobs.draft import JobDraftError, draft_from_rows, draft_from_schema
 from node.learning.data.table import read_rows
 from node.learning.spec.recipe import parse_recipe
@@ -83,6 +83,30 @@ def test_the_draft_can_be_trained_on_and_tells_the_others_nothing_of_single_rows
     assert "Intersex" in text
     assert "Intersex" not in recipe.decode()
     assert "range" not in recipe.decode()
+
+
+@pytest.mark.parametrize("label", ["ill", "age"])
+def test_a_private_draft_is_valid_and_warns_about_its_ranges(table, tmp_path, label):
+    file = tmp_path / "job.toml"
+    file.write_text(draft_from_rows(table, label).text(source="", out="", name="a", purpose="b", epsilon=2.0))
+
+    proposal = read_proposal(file, count=4, protocol=2)
+
+    recipe = parse_recipe(proposal.terms.recipe)
+    assert (proposal.aggregation.secure, recipe.privacy.epsilon) == (True, 2)
+    ranges = {column.name: column.range for column in recipe.numeric}
+    assert (ranges["age"], ranges["cholesterol"]) == ((20, 70), (100, 300))
+    assert "must be public knowledge" in file.read_text()
+
+
+@pytest.mark.parametrize(
+    ("option", "secure"), [("", True), ("rule = ", False), ("bits = ", False), ("momentum = ", True)]
+)
+def test_a_draft_is_secure_and_each_commented_option_works(table, tmp_path, option, secure):
+    text, _ = proposed(tmp_path, draft_from_rows(table, "ill"))
+    (tmp_path / "job.toml").write_text(text.replace(f"# {option}", option) if option else text)
+
+    assert read_proposal(tmp_path / "job.toml", count=4, protocol=2).aggregation.secure is secure
 
 
 def test_a_column_that_is_left_out_is_taken_in_by_removing_the_marks(table, tmp_path):

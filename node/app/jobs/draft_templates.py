@@ -1,0 +1,81 @@
+"""The fixed text of a drafted job file."""
+
+HEAD = """\
+# Drafted from {source}. Review every line before you propose the job.
+# Proposing publishes these settings to all members permanently, including column names, categories and ranges.
+# Comments describe your data and are never published.
+# Every participant's data must have all of these columns, but a column may be empty.
+# To catch unit mismatches, give numeric columns a unit and a plausible range: unit = "mg/dl", range = [0, 1000].
+# Test locally: lepton job check {out} --data FILE
+# Then propose: lepton job propose {out}
+name = {name}
+purpose = {purpose}    # data granted for a different purpose cannot be used
+rounds = {rounds}
+{patience}# participants = ["north", "south"]    # default: all members
+
+[aggregation]
+secure = "auto"    # members see only the sum of the updates; "auto" means with 4 or more participants
+# rule = "trimmed_mean"    # tolerates malicious updates, but turns secure aggregation off
+# bits = 8    # smaller updates for large models; also turns secure aggregation off
+# momentum = 0.5    # server momentum (FedAvgM)
+
+{privacy}
+[recipe]
+{label}
+held_out = true    # each member holds out 20% of its rows to evaluate each round's model
+seed = 0
+
+{settings}"""
+
+PATIENCE = "patience = 10    # early stopping: end after this many rounds without improvement\n"
+
+LOGISTIC = """\
+[recipe.model]
+kind = "logistic"    # suits small data sets. With thousands of rows per member, try kind = "mlp", hidden = [32, 16]
+
+[recipe.training]    # local training, per member and round
+epochs = 5
+batch_rows = 16
+optimiser = "sgd"
+learning_rate = {rate}
+learning_rate_decay = 0.95
+weight_decay = 0.01
+"""
+MLP = """\
+[recipe.model]
+kind = "mlp"    # a small neural network. For small data sets, use kind = "logistic" and remove hidden
+hidden = [32, 16]
+
+[recipe.training]    # local training, per member and round
+epochs = 1
+batch_rows = 64
+optimiser = "adam"
+learning_rate = 0.003
+learning_rate_decay = 0.9
+weight_decay = 0.1
+"""
+
+NOT_PRIVATE = """\
+# For differential privacy, draft the job again with --epsilon 4. See docs/privacy.md.
+"""
+PRIVACY = """\
+[privacy]    # differential privacy for each row, over the whole job
+# {warning}
+epsilon = {epsilon}    # smaller values add more noise
+delta = 1e-5    # keep it well below 1 / rows
+max_grad_norm = 1.0    # each row's gradient is clipped to this norm
+"""
+PUBLIC_KNOWLEDGE = (
+    "The ranges and categories are published without noise, so they must be public knowledge. "
+    "Replace any that come from your rows."
+)
+PRIVATE_LOGISTIC = """\
+[recipe.model]
+kind = "logistic"    # noise costs small models less accuracy
+
+[recipe.training]    # local training, per member and round
+epochs = 5    # each epoch is one full-batch step with noise
+batch_rows = 256    # only limits memory
+optimiser = "sgd"
+learning_rate = {rate}
+"""
