@@ -17,7 +17,7 @@ from node.core.averaging import flat, limit_norm
 from node.engine.exchange import Served
 from node.engine.training.requests import ModelRequest
 from node.ledger.contracts import training
-from node.ledger.contracts.contract import view
+from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import JobView
 
 NOT_SERVED = "this member's egress policy does not allow this job"
@@ -67,21 +67,18 @@ class EgressPolicy:
             )
 
     def guard(self, served: Iterable[Served[Any]], state: StateReader) -> list[Served[Any]]:
-        """Make these handlers refuse statistics, updates, shares and sums of jobs that violate the policy.
-
-        Models are exempt: they belong to closed rounds, which all participants already know.
-        """
+        """Make the handlers refuse statistics, updates, shares, sums and models of jobs that violate the policy."""
+        jobs = view(state, training.CONTRACT)
 
         def why_not(handler: Served[Any], peer: OrgId, request: Any) -> str | None:
-            job = training.job(view(state, training.CONTRACT), request.job)
-            return NOT_SERVED if job is not None and self.violations(job) else handler.why_not(peer, request)
+            job = training.job(jobs, request.job)
+            if job is not None and self.violations(job) and not _is_for_start(jobs, request):
+                return NOT_SERVED
+            return handler.why_not(peer, request)
 
         if not self.require_secure and self.epsilon_max is None and self.contributors_min == 1:
             return list(served)
-        return [
-            handler if handler.request is ModelRequest else replace(handler, why_not=partial(why_not, handler))
-            for handler in served
-        ]
+        return [replace(handler, why_not=partial(why_not, handler)) for handler in served]
 
     def check_size(self, length: int) -> None:
         """Raise `LearnerError` if the model exceeds `values_max`."""
@@ -103,3 +100,11 @@ class EgressPolicy:
 
 
 NO_LIMITS = EgressPolicy()
+
+
+def _is_for_start(jobs: View, request: object) -> bool:
+    """Whether the request can only be for the model that the proposer supplied, which no round has influenced."""
+    if not isinstance(request, ModelRequest):
+        return False
+    record = training.training_round(jobs, request.job, request.training_round)
+    return record is None or record.model != request.model

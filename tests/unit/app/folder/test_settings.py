@@ -44,6 +44,27 @@ def test_the_egress_policy_is_read(tmp_path):
 
 
 @pytest.mark.parametrize(
+    "line",
+    [
+        "require_secur = true",
+        'require_secure = "no"',
+        "epsilon_max = true",
+        "epsilon_max = nan",
+        "epsilon_max = 0",
+        "epsilon_max = 4\ndelta = 0.5",
+        "delta = 1e-6",
+        "contributors_min = 2.5",
+        "contributors_min = 0",
+    ],
+)
+def test_a_mistyped_egress_setting_is_an_error(tmp_path, line):
+    Folder(tmp_path).settings.write_text(f'org = "north"\nlisten = "127.0.0.1:1"\n[egress]\n{line}\n')
+
+    with pytest.raises(SettingsError, match="egress"):
+        read_settings(tmp_path)
+
+
+@pytest.mark.parametrize(
     "text",
     [
         'org = "North!"\nlisten = "127.0.0.1:1"',

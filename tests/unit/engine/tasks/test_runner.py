@@ -81,6 +81,7 @@ async def test_the_operator_sees_files_and_withholds_them_with_the_result(hospit
     task_store.withhold(RANGE)
 
     assert not file.exists()
+    assert json.loads(task_store.run_result(RANGE).read_text())["items"][0]["seconds"] == 0
 
 
 async def test_noise_added_to_a_result_cannot_be_predicted_from_the_task(tmp_path):

@@ -1,10 +1,14 @@
 """What may leave an organisation: shortened or refused, whatever the learner gives."""
 
+from types import SimpleNamespace
+
 import numpy as np
 import pytest
 
+from node.base.accounting import cost_of
 from node.base.ports import LearnerError
 from node.engine.training import EgressPolicy
+from node.ledger.contracts.training import Aggregation
 
 BASE = np.array([1.0, -2.0, 0.5], dtype="<f4")
 
@@ -40,3 +44,22 @@ def test_no_larger_model_leaves():
     policy.check_size(100)
     with pytest.raises(LearnerError, match=r"egress\.values_max"):
         policy.check_size(101)
+
+
+@pytest.mark.parametrize(
+    ("secure", "cost", "minimum", "violated"),
+    [
+        (True, cost_of(4), 3, []),
+        (False, cost_of(4), 3, ["require_secure"]),
+        (True, None, 3, ["epsilon_max"]),
+        (True, cost_of(4) + 1, 3, ["epsilon_max"]),
+        (True, cost_of(0.5, delta=0.5), 3, ["epsilon_max"]),
+        (True, cost_of(4.5, delta=1e-9), 3, []),
+        (False, cost_of(4), 2, ["require_secure", "contributors_min"]),
+    ],
+)
+def test_a_jobs_terms_are_compared_with_the_policy(secure, cost, minimum, violated):
+    policy = EgressPolicy(require_secure=True, epsilon_max=4, contributors_min=3)
+    job = SimpleNamespace(aggregation=Aggregation(secure), privacy_cost=cost, terms=SimpleNamespace(minimum=minimum))
+
+    assert [text.split()[0] for text in policy.violations(job)] == [f"egress.{name}" for name in violated]
