@@ -20,3 +20,11 @@ class NormLayer:
     mean: int
     variance: int
     channels: int
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """The positions [start, stop) of the flat vector."""
+
+    start: int
+    stop: int

@@ -5,44 +5,39 @@ weighted sum is computed by butterfly all-reduce: each member sums one range of 
 ranges' sums. Integer addition is exact, so all members derive the same model, bit for bit.
 
 - `round`: the state machine. Its inputs and effects are in `types`.
-- `integers`: fixed-point quantization and aggregation.
+- `layout` and `integers`: the format of updates and sums.
+- `encoding`: quantization of an update.
+- `reduction`: the aggregation rules, and the new model.
 - `leaves`: Merkle commitments and verifiable chunks.
-- `moments`: pooling of BatchNorm statistics.
+- `moments` and `robust_statistics`: pooling of BatchNorm statistics.
 
 FedAvg: McMahan et al., "Communication-Efficient Learning of Deep Networks from Decentralized Data", AISTATS 2017.
 Butterfly all-reduce as in Ryabinin et al., "Moshpit SGD", NeurIPS 2021.
 """
 
-from node.core.averaging.integers import (
-    Encoded,
-    RuleError,
-    apply_sum,
-    combine,
-    encode_update,
-    flat,
-    limit_norm,
-    pack24,
-    unpack24,
-)
+from node.core.averaging.encoding import Encoded, encode_update
+from node.core.averaging.integers import RuleError, flat, limit_norm
+from node.core.averaging.layout import Layout
 from node.core.averaging.leaves import (
-    CHUNK_VALUES,
+    Chunk,
     CommittedUpdate,
     Result,
     SaltedStatistics,
-    chunk_bounds,
-    fill_up,
     open_result_chunk,
     open_update_chunk,
     statistics_digest,
 )
+from node.core.averaging.reduction import apply_sums, reduce_range
 from node.core.averaging.round import AveragingRound, follows, inputs_of
 from node.core.averaging.types import (
     Announce,
     BeginWork,
     CancelWork,
+    Corrupt,
     Effect,
     FetchLeaves,
     FetchResult,
+    FetchShares,
     FetchStatistics,
     Input,
     LedgerView,
@@ -55,6 +50,7 @@ from node.core.averaging.types import (
     Submit,
     Train,
     TrainOutcome,
+    Unmask,
     Work,
     WorkDone,
     WorkFailed,
@@ -62,18 +58,21 @@ from node.core.averaging.types import (
 )
 
 __all__ = [
-    "CHUNK_VALUES",
     "Announce",
     "AveragingRound",
     "BeginWork",
     "CancelWork",
+    "Chunk",
     "CommittedUpdate",
+    "Corrupt",
     "Effect",
     "Encoded",
     "FetchLeaves",
     "FetchResult",
+    "FetchShares",
     "FetchStatistics",
     "Input",
+    "Layout",
     "LedgerView",
     "MakeModel",
     "OwnProgress",
@@ -87,22 +86,19 @@ __all__ = [
     "Submit",
     "Train",
     "TrainOutcome",
+    "Unmask",
     "Work",
     "WorkDone",
     "WorkFailed",
     "WorkOutcome",
-    "apply_sum",
-    "chunk_bounds",
-    "combine",
+    "apply_sums",
     "encode_update",
-    "fill_up",
     "flat",
     "follows",
     "inputs_of",
     "limit_norm",
     "open_result_chunk",
     "open_update_chunk",
-    "pack24",
+    "reduce_range",
     "statistics_digest",
-    "unpack24",
 ]

@@ -4,7 +4,7 @@ import os
 import re
 import secrets
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from node.base.machine import sync_file
@@ -78,6 +78,16 @@ def make_private_folder(folder: Path) -> None:
 def write_atomically(path: Path, content: bytes, *, mode: int) -> None:
     """Atomically replace and sync the file. Raises `OSError`, leaving the old file unchanged."""
     os.close(replace_atomically(path, content, mode=mode))
+
+
+def write_parts_atomically(path: Path, parts: Iterable[bytes | memoryview], *, mode: int) -> None:
+    """Like `write_atomically`, for content that is not in memory as a whole."""
+
+    def write(draft: Path, descriptor: int) -> None:
+        with open(descriptor, "wb", closefd=False) as file:
+            file.writelines(parts)
+
+    os.close(replace_atomically(path, b"", mode=mode, prepare=write))
 
 
 def replace_atomically(

@@ -60,13 +60,18 @@ from node.core.scheduling import (
 from node.core.scheduling import Input as ScheduleInput
 from node.engine.capability import Capability
 from node.engine.exchange import Fetcher, Served, Watch
+from node.engine.training.all_reduce import AllReduce
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.engine.training.files import DISK_ATTEMPTS, MODELS_KEPT, TrainingFiles, disk_pause_s
 from node.engine.training.loading import Loader
+from node.engine.training.models import Models
+from node.engine.training.preparation import Preparation
 from node.engine.training.retention import ModelRetention
 from node.engine.training.round_data import RoundData, RunningRound
 from node.engine.training.serving import Server
-from node.engine.training.work import Rows, Task, Worker
+from node.engine.training.task import Member, Task
+from node.engine.training.trainer import Rows, Trainer
+from node.engine.training.work import Worker
 from node.ledger import protocol
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import touches, view
@@ -149,22 +154,15 @@ class TrainingEngine(Capability):
         self._on_work_done = on_work_done
         self._server = Server(org, state, self._store, self._running, learner.start_of)
         self._loader = Loader(learner.worked_s, self)
+        self._egress = egress
+        member = Member(org, state, learner, self._store, fetcher, clock, entropy, egress, log)
+        self._models = Models(member)
         self._worker = Worker(
-            org,
-            learner,
-            self._store,
-            fetcher,
-            clock,
-            entropy,
-            rows,
-            self._loader,
-            self._on_trained,
-            self._on_notes,
-            self._on_data_error,
-            egress,
-            log,
+            Preparation(member, self._models, self._on_notes),
+            Trainer(member, self._models, rows, self._loader, self._on_trained, self._on_data_error),
+            AllReduce(member, self._models),
         )
-        self._retention = ModelRetention(state, self._store, self._worker, learner.start_of, log)
+        self._retention = ModelRetention(state, self._store, self._models, learner.start_of, log)
         self._inbox: deque[tuple[RoundKey, RoundInput]] = deque()
         self._schedule: deque[ScheduleInput] = deque()
         self._ready = asyncio.Event()
@@ -193,7 +191,7 @@ class TrainingEngine(Capability):
 
     def served(self) -> Iterable[Served[Any]]:
         """Statistics, updates, sums and models."""
-        return self._server.served()
+        return self._egress.guard(self._server.served(), self._state)
 
     def status(self) -> Mapping[str, Any]:
         """This member's training status.
@@ -361,7 +359,7 @@ class TrainingEngine(Capability):
         for by_job in (self._jobs, self._abandoned, self._self_reports):
             by_job.pop(job_id, None)
         if self._scheduler.current is None:
-            self._worker.forget_model()
+            self._models.latest = None
         self._has_new_block = self._jobs_changed = True
         self._ready.set()
 
@@ -424,7 +422,7 @@ class TrainingEngine(Capability):
         running.view = ledger_view
         self._step(key, ledger_view)
         if ledger_view.round.phase is Phase.CLOSED and running.applied.is_set():
-            running.data.inputs.clear()
+            running.data.release()
 
     def _view_of(self, job_view: JobView, record: TrainingRound) -> LedgerView:
         members = self._members()

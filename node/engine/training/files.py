@@ -7,7 +7,7 @@ are not written: they can be fetched again until the training round closes.
 import hashlib
 import json
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from pathlib import Path
 
 from node.base.codec import DecodeError, decode, encode
@@ -15,10 +15,18 @@ from node.base.documents import read_object
 from node.base.metrics import Evaluation
 from node.base.ports import Sealer
 from node.base.types import Digest
-from node.core.averaging import RuleError, SaltedStatistics, pack24, unpack24
-from node.core.averaging.integers import Int32s
+from node.core.averaging import SaltedStatistics
+from node.core.averaging.integers import Buffer
 from node.edge.storage.errors import FileError
-from node.edge.storage.files import PRIVATE_MODE, PUBLIC_MODE, make_private_folder, remove_drafts, write_atomically
+from node.edge.storage.files import (
+    PRIVATE_MODE,
+    PUBLIC_MODE,
+    make_private_folder,
+    remove_drafts,
+    write_atomically,
+    write_parts_atomically,
+)
+from node.engine.training.updates import OwnUpdate, open_update, seal_update
 
 MODELS_KEPT = 20
 """The default number of rounds whose models are kept for each job."""
@@ -33,29 +41,6 @@ DISK_ATTEMPTS = 3
 DISK_PAUSE_S = 1.0
 DISK_DOUBLINGS_MAX = 8
 """After `DISK_ATTEMPTS`, the pause doubles up to about four minutes, since each attempt may download data again."""
-
-
-@dataclass(frozen=True, slots=True)
-class OwnUpdate:
-    """This member's update, as stored on disk."""
-
-    training_round: int
-    base: Digest
-    exponent: int
-    peak_exponent: int
-    clipped: int
-    seed: bytes
-    packed: bytes
-
-    @property
-    def values(self) -> Int32s:
-        """The quantized values, laid out in leaves."""
-        return unpack24(self.packed)
-
-
-def pack_update(values: Int32s) -> bytes:
-    """Encode values for `OwnUpdate.packed`."""
-    return pack24(values)
 
 
 class TrainingFiles:
@@ -77,33 +62,35 @@ class TrainingFiles:
 
     def write_statistics(self, job: Digest, statistics: SaltedStatistics) -> None:
         """Store this member's statistics before it commits to them. Raises `OSError`."""
-        self._write_sealed(_input_name(job, 0), encode(statistics))
+        self.write_sealed(_input_name(job, 0), encode(statistics))
 
     def statistics(self, job: Digest) -> SaltedStatistics | None:
         """This member's statistics, if the file exists and can be read."""
-        content = self._read_sealed(_input_name(job, 0))
+        content = self.read_sealed(_input_name(job, 0))
         return None if content is None else decode(SaltedStatistics, content)
 
-    def write_update(self, job: Digest, update: OwnUpdate) -> None:
+    def write_update(self, job: Digest, training_round: int, update: OwnUpdate) -> None:
         """Store an update before this member commits to it. Raises `OSError`."""
-        self._write_sealed(_input_name(job, update.training_round), encode(update))
+        name = _input_name(job, training_round)
+        write_parts_atomically(self._inputs / name, seal_update(self._sealer, name, update), mode=PRIVATE_MODE)
 
-    def update(self, job: Digest, training_round: int) -> OwnUpdate | None:
-        """This member's update, if the file exists and can be read."""
-        content = self._read_sealed(_input_name(job, training_round))
-        if content is None:
-            return None
+    def update(self, job: Digest, training_round: int, leaf: int) -> OwnUpdate | None:
+        """This member's update, if the file exists and can be read. `leaf` is the number of slots per leaf."""
+        name = _input_name(job, training_round)
         try:
-            return decode(OwnUpdate, content)
-        except (DecodeError, RuleError) as error:
+            with (self._inputs / name).open("rb") as file:
+                return open_update(self._sealer, name, file, leaf)
+        except FileNotFoundError:
+            return None
+        except (DecodeError, FileError) as error:
             self._log(f"ignoring the stored update of round {training_round}, which is corrupt: {error}")
             return None
 
-    def write_model(self, job: Digest, training_round: int, file: bytes) -> Digest:
-        """Write and fsync a model file, and return its SHA-256. Raises `OSError`."""
-        path, digest = self.path(job, training_round), file_digest(file)
+    def write_model(self, job: Digest, training_round: int, *parts: Buffer) -> Digest:
+        """Write and fsync a model file that consists of these parts, and return its SHA-256. Raises `OSError`."""
+        path, digest = self.path(job, training_round), file_digest(*parts)
         make_private_folder(path.parent)
-        write_atomically(path, file, mode=PUBLIC_MODE)
+        write_parts_atomically(path, parts, mode=PUBLIC_MODE)
         _tombstone(path).unlink(missing_ok=True)
         status = path.stat()
         self._digests[path] = (status.st_mtime_ns, status.st_size, digest)
@@ -126,6 +113,13 @@ class TrainingFiles:
         with path.open("rb") as file:
             file.seek(start)
             return file.read(count)
+
+    def read_into(self, path: Path, start: int, out: memoryview) -> None:
+        """Fill `out` with a part of a model file. Raises `OSError`."""
+        with path.open("rb") as file:
+            file.seek(start)
+            if file.readinto(out) != len(out):
+                raise OSError(f"{path} is truncated")
 
     def write_metrics(self, job: Digest, training_round: int, evaluation: Evaluation) -> None:
         """Store a model's metrics on this member's held-out rows. Raises `OSError`."""
@@ -192,16 +186,18 @@ class TrainingFiles:
             return None
         return file if file_digest(file) == digest else None
 
-    def forget(self, job: Digest, training_round: int, best: int | None = None, *, ended: bool = False) -> None:
+    def forget(
+        self, job: Digest, training_round: int, best: int | None = None, *, ended: bool = False, needed: int = 1
+    ) -> None:
         """Delete the updates before this round, and the models past the retention limit.
 
-        If the job has `ended`, all its updates are deleted.
+        If the job has `ended`, all its updates are deleted. The last `needed` models are kept regardless of the limit.
         """
         for path in self._inputs.glob(f"{_short(job)}-*.sealed"):
             if ended or int(path.stem.rpartition("-")[2]) < training_round:
                 path.unlink(missing_ok=True)
         for number, path in self._rounds(job):
-            if self._rounds_kept and number < training_round - self._rounds_kept and number != best:
+            if self._rounds_kept and number < training_round - max(self._rounds_kept, needed) and number != best:
                 self._delete(path)
             elif ended and number not in (best, training_round - 1):
                 # Job listings only need the digest of each job's result.
@@ -231,10 +227,12 @@ class TrainingFiles:
     def _folder(self, job: Digest) -> Path:
         return self._models / _short(job)
 
-    def _write_sealed(self, name: str, content: bytes) -> None:
+    def write_sealed(self, name: str, content: bytes) -> None:
+        """Encrypt and store a private file. Raises `OSError`."""
         write_atomically(self._inputs / name, self._sealer.seal(name, content), mode=PRIVATE_MODE)
 
-    def _read_sealed(self, name: str) -> bytes | None:
+    def read_sealed(self, name: str) -> bytes | None:
+        """The content of a private file, if it exists and can be decrypted."""
         try:
             return self._sealer.open(name, (self._inputs / name).read_bytes())
         except FileNotFoundError:
@@ -249,9 +247,12 @@ def start_path(models: Path, digest: Digest) -> Path:
     return models / STARTS / f"{digest.hex()}.safetensors"
 
 
-def file_digest(file: bytes) -> Digest:
+def file_digest(*parts: Buffer) -> Digest:
     """The SHA-256 of the file, which identifies the model on the ledger."""
-    return Digest(hashlib.sha256(file).digest())
+    state = hashlib.sha256()
+    for part in parts:
+        state.update(part)
+    return Digest(state.digest())
 
 
 def disk_pause_s(attempt: int) -> float:

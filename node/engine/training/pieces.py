@@ -1,22 +1,20 @@
 """The data that a training round fetches, as `exchange.Piece`s that verify each chunk against the ledger."""
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
-
-import numpy as np
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 
 from node.base.codec import DecodeError, decode
 from node.base.ports import BadChunk, LinkError
 from node.base.types import Digest, OrgId
 from node.core.averaging import (
+    Chunk,
+    Layout,
     Result,
     SaltedStatistics,
-    chunk_bounds,
     open_result_chunk,
     open_update_chunk,
     statistics_digest,
 )
-from node.core.averaging.integers import Int32s
 from node.engine.training.requests import LeavesRequest, ResultRequest, StatisticsRequest
 from node.engine.training.threads import to_thread_if_large
 
@@ -58,90 +56,58 @@ class StatisticsPiece:
         return True
 
 
-@dataclass(slots=True)
 class LeavesPiece:
     """Consecutive leaves of an update."""
 
-    full_request: LeavesRequest
-    root: Digest
-    leaves: int
-    """The number of leaves of the whole update."""
-    leaf: int
-    """Values per leaf."""
-    parts: dict[int, Int32s] = field(default_factory=dict)
+    def __init__(self, request: LeavesRequest, root: Digest, layout: Layout) -> None:
+        self._request = request
+        self._root = root
+        self._layout = layout
+        self._bounds = layout.chunks(request.start, request.stop)
+        self._chunks: dict[int, Chunk] = {}
+        self.missing = range(len(self._bounds))
 
     @property
-    def missing(self) -> Sequence[int]:
-        return range(len(self._bounds))
-
-    @property
-    def values(self) -> Int32s:
-        """The values of all leaves."""
-        return _joined(self.parts)
+    def chunks(self) -> list[Chunk]:
+        """All chunks, once the download is complete."""
+        return [self._chunks[index] for index in self.missing]
 
     def request(self, start: int, stop: int) -> LeavesRequest:
-        return replace(self.full_request, have=self._bounds[start][0])
+        return replace(self._request, have=self._bounds[start][0])
 
     async def take(self, index: int, message: bytes | memoryview) -> bool:
-        low, high = self._bounds[index]
-        after, values = await to_thread_if_large(
-            len(message), open_update_chunk, bytes(message), self.root, self.leaves, low, high, self.leaf
+        self._chunks[index] = await to_thread_if_large(
+            len(message), open_update_chunk, self._layout, message, self._root, *self._bounds[index]
         )
-        _require_full(after, high)
-        self.parts[index] = values
         return True
 
-    @property
-    def _bounds(self) -> list[tuple[int, int]]:
-        return list(chunk_bounds(self.full_request.start, self.full_request.stop, self.leaf))
 
-
-@dataclass(slots=True)
 class ResultPiece:
     """The sum of a range."""
 
-    full_request: ResultRequest
-    root: Digest
-    leaf: int
-    """Values per leaf."""
-    parts: dict[int, Int32s] = field(default_factory=dict)
-
-    @property
-    def missing(self) -> Sequence[int]:
-        return range(len(self._bounds))
+    def __init__(self, request: ResultRequest, root: Digest, layout: Layout) -> None:
+        self._request = request
+        self._root = root
+        self._layout = layout
+        self._range = (request.start, request.stop)
+        self._bounds = layout.chunks(*self._range)
+        self._chunks: dict[int, Chunk] = {}
+        self.missing = range(len(self._bounds))
 
     @property
     def result(self) -> Result:
-        """The whole sum, so that this member can serve it."""
-        return Result(_joined(self.parts), self.root, self.leaf)
+        """The whole sum, once the download is complete."""
+        return Result(*self._range, self._root, [self._chunks[index] for index in self.missing])
 
     def request(self, start: int, stop: int) -> ResultRequest:
-        return replace(self.full_request, have=self._bounds[start][0])
+        return replace(self._request, have=self._bounds[start][0] - self._request.start)
 
     async def take(self, index: int, message: bytes | memoryview) -> bool:
-        low, high = self._bounds[index]
-        leaves = self.full_request.stop - self.full_request.start
         try:
-            after, values = await to_thread_if_large(
-                len(message), open_result_chunk, bytes(message), self.root, leaves, low, self.leaf
+            self._chunks[index] = await to_thread_if_large(
+                len(message), open_result_chunk, self._layout, message, self._root, self._range, *self._bounds[index]
             )
-            _require_full(after, high)
         except BadChunk as error:
             # Not a peer fault: a range is summed again when a contributor is dropped, and the peer may be ahead of us.
             raise LinkError(f"the peer has a different sum: {error}") from error
-        self.parts[index] = values
         return True
-
-    @property
-    def _bounds(self) -> list[tuple[int, int]]:
-        return list(chunk_bounds(0, self.full_request.stop - self.full_request.start, self.leaf))
-
-
-def _joined(parts: Mapping[int, Int32s]) -> Int32s:
-    return np.concatenate([parts[index] for index in sorted(parts)])
-
-
-def _require_full(after: int, stop: int) -> None:
-    """Raise `BadChunk` for a short chunk. With one leaf per chunk, a transfer would take hours."""
-    if after < stop:
-        raise BadChunk(f"the chunk is too short: it ends at leaf {after} instead of {stop}")

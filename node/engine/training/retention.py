@@ -9,8 +9,8 @@ from node.base.ports import LearnerError, StateReader
 from node.base.types import Digest
 from node.engine.exchange import Watch
 from node.engine.training.files import TrainingFiles, disk_pause_s
+from node.engine.training.models import Models
 from node.engine.training.round_data import RunningRound
-from node.engine.training.work import Worker
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView, newest_jobs
 
@@ -25,14 +25,14 @@ class ModelRetention:
         self,
         state: StateReader,
         store: TrainingFiles,
-        worker: Worker,
+        models: Models,
         start_of: Callable[[bytes], tuple[Digest, int] | None],
         log: Callable[[str], None],
     ) -> None:
         """`start_of` returns the digest and size of the initial model that a recipe names."""
         self._state = state
         self._store = store
-        self._worker = worker
+        self._models = models
         self._start_of = start_of
         self._log = log
 
@@ -45,7 +45,7 @@ class ModelRetention:
                 failure.set_result(reason)
 
         watch = Watch(lambda peer: None, lambda detail: None, unobtainable)
-        fetching = asyncio.create_task(self._worker.model_file(job, training_round, model, watch))
+        fetching = asyncio.create_task(self._models.file(job, training_round, model, watch))
         try:
             await asyncio.wait({fetching, failure}, return_when=asyncio.FIRST_COMPLETED)
             if not fetching.done():
@@ -70,7 +70,7 @@ class ModelRetention:
         watch = Watch(lambda peer: None, lambda detail: None, self._log)
         for attempt in count(1):
             try:
-                await self._worker.store_model(job, training_round, model, running(), watch)
+                await self._models.store(job, training_round, model, running(), watch)
                 return
             except (LearnerError, OSError) as error:
                 self._log(f"cannot store the model of round {training_round}: {error}")
@@ -82,7 +82,11 @@ class ModelRetention:
         """Delete the files that are obsolete once this round has opened, or the job has ended with the previous one."""
         best = None if job.best is None else job.best.training_round
         try:
-            await asyncio.to_thread(self._store.forget, job.id, training_round, best, ended=not job.active)
+            # FedAvgM needs the last two models, whatever the operator's limit is.
+            needed = 2 if job.active and job.aggregation.momentum_millionths else 1
+            await asyncio.to_thread(
+                self._store.forget, job.id, training_round, best, ended=not job.active, needed=needed
+            )
             start = self._start_of(job.terms.recipe)
             if start is not None and training_round > 1 and not self._is_needed(start):
                 await asyncio.to_thread(self._store.forget_start, start[0])

@@ -3,11 +3,8 @@
 import asyncio
 from dataclasses import dataclass, field
 
-import numpy as np
-
 from node.base.types import Digest, OrgId
-from node.core.averaging import AveragingRound, CommittedUpdate, LedgerView, Result, SaltedStatistics, Work
-from node.core.averaging.integers import Int32s
+from node.core.averaging import AveragingRound, Chunk, CommittedUpdate, LedgerView, Result, SaltedStatistics, Work
 from node.engine.training.files import TrainingFiles
 
 
@@ -19,8 +16,10 @@ class RoundData:
         self.job = job
         self.training_round = training_round
         self.statistics: dict[OrgId, SaltedStatistics] = {}
-        self.inputs: dict[tuple[OrgId, int, int], Int32s] = {}
-        self.results: dict[tuple[int, int], Result] = {}
+        self.inputs: dict[tuple[OrgId, int, int], list[Chunk]] = {}
+        self.reduced: dict[tuple[int, int], tuple[tuple[OrgId, ...], Result]] = {}
+        """The sums that this member computed, with their contributors."""
+        self.fetched: dict[tuple[int, int], Result] = {}
         self.lost: set[tuple[int, int]] = set()
         """Ranges whose sum this member could not fetch."""
         self._store = store
@@ -33,31 +32,33 @@ class RoundData:
         self._own = own
 
     async def own(self) -> CommittedUpdate | None:
-        """This member's update, read from disk after a restart; None if there is none."""
+        """This member's update, read from disk if it is not in memory; None if there is none."""
         async with self._loading:
             if self._own is None:
                 self._own = await asyncio.to_thread(self._load)
             return self._own
 
-    async def part(self, owner: OrgId, start: int, stop: int, org: OrgId) -> Int32s:
-        """The leaves [start, stop) of a contributor's update. `org` is this member."""
-        if owner != org:
-            return self.inputs[owner, start, stop]
-        own = await self.own()
-        if own is None:
-            raise FileNotFoundError("this member's update is missing from its disk")
-        return own.leaves(start, stop)
+    def result(self, start: int, stop: int, root: Digest | None) -> Result | None:
+        """The sum of the leaves [start, stop), if this member has one with this root."""
+        _, reduced = self.reduced.get((start, stop), ((), None))
+        return next((one for one in (reduced, self.fetched.get((start, stop))) if one and one.root == root), None)
 
-    def total(self, leaves: int, leaf_values: int) -> Int32s:
-        """The sums of all ranges as one vector."""
-        total = np.empty(leaves * leaf_values, dtype=np.int32)
-        for (start, stop), result in self.results.items():
-            total[start * leaf_values : stop * leaf_values] = result.values
-        return total
+    def release_inputs(self, contributors: tuple[OrgId, ...]) -> None:
+        """Make room for the sums, now that the contributors are final. Backup copies stay."""
+        summed = {span for span, (orgs, _) in self.reduced.items() if orgs == contributors}
+        self.inputs = {key: chunks for key, chunks in self.inputs.items() if key[1:] not in summed}
+        self._own = None
+
+    def release(self) -> None:
+        """Make room for the next round, once this one is closed and its model stored.
+
+        Slower members fetch each sum from its reducer, or else the model file.
+        """
+        self.inputs, self.fetched, self._own = {}, {}, None
 
     def _load(self) -> CommittedUpdate | None:
-        update = self._store.update(self.job, self.training_round)
-        return None if update is None else CommittedUpdate(update.values, update.seed, self._leaf)
+        own = self._store.update(self.job, self.training_round, self._leaf)
+        return None if own is None else own.encoded.update
 
 
 @dataclass(slots=True)

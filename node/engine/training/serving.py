@@ -14,14 +14,22 @@ from typing import Any
 from node.base.codec import encode
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId
-from node.core.averaging import chunk_bounds
 from node.engine.exchange import PIECE_BYTES, Chunks, Served
 from node.engine.training.files import TrainingFiles
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.threads import to_thread_if_large
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import CONTRACT, JobView, Phase, TrainingRound, job, training_round
+from node.ledger.contracts.training import (
+    CONTRACT,
+    JobView,
+    Phase,
+    TrainingRound,
+    job,
+    sums_of,
+    training_round,
+    why_not_leaves,
+)
 
 NOT_A_PARTICIPANT = "only the job's participants may fetch this"
 
@@ -78,24 +86,11 @@ class Server:
         record = None if job_view is None else job_view.current
         if record is None or request.owner != self._org or self._org not in record.candidates:
             return f"{self._org} has no update of {request.owner} to serve in this round"
-        if request.training_round != record.training_round or record.phase not in (Phase.REDUCING, Phase.CLOSING):
+        if request.training_round != record.training_round:
             return f"updates of round {request.training_round} are not being exchanged now"
-        return self._why_not_range(peer, request, record)
-
-    def _why_not_range(self, peer: OrgId, request: LeavesRequest, record: TrainingRound) -> str | None:
-        for range_ in record.ranges:
-            if (range_.start, range_.stop) != (request.start, request.stop):
-                continue
-            # The backup keeps a copy of the reducer's own leaves. It needs the others' only to recompute a lost sum.
-            if peer == range_.reducer or (peer == range_.second and range_.reducer == request.owner):
-                return None
-            if peer == range_.second and record.phase is Phase.CLOSING:
-                # Don't trust the backup's claim that the reducer is gone: it would see another range of every update.
-                running = self._running.get((request.job, request.training_round))
-                if running is not None and (range_.start, range_.stop) in running.data.lost:
-                    return None
-                return f"{self._org} has not failed to fetch the sum from {range_.reducer}, so no backup is needed"
-        return f"{peer} is neither the reducer nor the active backup reducer of this range"
+        running = self._running.get((request.job, request.training_round))
+        is_sum_lost = running is not None and (request.start, request.stop) in running.data.lost
+        return why_not_leaves(record, self._org, peer, request.start, request.stop, is_sum_lost=is_sum_lost)
 
     async def _leaves(self, peer: OrgId, request: LeavesRequest) -> Chunks:
         if not request.start <= request.have < request.stop:
@@ -104,8 +99,12 @@ class Server:
         own = await running.data.own() if running is not None else None
         if own is None:
             raise BulkRefused(f"the serving member has no stored model update for round {request.training_round}")
-        for start, stop in chunk_bounds(request.have, request.stop, own.leaf):
-            yield await to_thread_if_large(own.values.nbytes, own.chunk, start, stop)
+        record = self._record(request.job, request.training_round)
+        if record is None or (self._org, own.root) not in ((entry.org, entry.root) for entry in record.commitments):
+            # A second update from the same data would reveal more than the job's privacy terms account for.
+            raise BulkRefused("the serving member's stored update does not match its commitment")
+        for start, stop in own.layout.chunks(request.have, request.stop):
+            yield await to_thread_if_large(own.layout.update_bytes(start, stop), own.chunk, start, stop)
 
     def _why_no_result(self, peer: OrgId, request: ResultRequest) -> str | None:
         job_view = self._job(request.job)
@@ -120,15 +119,18 @@ class Server:
     async def _result(self, peer: OrgId, request: ResultRequest) -> Chunks:
         record = self._record(request.job, request.training_round)
         running = self._running.get((request.job, request.training_round))
-        result = running.data.results.get((request.start, request.stop)) if running is not None else None
-        ranges = () if record is None else record.ranges
-        roots = {range_.root for range_ in ranges if (range_.start, range_.stop) == (request.start, request.stop)}
-        if result is None or result.root not in roots:
+        roots = {} if record is None else {(entry.start, entry.stop): entry.root for entry in sums_of(record)}
+        span = (request.start, request.stop)
+        result = None if running is None else running.data.result(*span, roots.get(span))
+        if result is None:
             raise BulkRefused("this member does not have the sum")
-        if not 0 <= request.have < result.leaves:
-            raise BulkRefused(f"leaf {request.have} is not between 0 and {result.leaves}")
-        for start, stop in chunk_bounds(request.have, result.leaves, result.leaf):
-            yield await to_thread_if_large(result.values.nbytes, result.chunk, start, stop)
+        starts = [chunk.start - result.start for chunk in result.chunks]
+        if request.have not in starts:
+            raise BulkRefused(
+                f"leaf {request.have} is not between 0 and {result.stop - result.start}, or is in mid-chunk"
+            )
+        for chunk in result.chunks[starts.index(request.have) :]:
+            yield chunk.message
 
     def _why_no_model(self, peer: OrgId, request: ModelRequest) -> str | None:
         job_view = self._job(request.job)

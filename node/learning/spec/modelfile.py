@@ -6,12 +6,14 @@ start file holds a program's initial parameters. Neither format uses pickle.
 
 import hashlib
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Any, Final
 
 import numpy as np
 import safetensors.numpy
 
 from node.base.documents import read_object
+from node.base.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
 from node.base.ports import LearnerError
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX, Preprocessing, Shapes, Tensor, read_preprocessing
 from node.learning.spec.recipe import PARAMETERS_MAX, Start
@@ -38,6 +40,17 @@ def write_model(preprocessing_json: bytes, parameters: bytes) -> bytes:
         tensors[tensor.name] = flat[start : start + tensor.length].reshape(tensor.shape)
         start += tensor.length
     return safetensors.numpy.save(tensors, {METADATA_KEY: preprocessing_json.decode("ascii")})
+
+
+@lru_cache(maxsize=4)
+def buffer_spans(preprocessing_json: bytes) -> tuple[Span, ...]:
+    """Return the positions of the model's buffers in the flat vector. Raises `LearnerError`."""
+    spans, start = [], 0
+    for tensor in read_preprocessing(preprocessing_json).layout:
+        if tensor.name.endswith((BUFFER_SUFFIX, VARIANCE_SUFFIX)):
+            spans.append(Span(start, start + tensor.length))
+        start += tensor.length
+    return tuple(spans)
 
 
 def write_start(tensors: Mapping[str, Floats32], frozen: str | None) -> bytes:

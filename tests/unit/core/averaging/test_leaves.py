@@ -1,5 +1,6 @@
 """Chunks of leaves: what was committed is accepted, everything else is refused in words."""
 
+import hashlib
 from dataclasses import replace
 
 import numpy as np
@@ -9,40 +10,39 @@ from node.base.codec import decode, encode
 from node.base.ports import BadChunk
 from node.base.types import Digest
 from node.core.averaging import (
-    CHUNK_VALUES,
-    CommittedUpdate,
+    Layout,
     Result,
     SaltedStatistics,
-    chunk_bounds,
     open_result_chunk,
     open_update_chunk,
-    pack24,
     statistics_digest,
 )
+from node.core.averaging.layout import CHUNK_VALUES
 from node.core.averaging.leaves import ResultChunk, UpdateChunk, salt_of
+from tests.tools.averaging import packed24, result_of, update_of
 
 SEED = bytes(range(32))
 LEAVES = 11
+LAYOUT = Layout(LEAVES * 256)
 
 
 def update(seed=SEED, leaves=LEAVES):
     values = np.random.default_rng(0).integers(-(2**21), 2**21, leaves * 256, dtype=np.int32)
-    return CommittedUpdate(values, seed)
+    return update_of(values, seed=seed)
 
 
 def test_every_run_of_leaves_opens_to_its_values():
     own = update()
     for start in range(LEAVES):
         for stop in range(start + 1, LEAVES + 1):
-            after, values = open_update_chunk(own.chunk(start, stop), own.root, LEAVES, start, stop)
-            assert after == stop
-            assert np.array_equal(values, own.leaves(start, stop))
+            chunk = open_update_chunk(LAYOUT, own.chunk(start, stop), own.root, start, stop)
+            assert chunk.values == own.leaves(start, stop)
 
 
-def test_a_shorter_chunk_moves_on_by_what_it_has():
+def test_a_short_chunk_is_refused():
     own = update()
-    after, _ = open_update_chunk(own.chunk(2, 4), own.root, LEAVES, 2, 9)
-    assert after == 4
+    with pytest.raises(BadChunk, match="expected 112 bytes of salts, got 32"):
+        open_update_chunk(LAYOUT, own.chunk(2, 4), own.root, 2, 9)
 
 
 def test_the_seed_hides_equal_updates():
@@ -57,14 +57,17 @@ def crafted(**change):
 @pytest.mark.parametrize(
     ("chunk", "words"),
     [
-        (b"nonsense", "malformed update chunk"),
+        (b"junk", "malformed update chunk"),
+        (crafted()[:-1], "malformed update chunk"),
+        (crafted()[:900], "malformed update chunk"),
+        (crafted() + bytes(32), "malformed update chunk"),
         (crafted(start=3), "expected a chunk at leaf"),
         (crafted(start=-1), "expected a chunk at leaf"),
-        (crafted(values=pack24(np.zeros(3 * 256, dtype=np.int32))), "does not match the commitment"),
-        (crafted(values=b""), "whole leaves"),
-        (crafted(values=bytes(3 * 255)), "whole leaves"),
-        (crafted(values=bytes(10)), "malformed update chunk"),
-        (crafted(values=bytes(3 * 256 * 4)), "whole leaves"),
+        (crafted(values=packed24(np.zeros(3 * 256, dtype=np.int32))), "does not match the commitment"),
+        (crafted(values=b""), "bytes of leaves"),
+        (crafted(values=bytes(3 * 255)), "bytes of leaves"),
+        (crafted(values=bytes(10)), "bytes of leaves"),
+        (crafted(values=bytes(3 * 256 * 4)), "bytes of leaves"),
         (crafted(values=b"\x00\x00\x20" * 768), "22 bits"),
         (crafted(salts=bytes(3 * 16)), "does not match the commitment"),
         (crafted(salts=bytes(16)), "salts"),
@@ -74,54 +77,53 @@ def crafted(**change):
 )
 def test_crafted_chunks_of_an_update_are_refused(chunk, words):
     with pytest.raises(BadChunk, match=words):
-        open_update_chunk(chunk, update().root, LEAVES, 2, 5)
+        open_update_chunk(LAYOUT, chunk, update().root, 2, 5)
 
 
 def test_a_chunk_of_another_update_is_refused():
     with pytest.raises(BadChunk, match="does not match the commitment"):
-        open_update_chunk(update(bytes(32)).chunk(0, 3), update().root, LEAVES, 0, 3)
+        open_update_chunk(LAYOUT, update(bytes(32)).chunk(0, 3), update().root, 0, 3)
 
 
 def test_results_open_to_their_values_and_nothing_else():
-    result = Result(np.arange(LEAVES * 256, dtype=np.int32) - 5)
-    after, values = open_result_chunk(result.chunk(3, 8), result.root, LEAVES, 3)
-    assert after == 8
-    assert np.array_equal(values, result.values[3 * 256 : 8 * 256])
-    good = decode(ResultChunk, result.chunk(3, 8))
+    values = np.arange(5 * 256, dtype=np.int32) - 5
+    result = result_of(values, start=3)
+    (sent,) = result.chunks
+    assert open_result_chunk(LAYOUT, sent.message, result.root, (3, 8), 3, 8).values == values.tobytes()
+    good = decode(ResultChunk, sent.message)
     for bad, words in [
         (replace(good, start=4), "expected a chunk at leaf"),
         (replace(good, values=bytes(len(good.values))), "does not match the reported sum"),
-        (replace(good, values=good.values[:-1]), "invalid int32"),
-        (replace(good, values=bytes(4 * 256 * 9)), "whole leaves"),
+        (replace(good, values=good.values[:-1]), "bytes of leaves"),
+        (replace(good, values=bytes(4 * 256 * 9)), "bytes of leaves"),
     ]:
         with pytest.raises(BadChunk, match=words):
-            open_result_chunk(encode(bad), result.root, LEAVES, 3)
+            open_result_chunk(LAYOUT, encode(bad), result.root, (3, 8), 3, 8)
     with pytest.raises(BadChunk, match="malformed sum chunk"):
-        open_result_chunk(b"", result.root, LEAVES, 0)
+        open_result_chunk(LAYOUT, b"", result.root, (3, 8), 3, 8)
 
 
 def test_an_empty_result_has_a_root():
-    assert Result(np.zeros(0, dtype=np.int32)).root == Result(np.zeros(0, dtype=np.int32)).root
+    assert Result.of(LAYOUT, 3, 3, []).root == hashlib.sha256().digest()
 
 
 @pytest.mark.parametrize("leaf", [256, 1_024, 16_384])
 def test_chunks_cover_a_run_once_and_fit_a_transfer(leaf):
     full = CHUNK_VALUES // leaf
-    bounds = list(chunk_bounds(5, 5 + 2 * full + 1, leaf))
+    bounds = Layout(3 * CHUNK_VALUES, leaf, leaf).chunks(5, 5 + 2 * full + 1)
     assert bounds[0][0] == 5
     assert [stop for _, stop in bounds[:-1]] == [start for start, _ in bounds[1:]]
     assert bounds[-1][1] == 5 + 2 * full + 1
-    big = Result(np.zeros(CHUNK_VALUES, dtype=np.int32), leaf=leaf)
-    assert len(big.chunk(0, full)) < (2 << 20) - 4096
+    (big,) = result_of(np.zeros(CHUNK_VALUES, dtype=np.int32), leaf).chunks
+    assert len(big.message) < (2 << 20) - 4096
 
 
 def test_larger_leaves_open_to_their_values():
     values = np.random.default_rng(0).integers(-(2**21), 2**21, 5 * 1_024, dtype=np.int32)
-    own, result = CommittedUpdate(values, SEED, 1_024), Result(values, leaf=1_024)
-    _, leaves = open_update_chunk(own.chunk(1, 4), own.root, 5, 1, 4, 1_024)
-    assert np.array_equal(leaves, values[1_024 : 4 * 1_024])
-    _, summed = open_result_chunk(result.chunk(1, 4), result.root, 5, 1, 1_024)
-    assert np.array_equal(summed, leaves)
+    layout = Layout(values.size, 1_024, 1_024)
+    own, result = update_of(values, layout), result_of(values, 1_024)
+    assert open_update_chunk(layout, own.chunk(1, 4), own.root, 1, 4).values == packed24(values[1_024 : 4 * 1_024])
+    assert open_result_chunk(layout, result.chunks[0].message, result.root, (0, 5), 0, 5).values == values.tobytes()
 
 
 def test_the_salt_changes_a_statements_digest():

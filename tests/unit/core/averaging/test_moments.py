@@ -6,9 +6,12 @@ import numpy as np
 import pytest
 
 from node.base.normalization import STATISTICS_SCALE, NormLayer
-from node.core.averaging import RuleError, apply_sum, combine, encode_update, pack24, unpack24
-from node.core.averaging.integers import BLOCK_VALUES, VALUE_MAX, VALUE_MIN
+from node.core.averaging import Layout, RuleError, encode_update
+from node.core.averaging.integers import VALUE_MAX, VALUE_MIN
+from node.core.averaging.layout import BLOCK_VALUES
 from node.core.averaging.moments import added_values
+from tests.tools import averaging
+from tests.tools.averaging import SEED, applied, result_of
 
 WEIGHTS = [300, 200, 11]
 
@@ -24,12 +27,15 @@ def statistics(vector):
     return means, np.exp(logarithms)
 
 
+def layout_of(size, layers, width=256):
+    return Layout(size + added_values(layers), width, pooled=tuple(layers))
+
+
 def averaged(members, exponent=2, width=256):
     channels = len(members[0]) // 2
     layers = [NormLayer(1, 1 + channels, channels)]
     base = model(np.zeros(channels), np.ones(channels))
-    updates = [unpack24(pack24(encode_update(base, new, exponent, width, pooled=layers).values)) for new in members]
-    return apply_sum(base, combine(updates, WEIGHTS), exponent, sum(WEIGHTS), width, pooled=layers)
+    return averaging.averaged(layout_of(base.size, layers, width), base, members, exponent, WEIGHTS)
 
 
 @pytest.mark.parametrize("exponent", [-30, 2, 20])
@@ -53,7 +59,7 @@ def test_weights_are_averaged_as_before_and_statistics_do_not_move_their_scale()
     members = [model(np.full(channels, 1e6), np.ones(channels), weight=0.25)] * 3
     layers = [NormLayer(1, 1 + channels, channels)]
 
-    encoded = encode_update(np.zeros_like(members[0]), members[0], 0, pooled=layers)
+    encoded = encode_update(layout_of(members[0].size, layers), np.zeros_like(members[0]), members[0], 0, SEED)
 
     assert (encoded.peak_exponent, encoded.clipped) == (-1, 0)
     assert averaged(members)[0] == 0.25
@@ -63,7 +69,9 @@ def test_weights_are_averaged_as_before_and_statistics_do_not_move_their_scale()
 def test_any_sum_from_a_malicious_member_gives_a_finite_mean_and_a_positive_variance(limb):
     total = np.full(256, limb * sum(WEIGHTS), np.int32)
 
-    means, variances = statistics(apply_sum(model([0], [1]), total, 2, sum(WEIGHTS), pooled=[NormLayer(1, 2, 1)]))
+    means, variances = statistics(
+        applied(layout_of(3, [NormLayer(1, 2, 1)]), model([0], [1]), result_of(total), 2, WEIGHTS)
+    )
 
     assert abs(means[0]) < 2**36
     assert 1e-17 < variances[0] < 2**72
@@ -74,7 +82,7 @@ def test_the_same_sums_give_these_bytes_on_every_machine():
     stream = hashlib.shake_256(b"moments").digest(4 * (512 + added_values(layers)))
     total = np.frombuffer(stream, "<i4") >> 2
 
-    new = apply_sum(np.zeros(512, np.float32), total, 2, sum(WEIGHTS), pooled=layers)
+    new = applied(layout_of(512, layers), np.zeros(512, np.float32), result_of(total), 2, WEIGHTS)
 
     assert hashlib.sha256(new.tobytes()).hexdigest()[:16] == "1b2a016097e5f601"
 

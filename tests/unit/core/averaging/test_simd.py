@@ -8,7 +8,9 @@ import sys
 import numpy as np
 import pytest
 
-from node.core.averaging import apply_sum, combine, encode_update
+from node.core.averaging import Layout, apply_sums, encode_update
+from node.ledger.contracts.training.aggregation import Aggregation, Rule
+from tests.tools.averaging import SEED, reduced
 
 SIZE = 10_007
 
@@ -18,10 +20,13 @@ def outcome():
     source = np.random.Generator(np.random.PCG64(7))
     base = source.standard_normal(SIZE).astype(np.float32)
     changes = [(source.standard_normal(SIZE) / 8).astype(np.float32) for _ in range(4)]
-    encoded = [encode_update(base, base + change, 0) for change in changes]
-    total = combine([one.values for one in encoded], [200, 150, 100, 61])
-    new = apply_sum(base, total, 0, 511)
-    parts = [base.tobytes(), *[one.values.tobytes() for one in encoded], total.tobytes(), new.tobytes()]
+    parts, weights = [base.tobytes()], [200, 150, 100, 61]
+    for terms in (Aggregation(), Aggregation(bits=8, momentum_millionths=300_000), Aggregation(rule=Rule.MEDIAN)):
+        layout, new = Layout(SIZE, aggregation=terms), base - changes[0]
+        updates = [encode_update(layout, base, base + change, 0, SEED).update for change in changes]
+        total = reduced(updates, weights)
+        apply_sums(layout, base, [total], 0, weights, new, has_previous=terms.momentum_millionths > 0)
+        parts += [*[update.root for update in updates], total.root, new.tobytes()]
     return hashlib.sha256(b"".join(parts)).hexdigest()
 
 

@@ -7,11 +7,12 @@ import pytest
 
 from node.base.codec import encode
 from node.base.types import Height, OrgId
-from node.core.averaging import Result, combine, encode_update, flat
+from node.core.averaging import Layout, encode_update, flat
 from node.engine.training import EgressPolicy
 from node.ledger.contracts.training import Phase, Refuse
 from node.ledger.contracts.training.types import LEAF_VALUES
 from node.ledger.memory import MemoryState
+from tests.tools.averaging import SEED, reduced, result_of, sums_in
 from tests.tools.training import TrainingWorld
 
 pytestmark = pytest.mark.virtual_time
@@ -100,9 +101,11 @@ async def test_a_small_models_sums_cannot_be_guessed_by_their_roots(tmp_path):
         world.approve()
         await world.finished()
         record, base = world.record(1), np.zeros(4, np.float32)
-        updates = [encode_update(base, world.members[org].learner.update(1), record.exponent, 1) for org in world.orgs]
-        total = combine([update.values for update in updates], world.job.weights)
-        guessed = [Result(total[at * LEAF_VALUES : (at + 1) * LEAF_VALUES]).root for at in range(4)]
+        layout, models = Layout(4, width=1), [world.members[org].learner.update(1) for org in world.orgs]
+        updates = [encode_update(layout, base, new, record.exponent, SEED).update for new in models]
+        total = sums_in(reduced(updates, world.job.weights)).reshape(4, LEAF_VALUES)
+        unpadded = total * (np.arange(LEAF_VALUES) == 0)
+        guessed = [result_of(leaf).root for leaf in (*total, *unpadded)]
         assert not set(guessed) & {range_.root for range_ in record.ranges}
 
 

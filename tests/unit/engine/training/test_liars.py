@@ -27,11 +27,12 @@ async def test_relayed_leaves_cannot_be_read_by_who_carries_them(tmp_path):
 
         world.tamper = watch
         world.approve()
+        await world.until(lambda job: job.phase is Phase.REDUCING)
+        own = await world.members[m1].engine._running[world.id, 1].data.own()
         await world.finished()
         plain = {chunk for sender, _, chunk in carried if sender == m1}
         relayed = [chunk for sender, receiver, chunk in carried if receiver == m0 and sender != m1 and chunk in plain]
         # What a relay passes on came out of m1 sealed: the same bytes on both legs, and no chunk of an update.
-        own = await world.members[m1].engine._running[world.id, 1].data.own()
         packed = own.chunk(*_range_of(world, m0))
         assert relayed
         assert packed not in relayed

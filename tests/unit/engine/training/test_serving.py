@@ -10,7 +10,7 @@ import pytest
 from node.base.codec import decode, encode
 from node.base.ports import BulkRefused
 from node.base.types import Digest, OrgId
-from node.core.averaging import CommittedUpdate, Result, SaltedStatistics
+from node.core.averaging import SaltedStatistics
 from node.edge.storage.sealed import FileSealer
 from node.engine.exchange import Server
 from node.engine.exchange.requests import ask_for
@@ -20,6 +20,7 @@ from node.engine.training.round_data import RoundData, RunningRound
 from node.engine.training.serving import Server as TrainingServer
 from node.ledger.contracts.training import TRAINING, Approve, Commit, Have, JobTerms, Prepared, Reduced
 from node.testing.contract_bench import ContractBench
+from tests.tools.averaging import result_of, update_of
 
 ORGS = [OrgId(f"m{at}") for at in range(4)]
 M0, M1, M2, M3 = ORGS
@@ -56,9 +57,9 @@ class Desk:
         self.store = TrainingFiles(folder / "models", folder / "inputs", FileSealer(bytes(32)), lambda line: None)
         self.store.write_statistics(self.id, SaltedStatistics(bytes(32), b"counts"))
         self.data = data = RoundData(self.store, self.id, 1, LEAF)
-        data.keep(CommittedUpdate(np.arange(LENGTH, dtype=np.int32), bytes(32)))
-        data.results[0, 2] = Result(np.arange(512, dtype=np.int32))
-        self.result = data.results[0, 2]
+        self.own = update_of(np.arange(LENGTH, dtype=np.int32))
+        data.keep(self.own)
+        self.result = data.fetched[0, 2] = result_of(np.arange(512, dtype=np.int32))
         self.model = self.store.write_model(self.id, 1, b"the model")
         self.preparation = RoundData(self.store, self.id, 0, LEAF)
         running = {(self.id, 0): RunningRound(None, self.preparation), (self.id, 1): RunningRound(None, data)}
@@ -81,7 +82,7 @@ class Desk:
 
     def _reducing(self):
         for org in ORGS:
-            self.bench.call(org, "commit", Commit(self.id, 1, Digest(bytes(32)), 0, 0))
+            self.bench.call(org, "commit", Commit(self.id, 1, self.own.root, 0, 0))
 
     def _closing(self):
         for at, org in enumerate(ORGS):
@@ -126,6 +127,12 @@ async def test_leaves_go_to_the_reducer_of_their_range_alone(desk):
     assert "neither the reducer" in await desk.refused(M2, desk.leaves(1))
     assert "neither the reducer" in await desk.refused(M3, desk.leaves(1))
     assert "neither the reducer" in await desk.refused(OTHER, desk.leaves(1))
+
+
+async def test_leaves_of_another_update_than_the_committed_one_are_not_served(desk):
+    desk.to("reducing")
+    desk.data.keep(update_of(np.ones(LENGTH, dtype=np.int32)))
+    assert "does not match its commitment" in await desk.refused(M1, desk.leaves(1))
 
 
 async def test_the_second_copies_the_reducers_own_leaves_only(desk):
@@ -193,7 +200,7 @@ async def test_results_wait_until_the_contributors_are_final(desk):
 
 
 async def test_a_result_that_is_not_the_reported_one_is_not_given(desk):
-    desk.result = Result(np.ones(512, dtype=np.int32))
+    desk.result = result_of(np.ones(512, dtype=np.int32))
     desk.to("closing")
     assert "does not have" in await desk.refused(M1, ResultRequest(desk.id, 1, 0, 2, 0))
 

@@ -1,0 +1,133 @@
+"""Where the values of an update are in its Merkle leaves, and how many bytes each leaf takes.
+
+An update is the change of each model value, followed by the BatchNorm moments. A leaf has `leaf` slots: the first
+`width` hold values, and the rest padding. Leaves are sent in chunks, and processed in blocks that fit in the CPU cache.
+
+| job        | slot of an update | slot of a sum |
+|------------|-------------------|---------------|
+| 24 bits    | 3 bytes           | 4 bytes       |
+| 8 bits     | 1 byte            | 1 byte        |
+| secure     | 4 bytes           | 4 bytes       |
+| 32 bits    | 3 bytes, hashed as 4 | 4 bytes    |
+
+In 8-bit jobs, each *narrow* leaf begins with a byte for its scale. Leaves with padding, buffers or moments are not
+narrow, and are encoded as in 24-bit jobs.
+"""
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from itertools import accumulate
+
+from node.base.normalization import NormLayer, Span
+from node.core.averaging.moments import added_values
+from node.ledger.contracts.training import JobView
+from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.types import LEAF_VALUES
+
+BLOCK_VALUES = 1 << 16
+"""Slots processed at a time. Their float64 copies fit in the CPU cache, which halves the run time."""
+CHUNK_VALUES = 1984 * LEAF_VALUES
+"""Slots per chunk, which keeps it below 2 MiB even as int32 with salts and proof. Each chunk costs several thread
+switches: with chunks under half this size, averaging takes 1.7 times as long."""
+NARROW_CHUNK_FACTOR = 3
+"""A chunk of narrow leaves has this many times as many slots."""
+
+
+@dataclass(frozen=True, slots=True)
+class Block:
+    """The leaves [start, stop), which are all narrow or all full-width."""
+
+    start: int
+    stop: int
+    is_narrow: bool
+
+
+@dataclass(frozen=True)
+class Layout:
+    """The format of one job's updates and sums."""
+
+    length: int
+    """The number of values in an update, including the moments."""
+    width: int = LEAF_VALUES
+    leaf: int = LEAF_VALUES
+    aggregation: Aggregation = field(default_factory=Aggregation)
+    pooled: tuple[NormLayer, ...] = ()
+    """The layers whose statistics are sent as moments."""
+    buffers: tuple[Span, ...] = ()
+
+    @classmethod
+    def of(cls, job: JobView, pooled: Sequence[NormLayer] = (), buffers: Sequence[Span] = ()) -> "Layout":
+        """The layout of a prepared job. Fetching and reducing need `pooled` and `buffers` only in 8-bit jobs."""
+        return cls(job.length, job.leaf_width, job.leaf_values, job.aggregation, tuple(pooled), tuple(buffers))
+
+    @property
+    def count(self) -> int:
+        """The number of leaves."""
+        return -(-self.length // self.width)
+
+    @cached_property
+    def model_length(self) -> int:
+        """The number of values in the model."""
+        return self.length - added_values(self.pooled)
+
+    @property
+    def is_hashed_as_int32(self) -> bool:
+        """Whether an update's leaves are widened for hashing, as in jobs that were proposed without a width."""
+        return self.aggregation.bits == 32 and not self.aggregation.secure
+
+    def update_bytes(self, start: int, stop: int) -> int:
+        """The size of an update's leaves [start, stop)."""
+        return self._bytes(start, stop, 4 if self.aggregation.secure else 3)
+
+    def sum_bytes(self, start: int, stop: int) -> int:
+        """The size of a sum's leaves [start, stop)."""
+        return self._bytes(start, stop, 4)
+
+    def chunks(self, start: int, stop: int) -> list[tuple[int, int]]:
+        """Split the leaves [start, stop) into chunks. Starting at a later chunk gives the same bounds."""
+        bounds, step = [], CHUNK_VALUES // self.leaf
+        while start < stop:
+            end = min(start + NARROW_CHUNK_FACTOR * step, stop)
+            if self._narrow_count(start, end) < end - start:
+                end = min(start + step, stop)
+            bounds.append((start, end))
+            start = end
+        return bounds
+
+    def blocks(self, start: int, stop: int) -> Iterator[Block]:
+        """Split the leaves [start, stop) into blocks."""
+        while start < stop:
+            end, is_narrow = min(start + BLOCK_VALUES // self.leaf, stop), self._narrow_count(start, start + 1) == 1
+            if (change := bisect_right(self._changes, start)) < len(self._changes):
+                end = min(end, self._changes[change])
+            yield Block(start, end, is_narrow)
+            start = end
+
+    def _bytes(self, start: int, stop: int, slot_bytes: int) -> int:
+        narrow = self._narrow_count(start, stop)
+        return narrow * (1 + self.leaf) + (stop - start - narrow) * self.leaf * slot_bytes
+
+    def _narrow_count(self, start: int, stop: int) -> int:
+        return self._narrow_before[stop] - self._narrow_before[start] if self._is_narrow else 0
+
+    @cached_property
+    def _is_narrow(self) -> list[bool]:
+        """Whether each leaf is narrow; empty if none can be."""
+        if self.aggregation.bits != 8 or self.width < self.leaf:
+            return []
+        is_narrow = [at < self.model_length // self.leaf for at in range(self.count)]
+        for span in self.buffers:
+            for at in range(span.start // self.leaf, -(-span.stop // self.leaf)):
+                is_narrow[at] = False
+        return is_narrow
+
+    @cached_property
+    def _narrow_before(self) -> list[int]:
+        return list(accumulate(self._is_narrow, initial=0))
+
+    @cached_property
+    def _changes(self) -> list[int]:
+        """The leaves whose kind differs from their predecessor's."""
+        return [at for at in range(1, len(self._is_narrow)) if self._is_narrow[at] != self._is_narrow[at - 1]]

@@ -1,0 +1,73 @@
+"""Round 0, once the statistics are committed: fetches them, and derives the preprocessing and the initial model."""
+
+import asyncio
+import hashlib
+from collections.abc import Callable, Sequence
+
+from node.base.ports import LearnerError
+from node.base.types import Digest, OrgId
+from node.core.averaging import (
+    PrepareOutcome,
+)
+from node.core.averaging.moments import added_values
+from node.engine.exchange import File
+from node.engine.training.models import Model, Models
+from node.engine.training.pieces import StatisticsPiece, model_bytes_max
+from node.engine.training.requests import ModelRequest
+from node.engine.training.task import Member, Task, root_of
+
+
+class Preparation:
+    """Runs `FetchStatistics` and `Prepare`. All methods may raise `LearnerError` and `OSError`."""
+
+    def __init__(self, member: Member, models: Models, on_notes: Callable[[Sequence[str]], None]) -> None:
+        """`on_notes` receives warnings derived from all members' statistics."""
+        self._member = member
+        self._models = models
+        self._on_notes = on_notes
+
+    async def fetch_statistics(self, task: Task, owner: OrgId) -> None:
+        """Fetch a candidate's statistics and verify them against its commitment."""
+        piece = StatisticsPiece(task.job.id, owner, root_of(task.record, owner))
+        # Any member may relay statistics. Otherwise an owner that served only some peers, by crashing or on purpose,
+        # could leave too few to drop it and too few to finish preparing.
+        await self._member.fetch(task.job, piece, [owner, *self._member.others(task.record.cohort)], task.watch)
+        assert piece.statistics is not None
+        task.running.data.statistics[owner] = piece.statistics
+
+    async def prepare(self, task: Task, candidates: tuple[OrgId, ...]) -> PrepareOutcome:
+        """Combine the candidates' statistics, and store the initial model."""
+        job, statistics = task.job, task.running.data.statistics
+        own = await asyncio.to_thread(self._member.store.statistics, job.id)
+        if own is not None:
+            statistics[self._member.org] = own
+        blobs = {org: statistics[org].blob for org in candidates if org in statistics}
+        if len(blobs) < len(candidates):
+            raise LearnerError("this member's statistics are missing from its disk")
+        start = await self._initial_model(task)
+        async with self._member.heartbeat("preparing", task):
+            prepared = await self._member.learner.prepare(job.id, job.terms.recipe, blobs, start)
+        self._on_notes(prepared.notes)
+        file = await asyncio.to_thread(self._member.learner.model_file, prepared.preparation, prepared.initial)
+        model = await asyncio.to_thread(self._member.store.write_model, job.id, 0, file)
+        header = file[: len(file) - len(prepared.initial)]
+        self._models.latest = Model(model, prepared.preparation, header, prepared.initial)
+        preparation = Digest(hashlib.sha256(prepared.preparation).digest())
+        moments = added_values(self._member.learner.pooled_layers(prepared.preparation))
+        return PrepareOutcome(preparation, model, prepared.length + moments)
+
+    async def _initial_model(self, task: Task) -> bytes | None:
+        """The initial model, if the recipe names one. It is fetched from the proposer first, then from the others."""
+        job = task.job
+        start = self._member.learner.start_of(job.terms.recipe)
+        if start is None:
+            return None
+        digest, values = start
+        file = await asyncio.to_thread(self._member.store.start, digest)
+        if file is None:
+            piece = File(ModelRequest(job.id, 0, digest), digest, model_bytes_max(values))
+            holders = [job.proposer, *self._member.others(job.terms.participants)]
+            await self._member.fetch(job, piece, holders, task.watch)
+            file = piece.content
+            await asyncio.to_thread(self._member.store.write_start, digest, file)
+        return file

@@ -1,0 +1,75 @@
+"""A work item, and the parts of a member that all work items use."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from node.base.ports import Clock, Entropy, Learner, LearnerError, StateReader
+from node.base.types import Digest, OrgId
+from node.core.averaging import FetchLeaves, Work
+from node.engine.exchange import CorruptSources, Fetcher, Piece, Search, Watch
+from node.engine.training.egress import EgressPolicy
+from node.engine.training.files import TrainingFiles
+from node.engine.training.heartbeat import Heartbeat
+from node.engine.training.requests import LeavesRequest
+from node.engine.training.round_data import RunningRound
+from node.ledger.contracts.training import JobView, TrainingRound
+
+QUIET_DEADLINES = 2
+"""A learner that uses no CPU time for this many deadlines is considered hung, and heartbeats stop."""
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """A work item, with the job and round as they were on the ledger when it started."""
+
+    work: Work
+    job: JobView
+    record: TrainingRound
+    running: RunningRound
+    watch: Watch
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """This member's identity, ports and policy."""
+
+    org: OrgId
+    state: StateReader
+    learner: Learner
+    store: TrainingFiles
+    fetcher: Fetcher
+    clock: Clock
+    entropy: Entropy
+    egress: EgressPolicy
+    log: Callable[[str], None]
+
+    async def fetch(
+        self, job: JobView, piece: Piece, holders: Sequence[OrgId], watch: Watch, refused_ms: int | None = None
+    ) -> None:
+        """Fetch a piece from the first holder that serves it. Raises `LearnerError` if all send corrupt data."""
+        deadline_ms = job.terms.progress_deadline_ms
+        search = Search(piece, lambda: holders, True, deadline_ms, refused_ms, watch)
+        try:
+            await self.fetcher.fetch(search)
+        except CorruptSources as error:
+            raise LearnerError(str(error)) from error
+
+    def heartbeat(self, line: str, task: Task, must_wait: Callable[[], bool] = lambda: False) -> Heartbeat:
+        """Announces progress for as long as the learner uses CPU time."""
+        quiet_ms = QUIET_DEADLINES * task.job.terms.progress_deadline_ms
+        return Heartbeat(line, task.watch, self.clock, partial(self.learner.worked_s, task.job.id), quiet_ms, must_wait)
+
+    def others(self, orgs: Sequence[OrgId]) -> list[OrgId]:
+        """The other members, starting after this one, so that not all members ask the same one first."""
+        return [other for other in orgs if other > self.org] + [other for other in orgs if other < self.org]
+
+
+def leaves_request(task: Task, work: FetchLeaves) -> LeavesRequest:
+    """The request for all of the leaves."""
+    return LeavesRequest(task.job.id, task.record.training_round, work.owner, work.start, work.stop, work.start)
+
+
+def root_of(record: TrainingRound, owner: OrgId) -> Digest:
+    """The root to which a candidate committed."""
+    return next(commitment.root for commitment in record.commitments if commitment.org == owner)
