@@ -26,7 +26,7 @@ from node.learning.program.loader import program_function, seed_everything, wrap
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 
-CHUNK_VALUES_MAX: Final = 2**22
+CHUNK_VALUES_MAX: Final = 2**21
 """Limit on the per-example gradient values in memory at once, unless a single example has more."""
 CHUNK_ROWS_MAX: Final = 4096
 
