@@ -19,6 +19,8 @@ from node.ledger.inclusion import ProvenTransaction
 
 _DECIDED = ("granted", "refused")
 _GRANT_CALLS = ("access.request", "sharing.authorize")
+_JOB_CALLS = ("training.propose", "training.propose-with-aggregation")
+"""The proposals whose rows name their job. Exported audits have no job in the rows of the other released methods."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,7 +181,7 @@ def _with_payload(row: Row, payload: Any) -> Row:
         recipient=getattr(payload, "recipient", "") or getattr(payload, "holder", ""),
         basis=basis,
         agreement=agreement,
-        job=row.transaction if row.call == "training.propose" else getattr(payload, "job", b""),
+        job=row.transaction if row.call in _JOB_CALLS else getattr(payload, "job", b""),
         purpose=getattr(payload, "purpose", "") or "; ".join(getattr(payload, "purposes", ())),
         operation="" if operation is None else operation.name.lower(),
         version=getattr(payload, "version", 0),
@@ -284,4 +286,5 @@ _HANDLERS = {
     "sharing.authorize": _authorize,
     "sharing.unauthorize": _unauthorize,
     "training.approve": _train,
+    "training.approve-secure": _train,
 }

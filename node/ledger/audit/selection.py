@@ -12,7 +12,7 @@ from node.base.codec import DecodeError, decode
 from node.base.types import OrgId, Receipt, Transaction, data_owner
 from node.ledger.contracts.access import AccessEvent
 from node.ledger.contracts.registry import CONTRACTS
-from node.ledger.contracts.training import JobEvent
+from node.ledger.contracts.training import Approve, ApproveSecure, JobEvent
 
 AUDITED = ("access", "agreements", "privacy", "replicas", "rules", "sharing", "training")
 """The contracts whose transactions are about data."""
@@ -22,6 +22,7 @@ _JOB_METHODS = (
     "propose-with-leaves",
     "propose-with-aggregation",
     "approve",
+    "approve-secure",
     "refuse",
     "withdraw",
     "stop",
@@ -60,8 +61,7 @@ class Concern:
         self.named |= named.ids
         if receipt.accepted:
             self._ids.add(transaction.id)
-            if (body.contract, body.method) == ("training", "approve"):
-                assert payload is not None, "an accepted transaction has a payload that its contract takes"
+            if isinstance(payload, Approve):
                 self._ids.add(payload.job)
         return True
 
@@ -112,9 +112,11 @@ def payload_of(contract: str, method: str, payload: bytes) -> Any:
     if definition is None:
         return None
     try:
-        return decode(definition.payload, payload)
+        decoded = decode(definition.payload, payload)
     except DecodeError:
         return None
+    # The key of a secure job says nothing about the use of data.
+    return decoded.approve if isinstance(decoded, ApproveSecure) else decoded
 
 
 def event_of(contract: str, body: bytes) -> Any:
