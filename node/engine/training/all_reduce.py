@@ -16,6 +16,7 @@ from node.core.averaging import (
     reduce_range,
 )
 from node.core.averaging.integers import allocate
+from node.core.averaging.masking import Unmasker
 from node.engine.exchange import Watch
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.models import Model, Models
@@ -85,19 +86,26 @@ class AllReduce:
         data.fetched[span] = piece.result
         data.lost.discard(span)
 
-    async def make_model(self, task: Task, previous: RunningRound | None) -> Digest:
-        """Apply all sums to the base model, and store the result."""
+    async def make_model(self, task: Task, previous: RunningRound | None, unmasker: Unmasker | None = None) -> Digest:
+        """Apply all sums to the base model, and store the result. Secure jobs need an `unmasker`."""
         data = task.running.data
         data.release_inputs(task.record.candidates)
         results = [data.result(entry.start, entry.stop, entry.root) for entry in sums_of(task.record)]
         base, layout = await self._models.base(task, previous)
         earlier = await self._models.previous_base(task)
         held = [result for result in results if result is not None]
-        model = self._models.latest = await asyncio.to_thread(self._store_model, task, layout, base, earlier, held)
+        model = await asyncio.to_thread(self._store_model, task, layout, base, earlier, held, unmasker)
+        self._models.latest = model
         return model.digest
 
     def _store_model(
-        self, task: Task, layout: Layout, base: Model, earlier: Path | None, results: Sequence[Result]
+        self,
+        task: Task,
+        layout: Layout,
+        base: Model,
+        earlier: Path | None,
+        results: Sequence[Result],
+        unmasker: Unmasker | None,
     ) -> Model:
         job, record, store = task.job, task.record, self._member.store
         parameters = allocate(len(base.parameters))
@@ -105,7 +113,9 @@ class AllReduce:
             store.read_into(earlier, len(base.header), parameters)
         weights = [job.weight(org) for org in record.candidates]
         old, new = flat(base.parameters), flat(parameters)
-        apply_sums(layout, old, results, record.exponent, weights, new, has_previous=earlier is not None)
+        apply_sums(
+            layout, old, results, record.exponent, weights, new, has_previous=earlier is not None, unmasker=unmasker
+        )
         digest = store.write_model(job.id, record.training_round, base.header, parameters)
         return Model(digest, base.preparation, base.header, parameters)
 
