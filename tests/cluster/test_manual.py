@@ -31,7 +31,18 @@ MOTION = re.compile(r"network support ([0-9a-f]{12,64})")
 MADE = re.compile(r"transaction ([0-9a-f]{12,64})")
 SHOWN_DIGITS = 12
 """Of an id: enough for every command, and the beginning of the folder of a job's models."""
-PRACTISED = ("data", "contracts", "training", "python", "programs", "tasks", "settings", "members", "operations")
+PRACTISED = (
+    "data",
+    "contracts",
+    "training",
+    "privacy",
+    "python",
+    "programs",
+    "tasks",
+    "settings",
+    "members",
+    "operations",
+)
 """In the order in which one page may go on where another ended."""
 ORGS = ("budapest", "cleveland", "long_beach", "zurich_basel")
 

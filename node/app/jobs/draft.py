@@ -104,7 +104,7 @@ class JobDraft:
             privacy = templates.NOT_PRIVATE
         else:
             label, inputs = _with_range(label), tuple(map(_with_range, inputs))
-            settings = templates.PRIVATE_LOGISTIC.format(rate=0.2 if is_regression else 1.0)
+            settings = templates.PRIVATE_LOGISTIC.format(rate=0.05 if is_regression else 0.4)
             privacy = templates.PRIVACY.format(
                 epsilon=repr(epsilon), warning=templates.PUBLIC_KNOWLEDGE.replace(". ", ".\n# ")
             )
@@ -113,7 +113,7 @@ class JobDraft:
             out=out,
             name=quoted(name),
             purpose=quoted(purpose),
-            rounds=20,
+            rounds=20 if epsilon is None else 15,
             patience=templates.PATIENCE if epsilon is None else "",
             privacy=privacy,
             label=_label_lines(label),

@@ -63,7 +63,7 @@ PRIVACY = """\
 # {warning}
 epsilon = {epsilon}    # smaller values add more noise
 delta = 1e-5    # keep it well below 1 / rows
-max_grad_norm = 1.0    # each row's gradient is clipped to this norm
+max_grad_norm = 2.0    # each row's gradient is clipped to this norm
 """
 PUBLIC_KNOWLEDGE = (
     "The ranges and categories are published without noise, so they must be public knowledge. "
@@ -75,7 +75,8 @@ kind = "logistic"    # noise costs small models less accuracy
 
 [recipe.training]    # local training, per member and round
 epochs = 5    # each epoch is one full-batch step with noise
-batch_rows = 256    # only limits memory
 optimiser = "sgd"
 learning_rate = {rate}
+learning_rate_decay = 0.95
+momentum = 0.8
 """
