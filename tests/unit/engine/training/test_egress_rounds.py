@@ -1,0 +1,60 @@
+"""An egress policy that is tightened after the approval keeps a member's data from the other participants."""
+
+import asyncio
+
+import pytest
+
+from node.base.types import OrgId
+from node.engine.training.egress import NOT_SERVED, EgressPolicy
+from node.ledger.contracts.training import Phase
+from tests.tools.training import TrainingWorld
+
+pytestmark = pytest.mark.virtual_time
+
+STRICT = OrgId("m0")
+
+
+@pytest.mark.parametrize(
+    "policy", [EgressPolicy(require_secure=True), EgressPolicy(epsilon_max=4), EgressPolicy(contributors_min=3)]
+)
+async def test_not_even_statistics_are_committed(tmp_path, policy):
+    world = TrainingWorld(tmp_path, 4, rounds=1, minimum=2)
+    world.members[STRICT].egress = policy
+    async with world:
+        world.approve()
+        await world.until_done()
+
+        assert [world.record(number).candidates for number in (0, 1)] == [tuple(world.orgs[1:])] * 2
+        assert world.members[STRICT].learner.trainings == 0
+        assert any("egress policy does not allow" in line for line in world.members[STRICT].log)
+
+
+@pytest.mark.parametrize(("number", "phase"), [(0, Phase.PREPARING), (1, Phase.REDUCING)])
+async def test_what_was_committed_before_the_restart_is_not_served(tmp_path, number, phase):
+    async with TrainingWorld(tmp_path, 4, rounds=2, minimum=2) as world:
+        member = world.members[STRICT]
+        killed = world.kill_at(STRICT, number, phase)
+        world.approve()
+        await world.until(lambda _job: bool(killed))
+        await asyncio.gather(*killed)
+        assert STRICT in world.record(number).candidates
+        sent = world.sent[STRICT]
+
+        member.egress = EgressPolicy(contributors_min=3)
+        member.start()
+        await world.until_done()
+
+        assert any(source == STRICT and why == NOT_SERVED for _, source, why in world.refusals)
+        assert world.sent[STRICT] == sent
+        assert STRICT not in world.record(number).candidates
+        assert world.record(2).candidates == tuple(world.orgs[1:])
+
+
+async def test_a_compliant_job_runs(tmp_path):
+    world = TrainingWorld(tmp_path, 4, rounds=1, minimum=3)
+    world.members[STRICT].egress = EgressPolicy(contributors_min=3)
+    async with world:
+        world.approve()
+        await world.finished()
+
+        assert world.record(1).candidates == tuple(world.orgs)
