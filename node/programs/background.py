@@ -15,6 +15,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final
 
+from node.base.collector import permanent_imports
+
 NICENESS: Final = 10
 
 
@@ -38,4 +40,6 @@ def lower_priority() -> None:
 if __name__ == "__main__":
     lower_priority()
     del sys.argv[0]
-    import_module(sys.argv[0]).main()
+    with permanent_imports():
+        module = import_module(sys.argv[0])
+    module.main()

@@ -10,12 +10,16 @@ from typing import Any, Final, Self
 
 from node.programs.framing import BODY_BYTES_MAX, HEAD, frame_head, read_head
 from node.programs.memory import FileId, memory_used, process_tree
+from node.programs.output import LineDecoder, Output
 
 STDERR_BYTES_MAX: Final = 4096
 """How much of the end of stderr is kept to explain an exit."""
 WRITE_BYTES: Final = 256 * 1024
 READ_BYTES_PER_S: Final = 10 << 20
 """The rate limit for draining a process's output."""
+OUTPUT_CHUNK_BYTES: Final = 16 * 1024
+OUTPUT_BYTES_PER_S: Final = 1 << 20
+"""The rate limit for output that is decoded and kept."""
 END_S: Final = 5.0
 """How long a process may take to exit after its stdin closes, before it is killed."""
 MEMORY_CHECK_S: Final = 0.25
@@ -35,15 +39,26 @@ On a broken pipe, uvloop raises `RuntimeError` where asyncio raises `OSError`.
 class ChildProcess:
     """A running child process."""
 
-    def __init__(self, name: str, running: asyncio.subprocess.Process, inputs: Collection[FileId] = ()) -> None:
-        """`name` is used in messages. `inputs` are the files that the process inherited."""
+    def __init__(
+        self,
+        name: str,
+        running: asyncio.subprocess.Process,
+        inputs: Collection[FileId] = (),
+        output: Output | None = None,
+    ) -> None:
+        """`name` is used in messages. `inputs` are the files that the process inherited.
+
+        `output` receives what the process prints, in another thread. Error messages then don't quote it.
+        """
         assert running.stdin is not None, "the process has a pipe as stdin"
         assert running.stdout is not None, "the process has a pipe as stdout"
         assert running.stderr is not None, "the process has a pipe as stderr"
         self._name = name
         self._running = running
         self._stdin, self._stdout = running.stdin, running.stdout
-        self._stderr = asyncio.create_task(_last_bytes(running.stderr))
+        self._stderr = asyncio.create_task(
+            _last_bytes(running.stderr) if output is None else _pass_on(running.stderr, output)
+        )
         self._inputs = inputs
         self._memory_limit: tuple[int, str] | None = None
         self._measured_s = 0.0
@@ -52,7 +67,12 @@ class ChildProcess:
 
     @classmethod
     async def start(
-        cls, name: str, command: Sequence[str], environment: Mapping[str, str], descriptors: Sequence[int] = ()
+        cls,
+        name: str,
+        command: Sequence[str],
+        environment: Mapping[str, str],
+        descriptors: Sequence[int] = (),
+        output: Output | None = None,
     ) -> Self:
         """Start the command; it inherits the descriptors. Raises `OSError`."""
         pipe = asyncio.subprocess.PIPE
@@ -63,7 +83,7 @@ class ChildProcess:
             )
         )
         try:
-            return cls(name, await asyncio.shield(starting), inputs)
+            return cls(name, await asyncio.shield(starting), inputs, output)
         except asyncio.CancelledError:
             # Without the shield, asyncio would leak the process and its pipes.
             await cls(name, await starting).kill()
@@ -183,6 +203,16 @@ class ChildProcess:
             async with asyncio.timeout(END_S):
                 await _last_bytes(self._stdout)
                 await self._stderr
+
+
+async def _pass_on(stream: asyncio.StreamReader, output: Output) -> bytes:
+    """Like `_last_bytes`, but gives everything to `output` and keeps no tail."""
+    decoder = LineDecoder(output)
+    while chunk := await stream.read(OUTPUT_CHUNK_BYTES):
+        await asyncio.to_thread(decoder.feed, chunk)
+        await asyncio.sleep(len(chunk) / OUTPUT_BYTES_PER_S)
+    await asyncio.to_thread(decoder.feed, b"")
+    return b""
 
 
 async def _last_bytes(stream: asyncio.StreamReader) -> bytes:

@@ -23,6 +23,10 @@ SCRATCH_BYTES_MAX: Final = 256 << 20
 """The size limit of each temporary folder, which is a tmpfs."""
 DATA: Final = "/data"
 FILES: Final = "/files"
+_LINKED: Final = "/linked"
+"""Where a data folder with symbolic links, and their targets, are mounted."""
+_ENVIRONMENT: Final = {"USER": "lepton", "LOGNAME": "lepton", "HOME": "/tmp", "TMPDIR": "/tmp"}
+"""The sandbox has no /etc/passwd, where libraries would look up the user and a place for their caches."""
 ADVICE: Final = (
     "install the bubblewrap package, or let programs run without a sandbox by setting `unconfined = true` in "
     "[learning] of node.toml"
@@ -54,16 +58,26 @@ class SandboxCommand:
 
 
 def confine(
-    command: Sequence[str], data: Path | None, files: Mapping[str, Path], gpus: Sequence[Path] = ()
+    command: Sequence[str],
+    data: Path | None,
+    files: Mapping[str, Path],
+    gpus: Sequence[Path] = (),
+    *,
+    linked: Sequence[Path] = (),
+    shared_memory_bytes: int = SCRATCH_BYTES_MAX,
 ) -> SandboxCommand:
     """Wrap `command` in the sandbox. `gpus` are the device files that it may use.
+
+    `linked` are the real paths that links in a data folder lead to; they appear at `linked_path`.
 
     Raises `SandboxError` if the sandbox is unavailable, and `OSError`.
     """
     if (reason := why_not()) is not None:
         raise SandboxError(f"This member can run only built-in programs: {reason}. To run others, {ADVICE}.")
     sandboxed = SandboxCommand()
-    options = [*_isolation_options(gpus), "--dir", DATA, "--dir", FILES]
+    options = [*_isolation_options(gpus, shared_memory_bytes), "--dir", DATA, "--dir", FILES]
+    for path in linked:
+        options += ["--ro-bind", str(path), linked_path(str(path))]
     for name, path in files.items():
         options += ["--ro-bind", str(path.resolve()), f"{FILES}/{name}"]
     if data is not None:
@@ -77,6 +91,11 @@ def confine(
             options += ["--symlink", f"/proc/self/fd/{descriptor}", sandboxed.data]
     sandboxed.command = [str(shutil.which("bwrap")), *options, "--remount-ro", "/", "--", *command]
     return sandboxed
+
+
+def linked_path(real: str) -> str:
+    """The path inside the sandbox of a file in one of `confine`'s `linked` paths."""
+    return _LINKED + real
 
 
 def uses_sandbox(*, unconfined: bool) -> bool:
@@ -135,16 +154,17 @@ def _try_bubblewrap(bwrap: str) -> None:
         raise SandboxError(f"the bubblewrap sandbox failed to start ({cause})")
 
 
-def _isolation_options(gpus: Sequence[Path] = ()) -> list[str]:
+def _isolation_options(gpus: Sequence[Path] = (), shared_memory_bytes: int = SCRATCH_BYTES_MAX) -> list[str]:
     """The bubblewrap options that isolate a process, leaving it only read access to libraries."""
-    size = str(SCRATCH_BYTES_MAX)
     options = ["--unshare-user", "--unshare-all", "--disable-userns", "--new-session", "--die-with-parent"]
     options += ["--cap-drop", "ALL", "--tmpfs", "/", "--proc", "/proc", "--dev", "/dev"]
     for path in (*map(str, gpus), *_GPU_DRIVER) if gpus else ():
         options += ["--dev-bind-try" if path.startswith("/dev/") else "--ro-bind-try", path, path]
-    options += ["--size", size, "--tmpfs", "/dev/shm", "--remount-ro", "/dev"]
+    options += ["--size", str(shared_memory_bytes), "--tmpfs", "/dev/shm", "--remount-ro", "/dev"]
     # Mount /tmp first, because libraries may be below it.
-    options += ["--size", size, "--tmpfs", "/tmp"]
+    options += ["--size", str(SCRATCH_BYTES_MAX), "--tmpfs", "/tmp", "--chdir", "/tmp", "--unsetenv", "XDG_CACHE_HOME"]
+    for name, value in _ENVIRONMENT.items():
+        options += ["--setenv", name, value]
     for path in _libraries():
         if os.path.islink(path):
             options += ["--symlink", os.readlink(path), path]

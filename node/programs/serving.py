@@ -29,6 +29,9 @@ def connect(waiting_max: int) -> tuple[Iterator[Request], Answer]:
     requests: queue.Queue[Request] = queue.Queue(waiting_max)
     # Use a duplicate: a thread blocked on sys.stdin would abort the interpreter's shutdown after a crash.
     stream = os.fdopen(os.dup(0), "rb")
+    # A program that calls `input()`, or a child process of it, must not consume requests.
+    with open(os.devnull, "rb") as nothing:
+        os.dup2(nothing.fileno(), 0)
     threading.Thread(target=_listen, args=(stream, requests), daemon=True).start()
     return iter(requests.get, None), respond
 

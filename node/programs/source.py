@@ -1,24 +1,94 @@
-"""Executes a program's source and describes its errors. Use it only in a child process meant for programs."""
+"""Imports a program from its source and describes its errors. Use it only in a child process meant for programs.
 
+The files are written to a temporary folder on `sys.path`, because dataclasses, pickle, TorchScript and multiprocessing
+all look up a module by its name or its file.
+"""
+
+import importlib
+import sys
+import tempfile
 import traceback
 import types
+from importlib.util import module_from_spec, spec_from_file_location
+from pathlib import Path
 from typing import Final
 
-NAME: Final = "program.py"
-"""The source's file name in tracebacks."""
+from node.programs.bundle import SINGLE_FILE, files_in
+from node.programs.requirements import require_installed
+
+PACKAGE: Final = "program"
+"""The module name of a single file, or of a folder whose entry module is `__init__.py`."""
+
+
+class _Unpacked:
+    """A program's files on `sys.path`."""
+
+    def __init__(self, source: str) -> None:
+        self.source = source
+        self.files = files_in(source)
+        self.entry = next(iter(self.files))
+        self._temporary = tempfile.TemporaryDirectory(prefix="lepton-program-")
+        self.folder = Path(self._temporary.name, PACKAGE)
+        for name, text in self.files.items():
+            (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
+            # With a byte order mark, Python refuses to read a file in any other encoding than the reviewer did.
+            (self.folder / name).write_text(text, "utf-8-sig" if name.endswith(".py") else "utf-8")
+        self._paths = [str(self.folder), self._temporary.name]
+        sys.path[:0] = self._paths
+        importlib.invalidate_caches()
+        names = (name.removesuffix(".py").partition("/")[0] for name in self.files if name.endswith(".py"))
+        self._top_level = {PACKAGE, *names}
+
+    def modules(self) -> dict[str, types.ModuleType]:
+        named = {name: module for name, module in sys.modules.copy().items() if name.split(".")[0] in self._top_level}
+        return {name: module for name, module in named.items() if self._contains(module)}
+
+    def _contains(self, module: types.ModuleType) -> bool:
+        # A folder without __init__.py has no file.
+        file = getattr(module, "__file__", None)
+        return file is None or Path(file).is_relative_to(self.folder)
+
+    def remove(self) -> None:
+        sys.path[:] = [path for path in sys.path if path not in self._paths]
+        self._temporary.cleanup()
+
+
+_current: list[_Unpacked] = []
+"""At most one, because module names are global."""
 
 
 def run_source(source: str) -> types.ModuleType:
-    """Execute the source as a new module. Its exceptions propagate."""
-    module = types.ModuleType("program")
-    exec(compile(source, NAME, "exec"), module.__dict__)
+    """Import the program afresh, in place of any earlier one, and return its entry module. Its exceptions propagate."""
+    for name in program_modules():
+        del sys.modules[name]
+    if _current and _current[0].source != source:
+        _current.pop().remove()
+    if not _current:
+        require_installed(source)
+        _current.append(_Unpacked(source))
+    entry = _current[0].entry
+    name, path = PACKAGE if entry == "__init__.py" else entry.removesuffix(".py"), _current[0].folder / entry
+    spec = spec_from_file_location(name, path)
+    assert spec is not None, "the entry is a .py file"
+    module = sys.modules[name] = module_from_spec(spec)
+    exec(compile(_current[0].files[entry], path, "exec"), vars(module))
     return module
+
+
+def program_modules() -> dict[str, types.ModuleType]:
+    """The current program's own modules that have been imported, by name."""
+    return _current[0].modules() if _current else {}
 
 
 def why_it_failed(function: str, error: BaseException) -> str:
     """An error message for the program's author, with the function and the line number."""
-    lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == NAME]
-    if isinstance(error, SyntaxError) and error.filename == NAME:
-        lines = [error.lineno]
+    places = [(frame.filename, frame.lineno) for frame in traceback.extract_tb(error.__traceback__)]
+    if isinstance(error, SyntaxError) and error.filename:
+        places.append((error.filename, error.lineno))
+    names = {str(one.folder / name): name for one in _current for name in one.files}
+    entry = _current[0].entry if _current else SINGLE_FILE
+    own = [(names[file], line) for file, line in places if file in names]
+    lines = [line for name, line in own if name == entry]
     location = f", line {lines[-1]}" if lines else ""
-    return f"The program failed in {function}{location}: {type(error).__name__}: {error}"
+    module = f" ({own[-1][0]}, line {own[-1][1]})" if own and own[-1][0] != entry else ""
+    return f"The program failed in {function}{location}: {type(error).__name__}: {error}{module}"

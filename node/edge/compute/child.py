@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.base.work import FILES_BYTES_MAX, FILES_MAX, VALUE_BYTES_MAX
-from node.edge.compute.seeding import Seeding
 from node.edge.compute.values import to_json
+from node.programs.seeding import Seeding
 from node.programs.serving import connect, limit_memory
 from node.programs.source import run_source, why_it_failed
 

@@ -5,6 +5,7 @@ reports it and starts a new worker on the next request.
 """
 
 import sys
+import traceback
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -20,6 +21,7 @@ from node.learning.data.summary import summarize
 from node.learning.data.table import Floats, Rows
 from node.learning.evaluation.dry_run import TRIAL, try_job
 from node.learning.evaluation.predict import evaluate_rows, predict
+from node.learning.program.loader import ProgramError
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import Recipe, canonical_json, parse_recipe
 from node.learning.spec.statistics import combine
@@ -85,6 +87,8 @@ class Worker:
                 case other:
                     raise FrameError(f"unknown request {other}")
         except LearnerError as error:
+            if isinstance(error, ProgramError) and error.__cause__ is not None:
+                traceback.print_exception(error.__cause__)
             self._reply({"kind": "error", "reason": str(error)}, [])
 
     def _prepare(self, recipe_json: bytes, start: bytes, blobs: dict[Any, bytes]) -> None:
