@@ -84,6 +84,14 @@ class JobQuery(_message.Message):
     job: bytes
     def __init__(self, job: _Optional[bytes] = ...) -> None: ...
 
+class JobFileCall(_message.Message):
+    __slots__ = ("job", "sha256")
+    JOB_FIELD_NUMBER: _ClassVar[int]
+    SHA256_FIELD_NUMBER: _ClassVar[int]
+    job: bytes
+    sha256: bytes
+    def __init__(self, job: _Optional[bytes] = ..., sha256: _Optional[bytes] = ...) -> None: ...
+
 class Approval(_message.Message):
     __slots__ = ("job", "data", "data_set", "basis", "accept_range")
     JOB_FIELD_NUMBER: _ClassVar[int]

@@ -76,6 +76,11 @@ class OperatorStub:
                 request_serializer=operator__pb2.Approval.SerializeToString,
                 response_deserializer=operator__pb2.Outcome.FromString,
                 _registered_method=True)
+        self.FetchJobFile = channel.unary_unary(
+                '/lepton.Operator/FetchJobFile',
+                request_serializer=operator__pb2.JobFileCall.SerializeToString,
+                response_deserializer=operator__pb2.Json.FromString,
+                _registered_method=True)
         self.Read = channel.unary_unary(
                 '/lepton.Operator/Read',
                 request_serializer=operator__pb2.Query.SerializeToString,
@@ -184,6 +189,13 @@ class OperatorServicer:
 
     def Approve(self, request, context):
         """Binds a data file of the member's folder, or a data set of its vault, to a job and approves it on the ledger.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FetchJobFile(self, request, context):
+        """Downloads a file that a job's proposer shares: the program's source, or an extra file.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -301,6 +313,11 @@ def add_OperatorServicer_to_server(servicer, server):
                     servicer.Approve,
                     request_deserializer=operator__pb2.Approval.FromString,
                     response_serializer=operator__pb2.Outcome.SerializeToString,
+            ),
+            'FetchJobFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.FetchJobFile,
+                    request_deserializer=operator__pb2.JobFileCall.FromString,
+                    response_serializer=operator__pb2.Json.SerializeToString,
             ),
             'Read': grpc.unary_unary_rpc_method_handler(
                     servicer.Read,
@@ -571,6 +588,33 @@ class Operator:
             '/lepton.Operator/Approve',
             operator__pb2.Approval.SerializeToString,
             operator__pb2.Outcome.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FetchJobFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/FetchJobFile',
+            operator__pb2.JobFileCall.SerializeToString,
+            operator__pb2.Json.FromString,
             options,
             channel_credentials,
             insecure,

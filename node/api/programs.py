@@ -2,14 +2,18 @@
 
 import ast
 import json
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
+from node.api.job_files import program_of
 from node.api.session import Progress, Session, no_progress, run_in_thread
+from node.app.folder.data_links import data_folders
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import read_toml
+from node.app.formats.program_table import source_fields
 from node.app.tasks.allowlist import Programs as Allowed
 from node.app.tasks.allowlist import local_learner
 from node.app.tasks.builtin import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
@@ -17,8 +21,9 @@ from node.base.types import Digest
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
-from node.learning.spec.recipe import Program, custom_program_in, parse_recipe
+from node.learning.spec.recipe import Program, parse_recipe
 from node.operator import topics
+from node.programs.bundle import SOURCE_BYTES_MAX, BundleError, files_in, read_program
 
 if TYPE_CHECKING:
     # Imported lazily: loads torch.
@@ -32,7 +37,7 @@ ROUNDS = 3
 class Programs:
     """Custom programs and this member's allowlist.
 
-    `which` is a job or task id (or a unique prefix), a Python file, or the name of a built-in task program.
+    `which` is a job or task id (or a unique prefix), a Python file or folder, or the name of a built-in task program.
 
     Example::
 
@@ -58,12 +63,12 @@ class Programs:
         if which in KINDS:
             return Program(kind="program", source=TASK_PROGRAMS.sources[str(which)])
         path = Path(which)
-        if path.suffix == ".py":
-            return Program(kind="program", source=_read(path))
+        # A folder that is named like an id must not stand in for that job's program.
+        if path.suffix == ".py" or (not re.fullmatch("[0-9a-f]*", str(which)) and await run_in_thread(path.is_dir)):
+            return _program(_read(path))
         if tasks := await self._session.client.query(topics.IDS, kind="task", begin=str(which)):
             return await self._of_task(tasks)
-        job = await self._session.client.job(await self._session.find("job", str(which)))
-        program = custom_program_in(json.dumps(job["recipe"]).encode())
+        program = await program_of(self._session, await self._session.find("job", str(which)))
         if program is None:
             raise InvalidArgument(f"job {which} has no custom program")
         return program
@@ -85,7 +90,7 @@ class Programs:
             ) from error
         if inputs.program.digest != task["program"]:
             raise InvalidArgument(f"{task['owner']} sent a program that doesn't match the task's digest on the ledger")
-        return Program(kind="program", source=inputs.source)
+        return _program(inputs.source)
 
     async def try_out(
         self,
@@ -99,9 +104,11 @@ class Programs:
     ) -> "tuple[bytes, Trial]":
         """Dry-run a program on local data, in the same sandbox that other members use.
 
+        What the program prints, and its tracebacks, go to standard error.
+
         Args:
-            file: The program's Python file.
-            data: The training data.
+            file: The program's Python file or folder.
+            data: The training data, a file or a folder.
             label: The column to predict. Required unless the program defines `load_data`.
             classes: The class names, for a program that defines `load_data`. Defaults to 0 and 1.
             rounds: The number of training rounds.
@@ -125,9 +132,9 @@ class Programs:
             raise InvalidArgument("specify the column to predict with --label COLUMN")
         else:
             recipe = await run_in_thread(lambda: _draft_recipe(rows, label))
-        content = json.dumps({**recipe, "model": {"kind": "program", "source": source}}).encode()
+        content = json.dumps({**recipe, "model": {"kind": "program", **source_fields(source)}}).encode()
         parse_recipe(content)
-        learner = local_learner(self._session.folder, path.parent)
+        learner = local_learner(self._session.folder, path.parent, show_output=True)
         trial = await run_in_thread(
             lambda: one_shot.try_program(learner, content, rows, rounds, lambda done: progress(done, rounds))
         )
@@ -157,24 +164,39 @@ class Programs:
         """Whether a program may run on this member's data: it is on the allowlist or needs no approval."""
         return TASK_PROGRAMS.name_of(program.digest) in UNAPPROVED_ON_DATA or self._allowed.is_allowed(program)
 
+    def data_folders(self) -> list[str]:
+        """List the folders, and links to folders, in the member's `data` folder. A program can train on them."""
+        return data_folders(self._session.folder)
+
     def allowed(self) -> list[Path]:
         """List the source files of allowed programs, newest first. Each is named after its SHA-256."""
         return self._allowed.allowed()
 
 
 def functions_in(file: Path, source: str) -> set[str]:
-    """Return the names of the top-level functions in `source`, without executing it."""
+    """Return the names of the functions that the entry module defines or imports, without executing it."""
     try:
-        return {node.name for node in ast.parse(source).body if isinstance(node, ast.FunctionDef)}
-    except (SyntaxError, ValueError) as error:
+        modules = [ast.parse(text, name).body for name, text in files_in(source).items() if name.endswith(".py")]
+    except (SyntaxError, ValueError, RecursionError) as error:
         raise InvalidArgument(f"{file} is not valid Python: {error}") from error
+    imports = [node for node in modules[0] if isinstance(node, ast.ImportFrom) and len(modules) > 1]
+    imported = {alias.asname or alias.name for node in imports for alias in node.names}
+    visible = modules if "*" in imported else modules[:1]
+    return imported | {node.name for module in visible for node in module if isinstance(node, ast.FunctionDef)}
+
+
+def _program(source: str) -> Program:
+    if not source or len(source) > SOURCE_BYTES_MAX:
+        raise InvalidArgument(f"a program must have 1 to {SOURCE_BYTES_MAX} characters")
+    files_in(source)
+    return Program.model_validate({"kind": "program", **source_fields(source)})
 
 
 def _read(file: Path) -> str:
     try:
-        return file.read_text("utf-8-sig")
-    except (OSError, ValueError) as error:
-        raise InvalidArgument(f"cannot read {file}: {error}") from error
+        return read_program(file)
+    except BundleError as error:
+        raise InvalidArgument(str(error)) from error
 
 
 def _draft_recipe(data: Path, label: str) -> dict[str, Any]:

@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from node.api import Member
+from node.api.job_files import describe_downloads
 from node.api.programs import ROUNDS, functions_in
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
@@ -15,12 +16,16 @@ from node.cli.jobfile import print_trial, trial_as_json, trial_progress
 from node.cli.table import print_notes
 from node.learning.program.catalog import builtin_programs, is_builtin
 from node.learning.spec.recipe import Program
+from node.programs.bundle import files_in, is_bundle
+from node.programs.requirements import RequirementError, require_installed, requirements_of
 from node.programs.sandbox import describe_sandbox
 
 commands = typer.Typer(no_args_is_help=True, help="Write, review and allow custom PyTorch and task programs.")
 
+OVERRIDES = frozenset(("load_data", "collate", "group_ids", "loss", "predict", "evaluate", "train"))
+
 ProgramSource = Annotated[
-    str, typer.Argument(help="A job or task id, a .py file, or the name of a built-in task program.")
+    str, typer.Argument(help="A job or task id, a .py file or a folder, or the name of a built-in task program.")
 ]
 
 
@@ -31,7 +36,7 @@ def new(
 ) -> None:
     """Create a training program from an example.
 
-    A program is one Python file whose `build_model` function returns a `torch.nn.Module`.
+    A program is a Python file, or a folder with program.py, whose `build_model` function returns a `torch.nn.Module`.
 
     Example: lepton program new mine.py
     """
@@ -49,8 +54,8 @@ def new(
 @commands.command()
 def check(
     context: typer.Context,
-    file: Annotated[Path, typer.Argument(help="The Python file.")],
-    data: Annotated[Path, typer.Option(help="The data to train on.")],
+    file: Annotated[Path, typer.Argument(help="The Python file, or a folder with program.py.")],
+    data: Annotated[Path, typer.Option(help="The file or folder to train on.")],
     label: Annotated[str, typer.Option(help="The column to predict, if the program has no `load_data`.")] = "",
     classes: Annotated[
         str, typer.Option(help="Class names such as cat,dog, if the program has `load_data`. Default: 0 and 1.")
@@ -60,7 +65,7 @@ def check(
 ) -> None:
     """Test a program by training on your data only.
 
-    The program runs in the same sandbox that other members use.
+    The program runs in the same sandbox that other members use. Its output and tracebacks go to standard error.
 
     Example: lepton program check mine.py --data rows.csv --label disease
     """
@@ -97,7 +102,16 @@ def show(context: typer.Context, which: ProgramSource, json: Json = False) -> No
     is_allowed = programs.is_allowed(program)
     previous = next((path for path in programs.allowed() if path.stem != program.digest), None)
     if json:
-        print_json({"digest": program.digest, "allowed": is_allowed, "files": program.files, "source": program.source})
+        print_json(
+            {
+                "digest": program.digest,
+                "allowed": is_allowed,
+                "files": program.files,
+                "shared": program.shared,
+                "source": program.source,
+                "modules": files_in(program.source),
+            }
+        )
         return
     functions = functions_in(Path("program.py"), program.source)
     typer.echo(sanitize(program.source, keep_newlines=True))
@@ -105,9 +119,11 @@ def show(context: typer.Context, which: ProgramSource, json: Json = False) -> No
         typer.echo(f"# Changes since {previous.name}, the last program that you allowed:")
         lines = difflib.unified_diff(previous.read_text().splitlines(), program.source.splitlines(), lineterm="", n=1)
         typer.echo(sanitize("\n".join(lines), keep_newlines=True))
-    reads = "the whole data file that you approve the job with" if "load_data" in functions else "the job's columns"
+    reads = (
+        "the whole file or folder that you approve the job with" if "load_data" in functions else "the job's columns"
+    )
     shares = "one model update per round. A malicious program can hide data in it, so review the source"
-    overrides = ", ".join(sorted({"load_data", "loss", "predict", "train"} & functions))
+    overrides = ", ".join(sorted(OVERRIDES & functions))
     kind = f"training program; overrides {overrides}" if overrides else "training program; defines only the model"
     if "run" in functions:
         kind = "task program"
@@ -120,6 +136,7 @@ def show(context: typer.Context, which: ProgramSource, json: Json = False) -> No
             ("SHA-256", program.digest),
             ("kind", kind),
             ("allowed", "yes" if is_allowed else "no"),
+            *_contents(program),
             ("reads", ", ".join([reads, *program.files])),
             ("shares", shares),
             ("sandbox", _sandbox(context, program)),
@@ -135,6 +152,8 @@ def allow(context: typer.Context, which: ProgramSource) -> None:
     """
     program = call_member(context.obj, lambda member: member.programs.allow(which))
     console.print(f"Allowed program {program.digest}")
+    if problem := _unmet_requirements(program):
+        print_notes([problem])
 
 
 @commands.command()
@@ -167,6 +186,25 @@ def list_programs(context: typer.Context, json: Json = False) -> None:
         builtin = TASK_PROGRAMS.name_of(path.stem)
         rows.append((path.stem, "allowed by you" if builtin is None else f"allowed by you: built-in {builtin}"))
     print_table("programs", ["program", "status"], rows)
+
+
+def _contents(program: Program) -> list[tuple[str, str]]:
+    """Table rows for the program's files, requirements and downloads, where it has any."""
+    requirements = _unmet_requirements(program) or ", ".join(map(str, requirements_of(program.source)))
+    rows = [
+        ("files", ", ".join(files_in(program.source)) if is_bundle(program.source) else ""),
+        ("requires", requirements),
+        ("downloads", describe_downloads(program)),
+    ]
+    return [(name, value) for name, value in rows if value]
+
+
+def _unmet_requirements(program: Program) -> str:
+    try:
+        require_installed(program.source)
+    except RequirementError as error:
+        return str(error)
+    return ""
 
 
 def _sandbox(context: typer.Context, program: Program) -> str:

@@ -34,11 +34,12 @@ class Ended:
     model_path: str
 
 
-def allow_unsandboxed_programs(cluster: ProcessCluster) -> None:
-    """Let the members run the user's own program even if this machine has no sandbox."""
+def allow_unsandboxed_programs(cluster: ProcessCluster, files: Path | None = None) -> None:
+    """Let the members run the user's own program even if this machine has no sandbox. `files` has its extra files."""
+    extra = "" if files is None else f"files = {json.dumps(str(files.resolve()), ensure_ascii=False)}\n"
     for org in cluster.orgs:
         with Folder(cluster.folder(org)).settings.open("a") as settings:
-            settings.write("\n[learning]\nunconfined = true\n")
+            settings.write(f"\n[learning]\nunconfined = true\n{extra}")
 
 
 async def propose_and_approve(

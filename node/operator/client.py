@@ -19,7 +19,8 @@ from node.operator.types import BlockOutcome, Outcome
 T = TypeVar("T")
 
 CALL_TIMEOUT_S = 10.0
-APPROVE_TIMEOUT_S = 300.0
+APPROVE_TIMEOUT_S = 12 * 3_600.0
+"""Approving a job may download gigabytes of weights, and reads all of the data."""
 PRESENT_TIMEOUT_S = 150.0
 FETCH_TIMEOUT_S = 90.0
 RESTORE_TIMEOUT_S = 3_600.0
@@ -126,6 +127,11 @@ class OperatorClient:
         approval = operator_pb2.Approval(job=job, data=data, data_set=data_set, basis=basis, accept_range=accept_range)
         call = self._stub.Approve(approval, timeout=APPROVE_TIMEOUT_S)
         return _from_wire(await self._call(call))
+
+    async def fetch_job_file(self, job: bytes, sha256: bytes) -> None:
+        """Download a file that the job's proposer shares, the program's source or an extra file, by its digest."""
+        call = operator_pb2.JobFileCall(job=job, sha256=sha256)
+        await self._call(self._stub.FetchJobFile(call, timeout=APPROVE_TIMEOUT_S))
 
     async def recover(self) -> dict[str, Any]:
         """Let a member that lost its vote log vote again. Read `lepton recover --help` first."""

@@ -43,6 +43,10 @@ class OperatorBackend(Protocol):
         """Delete a training round's model from this member's folder. Returns where it was."""
         ...
 
+    async def fetch_job_file(self, job: bytes, sha256: bytes) -> None:
+        """Download a file that the job's proposer shares."""
+        ...
+
     def read(self, topic: str, arguments: dict[str, Any]) -> Any:
         """Read a topic from the ledger."""
         ...
@@ -145,6 +149,11 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
     async def RemoveModel(self, request: operator_pb2.ModelCall, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(await self._backend.remove_model(request.job, request.training_round))
+
+    async def FetchJobFile(self, request: operator_pb2.JobFileCall, context: Any) -> operator_pb2.Json:
+        async with _refusals(context):
+            await self._backend.fetch_job_file(request.job, request.sha256)
+            return _json(None)
 
     async def Read(self, request: operator_pb2.Query, context: Any) -> operator_pb2.Json:
         async with _refusals(context):

@@ -6,7 +6,6 @@ numpy and torch take time and memory to import, so they are seeded only if the p
 import random
 import sys
 from collections.abc import Callable, Sequence
-from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import ModuleType
 from typing import Any, Final
@@ -23,16 +22,6 @@ def _seed_torch(module: Any, seed: int) -> None:
 
 
 _LIBRARIES: Final[dict[str, Callable[[Any, int], None]]] = {"numpy.random": _seed_numpy, "torch": _seed_torch}
-
-
-def seed_generators(seed: int) -> None:
-    """Seed `random`, numpy and torch in a training process, which has imported them. Any integer is a valid seed."""
-    random.seed(seed)
-    numpy_random = import_module("numpy.random")
-    numpy_random.seed(divmod(seed % 2**64, 2**32))
-    # For `default_rng()`. A data loader reseeds `random` in each worker and epoch, so these streams differ too.
-    numpy_random.bit_generator.randbits = random.getrandbits
-    import_module("torch").manual_seed(seed)
 
 
 class Seeding:

@@ -18,6 +18,7 @@ from node.app.daemon.applicants import Applicants, JoinRequestHandler
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
 from node.app.daemon.job_approval import Approvals
+from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Holders, Renewable, Renewal
 from node.app.daemon.members import LedgerMembers
 from node.app.daemon.monitor import Monitor
@@ -335,6 +336,7 @@ class MemberNode:
         )
         self.reception = JoinRequestHandler(Applicants(self._folder.applicants), self.store.state, self._publish_card)
         self._assemble_tasks(clock, rows)
+        job_files = JobFiles(self.org, self._folder, self.store.state, self.fetcher)
         self.capabilities = [
             self.renewal,
             self.duties,
@@ -342,6 +344,7 @@ class MemberNode:
             self.sync,
             self.transfers,
             self.training,
+            job_files,
             self.tasks,
             self.monitor,
         ]
@@ -366,6 +369,7 @@ class MemberNode:
             store=self.store,
             submitter=self.submitter,
             approvals=Approvals(self.org, self._folder, self.store.state, learner, rows, self._vault, entropy, egress),
+            job_files=job_files,
             training=self.training,
             transfers=self.transfers,
             renewal=self.renewal,

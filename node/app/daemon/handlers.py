@@ -9,6 +9,7 @@ from typing import Any
 import structlog
 
 from node.app.daemon.job_approval import Approvals
+from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Renewal
 from node.app.daemon.queries import read
 from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, read_versions
@@ -60,6 +61,7 @@ class Backend:
         store: Store,
         submitter: Submitter,
         approvals: Approvals,
+        job_files: JobFiles,
         training: TrainingEngine,
         transfers: TransferEngine,
         renewal: Renewal,
@@ -71,6 +73,7 @@ class Backend:
         self._store = store
         self._submitter = submitter
         self._approvals = approvals
+        self._job_files = job_files
         self._training = training
         self._transfers = Transfers(org, store.state, transfers, self.submit)
         self._renewal = renewal
@@ -133,6 +136,10 @@ class Backend:
             return str(await self._training.remove_model(job.id, number))
         except OSError as error:
             raise OperatorRefusal(f"cannot delete the model: {error}") from error
+
+    async def fetch_job_file(self, job_id: bytes, sha256: bytes) -> None:
+        """Download a file that the job's proposer shares. Raises `OperatorRefusal`."""
+        await self._job_files.fetch(self._require_job(view(self._store.state, "training"), job_id), Digest(sha256))
 
     def _version(self, job_id: bytes, number: int) -> tuple[JobView, Digest]:
         training = view(self._store.state, "training")

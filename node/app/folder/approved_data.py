@@ -1,4 +1,4 @@
-"""Gives the training process the rows that the operator approved for a job: a plain file, or a data set in the vault.
+"""Gives the training process the rows that the operator approved for a job: a file, a folder or a vault data set.
 
 A data set in the vault is decrypted to an in-memory file, never to disk. The training process reads it through a
 symbolic link, which is deleted when the job ends or the grant to train on the data is no longer valid.
@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.app.folder.commitments import FileCommitment, commit_file, parse_commitment, parse_notes
+from node.app.folder.commitments import FileCommitment, commit_data, parse_commitment, parse_notes
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
 from node.base.documents import read_object
@@ -28,6 +28,7 @@ from node.ledger.contracts import privacy, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView, why_not_used
 from node.ledger.system import later_ms
+from node.programs.data_folder import DataFolderError
 
 OPEN_BYTES_MAX = 2 << 30
 """The maximum size of a data set that is decrypted to memory for a job."""
@@ -134,17 +135,22 @@ class ApprovedRows:
                 return self._decrypted_path(job, selection)
 
     def _verified_path(self, job: Digest, committed: FileCommitment) -> Path:
-        """The path of a plain file. Raises `LearnerError` if it has changed since the job was approved."""
+        """The path of a plain file or folder. Raises `LearnerError` if it has changed since the job was approved."""
         path = self._folder.root / committed.path
+        if path.is_dir():
+            # The approval used this path, and another would restart the worker.
+            path = path.resolve()
         try:
             status = path.stat()
             signature = (status.st_ino, status.st_size, status.st_mtime_ns)
-            if self._checked.get(job) != signature:
-                if commit_file(path, committed.path, committed.salt) != committed:
+            if path.is_dir() or self._checked.get(job) != signature:
+                if commit_data(path, committed.path, committed.salt) != committed:
                     raise LearnerError(f"{committed.path} has changed since it was approved for this job: restore it")
                 self._checked[job] = signature
         except OSError as error:
             raise LearnerError(f"cannot read {path}: {error.strerror}") from error
+        except DataFolderError as error:
+            raise LearnerError(str(error)) from error
         return path
 
     def _decrypted_path(self, job: Digest, chosen: SelectedDataSet) -> Path:

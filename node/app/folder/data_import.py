@@ -2,32 +2,30 @@
 
 Tables are encrypted into the member's vault, but not registered on the ledger, which would show the data set to all
 members: an approval shows only a fingerprint. Files that the vault doesn't support are copied into the member's folder.
+Folders stay where they are, and get a symbolic link in the member's folder.
 """
 
 import hashlib
 import re
 import shutil
 import sys
-import tempfile
 import time
-import zipfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from node.app.folder.approved_data import OPEN_BYTES_MAX
+from node.app.folder.data_links import IMPORT_FOLDER, folder_in, link_folder
 from node.base.atomic_files import atomic_write
 from node.edge.vault import DuplicateVersion, Vault, open_source
 from node.edge.vault.sources import KINDS
 from node.operator import DaemonRefused
 
-IMPORT_FOLDER = "data"
-
 
 @dataclass(frozen=True, slots=True)
 class Readable:
-    """Data that the daemon can read: a file in the member's folder, or a data set in its vault."""
+    """Data that the daemon can read: a file or folder in the member's folder, or a data set in its vault."""
 
     file: str = ""
     data_set: str = ""
@@ -39,19 +37,23 @@ def readable_rows(
 ) -> Iterator[Readable]:
     """Make the file or directory `data` readable by the daemon of `folder`, importing it if necessary.
 
-    Relative paths are resolved against the member's folder first, then the working directory. A directory, such as one
-    of images, is packed into a ZIP file. `say` receives a message about each import; the import is undone if the daemon
-    rejects the data. Raises `OSError`, `VaultError`, and the errors of `open_vault`.
+    Relative paths are resolved against the member's folder first, then the working directory. `say` receives a message
+    about each import; the import is undone if the daemon rejects the data.
+
+    Raises `OSError`, `VaultError`, and the errors of `open_vault`.
     """
     root, local = folder.resolve(), Path(data)
     in_folder = (root / data).resolve()
     is_outside = not root.is_relative_to(local.resolve()) and not local.resolve().is_relative_to(root)
+    if folder_in(root, data) is not None:
+        yield Readable((root / data).relative_to(root).as_posix())
+        return
     if data and local.is_dir() and is_outside:
-        with tempfile.TemporaryDirectory() as directory:
-            packed = Path(directory, f"{local.resolve().name}.zip")
-            pack(local, packed)
-            with readable_rows(folder, str(packed), say, open_vault) as readable:
-                yield readable
+        with _link_to_folder(local, say, root) as readable:
+            yield readable
+        return
+    if data and local.is_dir() and root in local.resolve().parents:
+        yield Readable(str(local.resolve().relative_to(root)))
         return
     if (in_folder.is_relative_to(root) and in_folder.exists()) or not local.is_file():
         # The daemon reports a missing file.
@@ -121,10 +123,13 @@ def _copy_to_folder(local: Path, fingerprint: str, say: Callable[[str], None], r
         raise
 
 
-def pack(folder: Path, archive: Path) -> None:
-    """Pack a folder into a reproducible ZIP file. Raises `OSError`."""
-    with zipfile.ZipFile(archive, "x") as packed:
-        for path in sorted(folder.rglob("*")):
-            if path.is_file() and not path.name.startswith("."):
-                # No compression, since images are already compressed. No timestamps, so the digest is stable.
-                packed.writestr(zipfile.ZipInfo(path.relative_to(folder).as_posix()), path.read_bytes())
+@contextmanager
+def _link_to_folder(local: Path, say: Callable[[str], None], root: Path) -> Iterator[Readable]:
+    name, is_new = link_folder(root, local)
+    say(f"Training reads {local} in place, through the link {root / name}. Don't change it until the job ends.")
+    try:
+        yield Readable(name)
+    except DaemonRefused:
+        if is_new:
+            (root / name).unlink()
+        raise

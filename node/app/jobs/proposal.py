@@ -1,15 +1,17 @@
-"""Adds the initial model to a job that has a custom program. Imports torch."""
+"""Prepares a job with a custom program: adds its initial model, and stores what its proposer serves. Imports torch."""
 
+import json
 from dataclasses import replace
 from pathlib import Path
 
-from node.app.folder.settings import Folder
+from node.app.folder.program_files import extra_files_of, shared_store
+from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs, local_learner
 from node.base.types import Digest
-from node.edge.storage import PUBLIC_MODE, make_private_folder, write_atomically
+from node.edge.storage import PRIVATE_MODE, PUBLIC_MODE, make_private_folder, write_atomically
 from node.engine.training.files import start_path
 from node.learning.spec.modelfile import start_of
-from node.learning.spec.recipe import canonical_json, custom_program_in, parse_recipe
+from node.learning.spec.recipe import Program, canonical_json, custom_program_in, parse_recipe
 from node.learning.worker import one_shot
 from node.ledger.contracts.training import JobTerms
 
@@ -17,13 +19,35 @@ from node.ledger.contracts.training import JobTerms
 def ready_to_propose(terms: JobTerms, folder: Folder, extra_files_dir: Path | None = None) -> JobTerms:
     """Return the terms with the program's initial model, which is generated here, and allowlist the program.
 
-    `extra_files_dir` is the folder with the program's other files. Blocking. Raises `LearnerError`, `OSError`.
+    A source that is kept off the ledger is removed from the terms. `extra_files_dir` is the folder with the program's
+    other files. Blocking. Raises `ExplainedError`, `OSError`.
     """
     program = custom_program_in(terms.recipe)
     if program is None:
         return terms
-    if not Programs(folder).is_allowed(program):
+    if program.source and not Programs(folder).is_allowed(program):
         Programs(folder).allow(program)
+    terms = _with_start(terms, folder, extra_files_dir)
+    _store_shared(program, folder, extra_files_dir)
+    if program.sha256 is None:
+        return terms
+    content = json.loads(terms.recipe)
+    content["model"].pop("source", None)
+    return replace(terms, recipe=canonical_json(content))
+
+
+def _store_shared(program: Program, folder: Folder, extra_files_dir: Path | None) -> None:
+    if program.sha256 is None and not program.shared:
+        return
+    store = shared_store(folder, create=True)
+    if program.sha256 is not None and (source := program.source or Programs(folder).source_of(program.digest)):
+        write_atomically(store / program.sha256, source.encode(), mode=PRIVATE_MODE)
+    files = extra_files_of(folder, read_settings(folder.root), extra_files_dir)
+    for name in program.shared:
+        files.keep(name, program.files[name])
+
+
+def _with_start(terms: JobTerms, folder: Folder, extra_files_dir: Path | None) -> JobTerms:
     recipe = parse_recipe(terms.recipe)
     if recipe.start is not None:
         return terms

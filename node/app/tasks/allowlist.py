@@ -2,24 +2,30 @@
 
 import hashlib
 import os
+import sys
 from collections.abc import Sequence
-from functools import lru_cache
+from contextlib import suppress
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
+from node.app.folder.program_files import extra_files_of, job_logs, private_paths
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
 from node.base.errors import ExplainedError
 from node.base.machine import usable_cores
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.learning.program.catalog import is_builtin
 from node.learning.spec.recipe import Program, custom_program_in
 from node.learning.worker.learner import ProcessLearner
+from node.programs.bundle import BundleError, files_in
+from node.programs.extra_files import ExtraFiles
+from node.programs.requirements import RequirementError, require_installed
 
 
 class ProgramRefused(ExplainedError):
-    """The operator has not allowed a job's program."""
+    """The operator has not allowed a job's program, or it lacks a package."""
 
 
 class Programs:
@@ -29,9 +35,18 @@ class Programs:
         self._folder = folder.programs
 
     def allow(self, program: Program) -> None:
-        """Allow the program in any job or task."""
+        """Allow the program in any job or task. Raises `BundleError` for an invalid folder."""
+        assert program.source, "a program is allowed with its source"
+        files_in(program.source)
         make_private_folder(self._folder)
         write_atomically(self._path(program.digest), program.source.encode(), mode=PRIVATE_MODE)
+
+    def source_of(self, digest: str) -> str | None:
+        """The source of an allowed program, or None."""
+        try:
+            return self._path(digest).read_bytes().decode()
+        except FileNotFoundError:
+            return None
 
     def allowed(self) -> list[Path]:
         """The sources of all allowed programs, the newest first."""
@@ -54,14 +69,19 @@ class Programs:
         return is_stored or bool(self._with_other_line_endings(digest))
 
     def require_allowed(self, recipe: bytes, job: str) -> None:
-        """Raise `ProgramRefused` if `recipe`, the serialized job specification, has a program that is not allowed."""
+        """Raise `ProgramRefused` if `recipe`, the serialized job specification, has a program that cannot run here."""
         program = custom_program_in(recipe)
-        if program is None or self.is_allowed(program):
+        if program is None:
             return
-        raise ProgramRefused(
-            f"the job's program is not allowed at this member yet; review it with lepton program show {job}, then "
-            f"allow it with lepton program allow {job}"
-        )
+        if not self.is_allowed(program):
+            raise ProgramRefused(
+                f"the job's program is not allowed at this member yet; review it with lepton program show {job}, "
+                f"then allow it with lepton program allow {job}"
+            )
+        try:
+            require_installed(program.source or self.source_of(program.digest) or "")
+        except (BundleError, RequirementError) as error:
+            raise ProgramRefused(str(error)) from error
 
     def _with_other_line_endings(self, digest: str) -> list[Path]:
         """Earlier releases stored a task's program under the digest of its CRLF form."""
@@ -88,32 +108,45 @@ def learner_of(folder: Folder, settings: Settings, split_key: bytes) -> ProcessL
 
     `split_key` is the key of the hash that assigns rows to the holdout set.
     """
-    return _learner(folder, settings, settings.learning.files, split_key=split_key, allows=Programs(folder).is_allowed)
+    programs, logs = Programs(folder), job_logs(folder)
+    return _learner(
+        folder,
+        settings,
+        extra_files_of(folder, settings),
+        split_key=split_key,
+        allows=programs.is_allowed,
+        output=lambda job, lines: logs.append(job.hex(), lines),
+    )
 
 
-def _learner(folder: Folder, settings: Settings, files: str | None, **options: Any) -> ProcessLearner:
+def _learner(folder: Folder, settings: Settings, files: ExtraFiles, **options: Any) -> ProcessLearner:
     learning = settings.learning
     return ProcessLearner(
         settings.org_id,
         **options,
         memory_mb=learning.memory_mb,
-        files=None if files is None else folder.root / files,
+        files=files,
         unconfined=learning.unconfined,
+        source_of=Programs(folder).source_of,
+        protected=partial(private_paths, folder, settings),
         device=learning.device,
         threads=learning.threads or int(os.environ.get("OMP_NUM_THREADS") or usable_cores()),
     )
 
 
-def local_learner(root: Path, extra_files_dir: Path | None = None) -> ProcessLearner:
+def local_learner(root: Path, extra_files_dir: Path | None = None, *, show_output: bool = False) -> ProcessLearner:
     """The learner for a command. It uses the member's settings if `root` is a member's folder.
 
-    `extra_files_dir` is the folder with a program's extra files, unless the settings name one. Raises `SettingsError`.
+    `extra_files_dir` is another folder with a program's extra files. `show_output` copies what the program prints to
+    standard error. Raises `SettingsError`.
     """
-    folder = Folder(root)
+    folder, output = Folder(root), _print_output if show_output else None
     if not folder.settings.exists():
-        return ProcessLearner(OrgId("here"), files=extra_files_dir)
+        return ProcessLearner(OrgId("here"), files=ExtraFiles([extra_files_dir or Path.cwd()]), output=output)
     settings = read_settings(root)
-    files = settings.learning.files
-    return _learner(
-        folder, settings, str(extra_files_dir.resolve()) if files is None and extra_files_dir is not None else files
-    )
+    return _learner(folder, settings, extra_files_of(folder, settings, extra_files_dir), output=output)
+
+
+def _print_output(_job: Digest, lines: list[str]) -> None:
+    with suppress(OSError, UnicodeError):
+        print("\n".join(lines), file=sys.stderr, flush=True)

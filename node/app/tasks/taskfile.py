@@ -3,6 +3,7 @@
 The task's files are split if requested, and stored in the folder from which the daemon serves them.
 """
 
+import ast
 import asyncio
 import io
 import tempfile
@@ -35,6 +36,7 @@ from node.engine.tasks.documents import (
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, Source
 from node.ledger.contracts.tasks.types import ITEMS_MAX
+from node.programs.bundle import BundleError, pack, read_program, read_text
 from node.tables import file_source, open_rows, open_writer
 
 ROWS = "rows:"
@@ -60,7 +62,7 @@ class TaskFile(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     program: str
-    """A built-in program's name, a .py file next to the task file, or an allowed program's SHA-256 or its prefix."""
+    """A built-in program's name, a .py file or folder next to the task file, or an allowed program's digest prefix."""
     name: str = ""
     data: list[str] = []
     purpose: str = ""
@@ -92,8 +94,11 @@ def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest
 
     Raises `TaskFileError`, `AmountError`, `OSError`.
     """
-    task_store, program = TaskStore(Folder(root).tasks), _program(root, path, task_file.program)
-    files = [path.parent / name for name in task_file.files]
+    task_store, files = TaskStore(Folder(root).tasks), [path.parent / name for name in task_file.files]
+    try:
+        program = _program(root, path, task_file.program, files)
+    except BundleError as error:
+        raise TaskFileError(f"{path}: {error}") from error
     if len({file.name for file in files}) < len(files):
         raise TaskFileError(f"{path}: two of the `files` have the same name")
     with tempfile.TemporaryDirectory(prefix="lepton-task-") as folder:
@@ -156,20 +161,42 @@ def _document(path: Path, inputs: Inputs) -> bytes:
     return content
 
 
-def _program(root: Path, path: Path, named: str) -> WorkProgram:
+def _program(root: Path, path: Path, named: str, files: list[Path]) -> WorkProgram:
     if (builtin := builtin_programs().get(named)) is not None:
         return builtin
     local = path.parent / named
     if local.suffix == ".py" and local.is_file():
         # With universal newlines, as `program allow` reads it: one file has one digest.
-        return WorkProgram(local.stem, io.TextIOWrapper(io.BytesIO(_content(local)), "utf-8-sig", "replace").read())
+        source = io.TextIOWrapper(io.BytesIO(_content(local)), "utf-8-sig", "replace").read()
+        modules = _imported_modules(source, [file for file in files if file.name != local.name])
+        return WorkProgram(local.stem, pack(local.name, {**modules, local.name: source}) if modules else source)
+    if named and local.is_dir():
+        return WorkProgram(local.resolve().name, read_program(local))
     allowed = [source for source in Programs(Folder(root)).allowed() if named and source.stem.startswith(named)]
     if len(allowed) == 1:
         return WorkProgram(named, allowed[0].read_text("utf-8"))
     raise TaskFileError(
-        f"{path}: there is no program {named!r}: use one of {', '.join(builtin_programs())}, a .py file next "
-        "to the task file, or the digest of an allowed program (see lepton program list)"
+        f"{path}: there is no program {named!r}: use one of {', '.join(builtin_programs())}, a .py file or "
+        "folder next to the task file, or the digest of an allowed program (see lepton program list)"
     )
+
+
+def _imported_modules(source: str, files: list[Path]) -> dict[str, str]:
+    """The texts of the `files` that the source imports, directly or not. They are reviewed as part of the program."""
+    candidates = {file.stem: file for file in files if file.suffix == ".py"}
+    modules, pending = {}, [source]
+    while pending and candidates:
+        try:
+            nodes = list(ast.walk(ast.parse(pending.pop())))
+        except (SyntaxError, ValueError):
+            # Running the program reports it, with the line.
+            continue
+        names = {alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names}
+        names |= {node.module or "" for node in nodes if isinstance(node, ast.ImportFrom)}
+        for name in sorted(names & candidates.keys()):
+            modules[f"{name}.py"] = read_text(candidates.pop(name))
+            pending.append(modules[f"{name}.py"])
+    return modules
 
 
 def _items(root: Path, path: Path, task_file: TaskFile, program: WorkProgram) -> int | list[Any]:

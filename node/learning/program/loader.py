@@ -40,7 +40,7 @@ class ProgramError(LearnerError):
 def variables_of(recipe: Recipe) -> dict[str, Any]:
     """Return the program's global variables. Raises `ProgramError`."""
     assert isinstance(recipe.model, Program)
-    return _run(source_to_run(recipe.model))
+    return _run(source_to_run(recipe.model), recipe.seed)
 
 
 def program_function(recipe: Recipe, name: str) -> Callable[..., Any] | None:
@@ -50,10 +50,11 @@ def program_function(recipe: Recipe, name: str) -> Callable[..., Any] | None:
 
 
 @lru_cache(maxsize=1)
-def _run(source: str) -> dict[str, Any]:
+def _run(source: str, seed: int) -> dict[str, Any]:
     """Execute the source. Cached, because a second run would redefine the classes that the model uses."""
     if FILES_VARIABLE not in os.environ:
         raise ProgramError(f"Programs are disabled in this process: {FILES_VARIABLE} is not set.")
+    seed_everything(seed)
     with wrap_program_errors("the file"):
         variables = vars(run_source(source))
     if not callable(variables.get("build_model")):
@@ -87,7 +88,7 @@ def format_names(names: Sequence[str]) -> str:
 def config_of(recipe: Recipe) -> dict[str, Any]:
     """Return the `config` argument of the program's functions: the job's settings plus those that Lepton adds."""
     assert isinstance(recipe.model, Program)
-    files = {name: Path(os.environ[FILES_VARIABLE], name) for name in recipe.model.files}
+    files = {name: Path(os.environ[FILES_VARIABLE], name) for name in recipe.model.file_names}
     return {
         **recipe.model.config,
         # Features per row.
@@ -100,16 +101,18 @@ def config_of(recipe: Recipe) -> dict[str, Any]:
 
 
 def seed_everything(seed: int) -> None:
-    """Seed the global generators of torch, NumPy and `random`."""
+    """Seed the global generators of torch, NumPy and `random`, and NumPy generators that are created without a seed."""
     torch.manual_seed(seed)
     np.random.seed([seed % 2**32, (seed >> 32) % 2**32])
     random.seed(seed)
+    # `default_rng()` takes its entropy from here. A data loader reseeds `random` in each worker and epoch.
+    vars(np.random.bit_generator)["randbits"] = random.getrandbits
 
 
 def build(recipe: Recipe) -> nn.Module:
-    """Seed torch with the recipe's seed and call `build_model`. Raises `ProgramError`."""
+    """Seed the generators with the recipe's seed and call `build_model`. Raises `ProgramError`."""
     function, config = variables_of(recipe)["build_model"], config_of(recipe)
-    torch.manual_seed(config["seed"])
+    seed_everything(config["seed"])
     with wrap_program_errors("build_model"):
         module = function(config)
     if not isinstance(module, nn.Module):

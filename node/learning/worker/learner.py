@@ -5,17 +5,15 @@ priority, so training never delays consensus. This module must not import torch 
 """
 
 import asyncio
-import hashlib
 import re
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import psutil
 
-from node.base.environment import child_environment
-from node.base.machine import gpu_devices
 from node.base.metrics import Evaluation
 from node.base.normalization import NormLayer
 from node.base.ports import LearnerError, PreparedModel, Statistics, Trained
@@ -25,27 +23,27 @@ from node.learning.spec import modelfile
 from node.learning.spec.preprocessing import pooled_layers
 from node.learning.spec.recipe import (
     DEVICE_VARIABLE,
-    FILES_VARIABLE,
     THREADS_VARIABLE,
     Program,
     custom_program_in,
     start_in,
 )
 from node.learning.worker import messages
+from node.learning.worker.launch import Launch, StartedWorker
 from node.learning.worker.messages import FinalReply
 from node.programs.background import command as in_background
+from node.programs.bundle import BundleError
+from node.programs.extra_files import ExtraFileError, ExtraFiles
 from node.programs.framing import FrameError, cut_body
 from node.programs.process import GONE, ChildProcess
-from node.programs.sandbox import FILES, SandboxCommand, SandboxError, confine, uses_sandbox
+from node.programs.requirements import RequirementError, require_installed
+from node.programs.sandbox import uses_sandbox
 
 PROCESSES_MAX: Final = 4
 """Limit on concurrent workers. At the limit, the least recently used idle worker is stopped."""
+_LEDGER_RECIPE_REQUESTS: Final = ("statistics", "start", "prepare")
+"""The requests whose first part is a recipe as the ledger has it."""
 _EPOCH: Final = re.compile("epoch [0-9]{1,4} of [0-9]{1,4}")
-_ENVIRONMENT: Final = {
-    "OMP_NUM_THREADS": "1",
-    # Arrow's default pool reserves a gigabyte up front, which would count against the memory limit.
-    "ARROW_DEFAULT_MEMORY_POOL": "system",
-}
 
 
 class ProcessLearner:
@@ -57,9 +55,12 @@ class ProcessLearner:
         *,
         split_key: bytes = b"",
         memory_mb: int | None = None,
-        files: Path | None = None,
+        files: ExtraFiles | None = None,
         unconfined: bool = False,
         allows: Callable[[Program], bool] = lambda _program: True,
+        source_of: Callable[[str], str | None] = lambda _digest: None,
+        protected: Callable[[], Collection[Path]] = tuple,
+        output: Callable[[Digest, list[str]], None] | None = None,
         device: str = "auto",
         threads: int = 1,
         command: Sequence[str] | None = None,
@@ -70,16 +71,22 @@ class ProcessLearner:
             org: This member.
             split_key: The secret that determines which rows are held out.
             memory_mb: Memory limit for all of one job's processes. The libraries alone need about 300 MiB.
-            files: The folder with the extra files that programs need.
+            files: Where to find the extra files that programs need.
             unconfined: Whether programs may run without a sandbox if none is available.
             allows: Returns whether the operator has allowed a program.
+            source_of: Returns an allowed program's source by its digest, for recipes that omit it.
+            protected: Returns the paths that a data folder must not lead to.
+            output: Receives the lines that a job's program prints, in another thread.
             device: The device for large models.
             threads: The number of CPU threads for large models.
             command: Replaces the worker command in tests.
         """
         self._org = org
         self._split_key = split_key.hex()
-        self._files = files
+        self._files = files or ExtraFiles()
+        self._source_of = source_of
+        self._protected = protected
+        self._output = output
         self._unconfined = unconfined
         self._allows = allows
         self._memory_mb = memory_mb
@@ -91,7 +98,8 @@ class ProcessLearner:
     async def statistics(self, job: Digest, recipe: bytes, data: Path) -> Statistics:
         request = {"do": "statistics", "split_key": self._split_key}
         reply, parts = await self.call(job, request, [recipe], messages.StatisticsReply, data=data)
-        return Statistics(parts[0], reply.rows, reply.notes, reply.reading, reply.outside)
+        notes = (*(self._processes[job].notes if job in self._processes else ()), *reply.notes)
+        return Statistics(parts[0], reply.rows, notes, reply.reading, reply.outside)
 
     async def start(self, job: Digest, recipe: bytes) -> bytes:
         """Build the recipe's program and return its start file."""
@@ -190,45 +198,38 @@ class ProcessLearner:
         if job not in self._processes:
             await self._make_room()
         if job not in self._processes:
-            launch = await self._launch_for(parts[0])
+            launch = await asyncio.to_thread(self._launch_for, job, parts[0])
             # A concurrent request may have added the worker during the await.
-            self._processes.setdefault(job, _Process(launch, self._memory_mb))
+            self._processes.setdefault(job, _Process(launch))
         # Reinsert to keep the dict in LRU order.
         process = self._processes.pop(job)
         self._processes[job] = process
         return await process.call(request, parts, reply_type, progress, data)
 
-    async def _launch_for(self, document: bytes) -> "_Launch":
-        """Determine how to launch the worker for an encoded recipe or preprocessing. Raises `LearnerError`."""
-        program = custom_program_in(document)
+    def _launch_for(self, job: Digest, document: bytes) -> Launch:
+        """Determine how to launch the worker for an encoded recipe or preprocessing. Blocks; raises `LearnerError`."""
+        launch, program = Launch(self._command, self._hardware, self._memory_mb), custom_program_in(document)
         if program is None:
-            return _Launch(self._command, self._hardware)
-        if not self._allows(program):
+            return launch
+        source = (program.source or self._source_of(program.digest)) if self._allows(program) else None
+        if source is None:
             raise LearnerError(
                 f"Program {program.digest} is not allowed on this member. "
                 "Review it with lepton program show, then run lepton program allow."
             )
-        files = await asyncio.to_thread(self._files_of, program)
-        is_sandboxed = not is_builtin(program) and await asyncio.to_thread(uses_sandbox, unconfined=self._unconfined)
-        return _Launch(self._command, self._hardware, files, self._files or Path("/"), is_sandboxed)
-
-    def _files_of(self, program: Program) -> Mapping[str, Path]:
-        """Locate the program's extra files and verify their digests. Blocks, and raises `LearnerError`."""
-        paths = {}
-        for name, digest in program.files.items():
-            if self._files is None:
-                raise LearnerError(
-                    f"The program needs the file {name}. Set `files` in [learning] of node.toml to the folder with it."
-                )
-            path = paths[name] = self._files / name
-            try:
-                with path.open("rb") as file:
-                    matches = hashlib.file_digest(file, "sha256").hexdigest() == digest
-            except OSError as error:
-                raise LearnerError(f"Cannot read {path}, which the program needs: {error.strerror}.") from error
-            if not matches:
-                raise LearnerError(f"{path} does not match the job's file: expected SHA-256 {digest}.")
-        return paths
+        try:
+            require_installed(source)
+            files = self._files.find_all(program.files)
+        except (BundleError, ExtraFileError, RequirementError) as error:
+            raise LearnerError(str(error)) from error
+        return replace(
+            launch,
+            source=source,
+            files=files,
+            is_sandboxed=not is_builtin(program) and uses_sandbox(unconfined=self._unconfined),
+            protected=self._protected,
+            output=None if self._output is None else partial(self._output, job),
+        )
 
     async def _make_room(self) -> None:
         while len(self._processes) >= PROCESSES_MAX:
@@ -240,32 +241,16 @@ class ProcessLearner:
             await self.close(idle)
 
 
-@dataclass(frozen=True, slots=True)
-class _Launch:
-    """Launch settings for a job's worker."""
-
-    command: Sequence[str]
-    hardware: Mapping[str, str]
-    """Environment variables that select the device and thread count."""
-    files: Mapping[str, Path] = field(default_factory=dict)
-    """The program's extra files, by name."""
-    folder: Path | None = None
-    """The folder with those files. None disables programs in the worker."""
-    is_sandboxed: bool = False
-
-
 class _Process:
     """One job's worker. It starts on the first request, and restarts on the next request if it dies."""
 
-    def __init__(self, launch: _Launch, memory_mb: int | None) -> None:
+    def __init__(self, launch: Launch) -> None:
         self._launch = launch
-        self._memory_mb = memory_mb
-        self._data: Path | None = None
-        """The data file that is mounted in the sandbox."""
-        self._data_inside = ""
+        self._archived: Path | None = None
+        """The data folder that the program needs as a ZIP file."""
         self._lock = asyncio.Lock()
         self._closed = False
-        self._running: ChildProcess | None = None
+        self._worker: StartedWorker | None = None
         self._loaded: tuple[bytes, Path | None] | None = None
         """The preprocessing and data file of the running worker's last successful `load`."""
 
@@ -275,10 +260,14 @@ class _Process:
 
     @property
     def process_id(self) -> int | None:
-        return None if self._running is None else self._running.pid
+        return None if self._worker is None else self._worker.process.pid
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        return () if self._worker is None else self._worker.notes
 
     def has_loaded(self, preprocessing: bytes, data: Path) -> bool:
-        return self._running is not None and self._running.lives and self._loaded == (preprocessing, data)
+        return self._worker is not None and self._worker.process.lives and self._loaded == (preprocessing, data)
 
     async def call(
         self,
@@ -290,79 +279,78 @@ class _Process:
     ) -> tuple[FinalReply, list[bytes]]:
         """Send a request and return the reply with its parts. A job's requests run one at a time.
 
-        `data` is the data file that the request needs.
+        `data` is the file or folder that the request needs.
         """
         async with self._lock:
-            if self._closed:
-                raise LearnerError("Cannot run the request: the job's training process was already shut down.")
-            running = await self._start(data)
-            if data is not None:
-                request = {**request, "data": self._data_inside}
-            has_replied = False
-            try:
-                reply, body = await _exchange(running, request, parts, reply_type, progress)
-                has_replied = True
-                if isinstance(reply, messages.LoadReply):
-                    self._loaded = (parts[0], data)
-            except FrameError as error:
-                raise LearnerError(
-                    f"The training process sent an invalid reply ({error}). It will restart on the next request."
-                ) from error
-            except GONE as error:
-                raise LearnerError(await running.why_it_ended()) from error
-            finally:
-                # After a cancellation or error, a late reply would be mistaken for the next request's.
-                if not has_replied:
-                    await self._kill()
+            if request["do"] in _LEDGER_RECIPE_REQUESTS:
+                parts = [self._launch.with_source(parts[0]), *parts[1:]]
+            if reply_type is messages.StatisticsReply and self._worker is not None and self._worker.has_folder:
+                # The folder may have changed since an earlier attempt to approve the job.
+                await self._kill()
+            reply, body = await self._request(request, parts, reply_type, progress, data)
+            if isinstance(reply, messages.ErrorReply) and self._worker and self._worker.needs_archive(reply.reason):
+                self._archived = data
+                await self._kill()
+                reply, body = await self._request(request, parts, reply_type, progress, data)
+            if isinstance(reply, messages.LoadReply):
+                self._loaded = (parts[0], data)
         if isinstance(reply, messages.ErrorReply):
             raise LearnerError(reply.reason)
         return reply, body
 
+    async def _request(
+        self,
+        request: Mapping[str, Any],
+        parts: Sequence[bytes],
+        reply_type: type[FinalReply],
+        progress: Callable[[str], None],
+        data: Path | None,
+    ) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
+        if self._closed:
+            raise LearnerError("Cannot run the request: the job's training process was already shut down.")
+        worker = await self._start(data)
+        if data is not None:
+            request = {**request, "data": worker.data_inside if worker.is_bound else str(data)}
+        has_replied = False
+        try:
+            reply, body = await _exchange(worker.process, request, parts, reply_type, progress)
+            has_replied = True
+            return reply, body
+        except FrameError as error:
+            raise LearnerError(
+                f"The training process sent an invalid reply ({error}). It will restart on the next request."
+            ) from error
+        except GONE as error:
+            raise LearnerError(await worker.process.why_it_ended()) from error
+        finally:
+            # After a cancellation or error, a late reply would be mistaken for the next request's.
+            if not has_replied:
+                await self._kill()
+
     async def close(self) -> None:
         """Close the worker's stdin so that it exits, and kill it if it doesn't."""
         self._closed = True
-        if self._running is not None:
-            await self._running.close()
-            self._running = None
-
-    async def _start(self, data: Path | None) -> ChildProcess:
-        """Return the running worker. Start a new one if it died or its sandbox has a different data file."""
-        is_sandboxed = self._launch.is_sandboxed
-        if not is_sandboxed:
-            self._data_inside = str(data)
-        if self._running is not None and self._running.lives and (not is_sandboxed or data in (None, self._data)):
-            return self._running
-        await self._kill()
-        environment = {**child_environment(), **_ENVIRONMENT, **self._launch.hardware}
-        sandbox = SandboxCommand(list(self._launch.command))
         try:
-            if is_sandboxed:
-                gpus = [] if self._launch.hardware[DEVICE_VARIABLE] == "cpu" else gpu_devices()
-                sandbox = await asyncio.to_thread(confine, self._launch.command, data, self._launch.files, gpus)
-                self._data, self._data_inside = data, sandbox.data
-            if self._launch.folder is not None:
-                environment[FILES_VARIABLE] = FILES if is_sandboxed else str(self._launch.folder)
-            self._running = await ChildProcess.start(
-                "training process", sandbox.command, environment, sandbox.descriptors
-            )
-        except SandboxError as error:
-            raise LearnerError(str(error)) from error
-        except OSError as error:
-            raise LearnerError(f"Cannot start the training process: {error.strerror}.") from error
+            if self._worker is not None:
+                await self._worker.process.close()
         finally:
-            sandbox.close()
-        if self._memory_mb is not None:
-            self._running.watch_memory(
-                self._memory_mb << 20,
-                f"The training process was killed because it used more than {self._memory_mb} MiB of memory. "
-                "Raise `memory_mb` in [learning] of node.toml, or use a smaller model or batch.",
-            )
-        return self._running
+            await self._kill()
+
+    async def _start(self, data: Path | None) -> StartedWorker:
+        """Return the running worker. Start a new one if it died or cannot read this data."""
+        worker = self._worker
+        if worker is not None and worker.process.lives and worker.can_read(data):
+            return worker
+        await self._kill()
+        worker = StartedWorker(self._launch, data)
+        await worker.start(as_archive=data is not None and data == self._archived)
+        self._worker = worker
+        return worker
 
     async def _kill(self) -> None:
-        running, self._running, self._loaded = self._running, None, None
-        if running is not None:
-            await running.kill()
+        worker, self._worker, self._loaded = self._worker, None, None
+        if worker is not None:
+            await worker.kill()
 
 
 async def _exchange(

@@ -25,7 +25,7 @@ from node.learning.program.loader import ProgramError
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import Recipe, canonical_json, parse_recipe
 from node.learning.spec.statistics import combine
-from node.learning.training.model import train
+from node.learning.training.model import check_private_program, train
 from node.learning.training.start_model import build_start_file, prepare_from
 from node.programs.framing import FrameError
 from node.programs.serving import Answer, connect, limit_memory
@@ -63,8 +63,9 @@ class Worker:
         try:
             match header["do"]:
                 case "statistics":
-                    data = Path(header["data"])
-                    loaded = self._load(parse_recipe(parts[0]), data)
+                    recipe, data = parse_recipe(parts[0]), Path(header["data"])
+                    loaded = self._load(recipe, data)
+                    check_private_program(recipe, loaded)
                     self._reply(*summarize(parts[0], data, _split_key(header), loaded))
                 case "start":
                     self._reply({"kind": "done"}, [build_start_file(parse_recipe(parts[0]))])
@@ -87,8 +88,11 @@ class Worker:
                 case other:
                     raise FrameError(f"unknown request {other}")
         except LearnerError as error:
-            if isinstance(error, ProgramError) and error.__cause__ is not None:
-                traceback.print_exception(error.__cause__)
+            # The daemon answers an attempt to open a data folder as a file by retrying with a ZIP file.
+            cause = error.__cause__
+            is_retried = isinstance(cause, IsADirectoryError) and cause.filename == header.get("data")
+            if isinstance(error, ProgramError) and cause is not None and not is_retried:
+                traceback.print_exception(cause)
             self._reply({"kind": "error", "reason": str(error)}, [])
 
     def _prepare(self, recipe_json: bytes, start: bytes, blobs: dict[Any, bytes]) -> None:
@@ -124,7 +128,7 @@ class Worker:
         def progress(training_round: int) -> None:
             self._reply({"kind": "progress", "line": str(training_round)}, [])
 
-        trial = try_job(recipe, Path(header["data"]), header["rounds"], progress)
+        trial = try_job(recipe, Path(header["data"]), header["rounds"], progress, header["max_update"])
         self._reply({"kind": "done"}, [TRIAL.dump_json(trial)])
 
     def _predict(self, header: dict[str, Any], model: bytes) -> None:
@@ -177,7 +181,13 @@ def _evaluate(dataset: _Dataset, parameters: bytes) -> dict[str, Any] | None:
     """Return the metrics on the held-out rows as a dict, or None if there are no such rows."""
     if dataset.held_out is None or not dataset.held_out.count:
         return None
-    return asdict(evaluate_rows(dataset.preprocessing, parameters, [dataset.held_out]))
+    try:
+        return asdict(evaluate_rows(dataset.preprocessing, parameters, [dataset.held_out]))
+    except LearnerError:
+        if dataset.preprocessing.recipe.privacy is None:
+            raise
+        # Other members would see the round fail, which would reveal something about the held-out rows.
+        return None
 
 
 def main() -> None:

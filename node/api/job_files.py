@@ -1,0 +1,76 @@
+"""Downloads the files that a job's proposer shares: the program's source, and extra files."""
+
+import hashlib
+import json
+from contextlib import suppress
+
+from node.api.errors import InvalidArgument
+from node.api.session import Session, run_in_thread
+from node.app.common.units import counted
+from node.app.folder.program_files import extra_files_of, shared_store
+from node.app.folder.settings import Folder
+from node.app.tasks.allowlist import Programs
+from node.base.types import Digest
+from node.learning.spec.recipe import Program, custom_program_in
+from node.programs.bundle import SOURCE_BYTES_MAX, files_in
+
+
+async def program_of(session: Session, job: Digest) -> Program | None:
+    """A job's program with its source, which is downloaded if necessary. None if the job has no valid program."""
+    program = custom_program_in(json.dumps((await session.client.job(job))["recipe"]).encode())
+    if program is None:
+        return None
+    folder = Folder(session.folder)
+    source = program.source or Programs(folder).source_of(program.digest) or _stored_source(folder, program.digest)
+    if source is None:
+        await session.client.fetch_job_file(job, bytes.fromhex(program.digest))
+        source = _stored_source(folder, program.digest)
+    if not source:
+        raise InvalidArgument("the job's program is empty or not UTF-8 text")
+    files_in(source)
+    return program.model_copy(update={"source": source})
+
+
+async def fetch_shared_files(session: Session, job: Digest) -> None:
+    """Download the shared extra files that this member lacks, if it could approve the job with them."""
+    details, folder = await session.client.job(job), Folder(session.folder)
+    program = custom_program_in(json.dumps(details["recipe"]).encode())
+    if program is None or not program.shared or details["state"] != "proposed":
+        return
+    Programs(folder).require_allowed(json.dumps(details["recipe"]).encode(), job.hex()[:16])
+    files = extra_files_of(folder, session.settings)
+    missing = await run_in_thread(
+        lambda: {
+            program.files[name]: size
+            for name, size in program.shared.items()
+            if not files.has(name, program.files[name])
+        }
+    )
+    if missing:
+        size = format_bytes(sum(missing.values()))
+        session.say(
+            f"Downloading {counted(len(missing), 'file')} ({size}) from {details['proposer']} to {files.store}."
+        )
+    for digest in missing:
+        await session.client.fetch_job_file(job, bytes.fromhex(digest))
+
+
+def describe_downloads(program: Program) -> str:
+    """What approving the program's job may download, for the operator; empty if nothing."""
+    if not program.shared:
+        return ""
+    size = format_bytes(sum(program.shared.values()))
+    return f"{counted(len(program.shared), 'file')} ({size}) from the proposer when you approve, unless you have them"
+
+
+def format_bytes(size: int) -> str:
+    """A file size, such as 269.1 MB."""
+    return f"{size / 1e6:,.1f} MB" if size >= 100_000 else f"{size:,} bytes"
+
+
+def _stored_source(folder: Folder, digest: str) -> str | None:
+    with suppress(FileNotFoundError, UnicodeDecodeError), (shared_store(folder) / digest).open("rb") as file:
+        # The store also has extra files, whose digests a job could name as its source.
+        content = file.read(SOURCE_BYTES_MAX)
+        return content.decode() if hashlib.sha256(content).hexdigest() == digest else None
+    return None

@@ -1,0 +1,170 @@
+"""Distributes the files that a job names but the ledger doesn't hold: its program's source, and shared extra files.
+
+Only the job's proposer serves them, and only to the job's participants. Other members don't serve their copies:
+anyone could otherwise obtain a file by proposing a job that names its digest.
+"""
+
+import asyncio
+import os
+import shutil
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, ClassVar, Final
+
+from node.app.folder.program_files import shared_store
+from node.app.folder.settings import Folder
+from node.base.atomic_files import atomic_write
+from node.base.ports import BadChunk, BulkRefused, StateReader
+from node.base.types import Digest, OrgId
+from node.engine.capability import Capability
+from node.engine.exchange import PIECE_BYTES, Chunks, CorruptSources, Fetcher, File, Piece, Search, Served, Watch
+from node.learning.spec.recipe import custom_program_in
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import JobState, JobView
+from node.operator import OperatorRefusal
+from node.programs.bundle import SOURCE_BYTES_MAX
+from node.programs.extra_files import digest_of
+
+REFUSED_MS: Final = 3_000
+"""How long to keep asking a proposer that is offline or refuses."""
+FREE_BYTES_MIN: Final = 256 << 20
+"""The disk space that a download must leave for the ledger."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobFileRequest:
+    """The chunks [start, stop) of a file. All chunks but the last have `PIECE_BYTES`."""
+
+    TAG: ClassVar[str] = "JobFileRequest"
+    job: Digest
+    file: Digest
+    start: int
+    stop: int
+
+
+class JobFiles(Capability):
+    """Serves the files of this member's jobs, and downloads those of others when the operator asks."""
+
+    def __init__(self, org: OrgId, folder: Folder, state: StateReader, fetcher: Fetcher) -> None:
+        self._org = org
+        self._folder = folder
+        self._state = state
+        self._fetcher = fetcher
+
+    def served(self) -> Iterable[Served[Any]]:
+        return [Served(JobFileRequest, self._why_not, self._chunks)]
+
+    async def fetch(self, job: JobView, digest: Digest) -> None:
+        """Download one of the job's files into the member's store. Raises `OperatorRefusal`."""
+        sizes = _sizes(job)
+        if digest.hex() not in sizes:
+            raise OperatorRefusal(f"the job does not share a file with SHA-256 {digest.hex()}")
+        if self._org not in job.terms.participants:
+            raise OperatorRefusal("only the job's participants can download its program and files")
+        try:
+            path = await asyncio.to_thread(shared_store, self._folder, create=True) / digest.hex()
+            if (size := sizes[digest.hex()]) is None:
+                source = File(JobFileRequest(job.id, digest, 0, 1), digest, SOURCE_BYTES_MAX)
+                await self._download(job, source)
+                with atomic_write(path) as file:
+                    await asyncio.to_thread(file.write, source.content)
+                return
+            _require_space(path.parent, size)
+            with atomic_write(path) as file:
+                await self._download(job, _Download(job.id, digest, size, Path(file.name)))
+                if await asyncio.to_thread(digest_of, Path(file.name)) != digest.hex():
+                    raise OperatorRefusal(f"{job.proposer} sent a file that does not match the job's SHA-256")
+        except OSError as error:
+            raise OperatorRefusal(f"cannot store the job's file: {error}") from error
+
+    async def _download(self, job: JobView, piece: Piece) -> None:
+        if not piece.missing:
+            return
+        reasons: list[str] = []
+        try:
+            async with asyncio.timeout(None) as limit:
+
+                def give_up(reason: str) -> None:
+                    reasons.append(reason)
+                    limit.reschedule(0)
+
+                watch = Watch(unobtainable=give_up)
+                search = Search(piece, lambda: [job.proposer], one_by_one=True, refused_ms=REFUSED_MS, watch=watch)
+                await self._fetcher.fetch(search)
+        except CorruptSources as error:
+            raise OperatorRefusal(f"{job.proposer} sent a file that does not match the job: {error}") from error
+        except TimeoutError as error:
+            raise OperatorRefusal(
+                f"cannot download the job's files from {job.proposer} ({'; '.join(reasons)}); try again later"
+            ) from error
+
+    def _why_not(self, peer: OrgId, request: JobFileRequest) -> str | None:
+        job = training.job(view(self._state, training.CONTRACT), request.job)
+        if job is None or peer not in job.terms.participants:
+            return "only the job's participants may fetch this"
+        if job.proposer != self._org or request.file.hex() not in _sizes(job):
+            return "this member does not share such a file for the job"
+        if job.state in (JobState.REFUSED, JobState.WITHDRAWN):
+            return f"the job was {job.state.name.lower()}"
+        return None
+
+    async def _chunks(self, peer: OrgId, request: JobFileRequest) -> Chunks:
+        path = shared_store(self._folder) / request.file.hex()
+        try:
+            count = _chunk_count((await asyncio.to_thread(path.stat)).st_size)
+            if not 0 <= request.start < request.stop <= count:
+                raise BulkRefused(f"the file has only {count} chunks")
+            for index in range(request.start, request.stop):
+                yield await asyncio.to_thread(_read_chunk, path, index)
+        except OSError as error:
+            raise BulkRefused("the proposer no longer has the file") from error
+
+
+class _Download:
+    """A `Piece` that is written to disk as it arrives. Only the complete file can be verified."""
+
+    def __init__(self, job: Digest, digest: Digest, size: int, path: Path) -> None:
+        self.missing = range(_chunk_count(size))
+        self._job = job
+        self._digest = digest
+        self._size = size
+        self._path = path
+
+    def request(self, start: int, stop: int) -> JobFileRequest:
+        return JobFileRequest(self._job, self._digest, start, stop)
+
+    async def take(self, index: int, message: bytes | memoryview) -> bool:
+        if len(message) != min(PIECE_BYTES, self._size - index * PIECE_BYTES):
+            raise BadChunk("the file does not have the size that the job states")
+        await asyncio.to_thread(self._write, index, bytes(message))
+        return True
+
+    def _write(self, index: int, chunk: bytes) -> None:
+        with self._path.open("r+b") as file:
+            file.seek(index * PIECE_BYTES)
+            file.write(chunk)
+
+
+def _sizes(job: JobView) -> dict[str, int | None]:
+    """The size of each file that the job shares, by digest; None for the program's source."""
+    program = custom_program_in(job.terms.recipe)
+    if program is None:
+        return {}
+    sizes: dict[str, int | None] = {program.files[name]: size for name, size in program.shared.items()}
+    return sizes if program.sha256 is None else {**sizes, program.sha256: None}
+
+
+def _require_space(folder: Path, size: int) -> None:
+    if size + FREE_BYTES_MIN > (free := shutil.disk_usage(folder).free):
+        raise OperatorRefusal(f"the job's file has {size >> 20} MiB, but {folder} has only {free >> 20} MiB free")
+
+
+def _chunk_count(size: int) -> int:
+    return -(-size // PIECE_BYTES)
+
+
+def _read_chunk(path: Path, index: int) -> bytes:
+    with path.open("rb") as file:
+        return os.pread(file.fileno(), PIECE_BYTES, index * PIECE_BYTES)

@@ -1,0 +1,29 @@
+"""Data folders of a member. The daemon uses only folders that are in the member's folder or linked from there."""
+
+import hashlib
+from pathlib import Path
+
+IMPORT_FOLDER = "data"
+
+
+def link_folder(root: Path, data: Path) -> tuple[str, bool]:
+    """Link a folder of data into the member's folder. Returns the link's relative path, and whether it is new."""
+    real = data.resolve()
+    name = f"{IMPORT_FOLDER}/{real.name[:50]}-{hashlib.sha256(bytes(real)).hexdigest()[:12]}"
+    (root / IMPORT_FOLDER).mkdir(mode=0o700, exist_ok=True)
+    is_new = not (root / name).is_symlink()
+    if is_new:
+        (root / name).symlink_to(real)
+    return name, is_new
+
+
+def folder_in(root: Path, data: str) -> Path | None:
+    """The real path of `data` if it is a folder inside the member's folder, or a link there to one."""
+    path = root / data
+    is_inside = ".." not in path.parts[len(root.parts) :] and root in path.parents
+    return path.resolve() if is_inside and path.is_dir() else None
+
+
+def data_folders(root: Path) -> list[str]:
+    """The relative paths of the folders, and links to folders, in the member's `data` folder."""
+    return sorted(f"{IMPORT_FOLDER}/{path.name}" for path in (root / IMPORT_FOLDER).glob("*") if path.is_dir())

@@ -1,0 +1,38 @@
+"""The places in a member's folder that belong to running programs, and those that programs must never see."""
+
+import os
+from pathlib import Path
+
+from node.app.folder.settings import Folder, Settings
+from node.edge.storage import make_private_folder
+from node.programs.extra_files import ExtraFiles
+from node.programs.output import Logs
+
+
+def shared_store(folder: Folder, *, create: bool = False) -> Path:
+    """The folder with the sources and extra files that were shared for jobs, named by SHA-256. Raises `OSError`."""
+    path = folder.programs / "shared"
+    if create:
+        make_private_folder(folder.programs)
+        make_private_folder(path)
+    return path
+
+
+def job_logs(folder: Folder) -> Logs:
+    """What the programs of jobs printed, by job id."""
+    return Logs(folder.root / "logs")
+
+
+def extra_files_of(folder: Folder, settings: Settings, more: Path | None = None) -> ExtraFiles:
+    """Where this member finds extra files. `more` is one more folder to look in."""
+    own = [] if settings.learning.files is None else [folder.root / settings.learning.files]
+    return ExtraFiles([*own, *([] if more is None else [more])], shared_store(folder))
+
+
+def private_paths(folder: Folder, settings: Settings) -> list[Path]:
+    """What a data folder must not lead to: the member's own state and its passphrase. Raises `OSError`."""
+    paths = [path for name in dir(folder) if name != "root" and isinstance(path := getattr(folder, name), Path)]
+    paths += [folder.root / "keys", folder.root / "logs"]
+    paths += [path for path in folder.root.iterdir() if not path.is_dir()]
+    elsewhere = (settings.passphrase_file, os.environ.get("CREDENTIALS_DIRECTORY"))
+    return [*paths, *(folder.root / path for path in elsewhere if path)]

@@ -1,0 +1,28 @@
+"""`lepton job logs`: show what a job's program printed on this member."""
+
+from typing import Annotated
+
+import typer
+
+from node.cli.common import Json, call_member, print_json, print_note
+
+
+def logs(
+    context: typer.Context,
+    job: Annotated[str, typer.Argument(help="The job id, or a prefix of it.")],
+    tail: Annotated[int | None, typer.Option(min=1, help="Show only this many lines from the end.")] = None,
+    json: Json = False,
+) -> None:
+    """Show the output and tracebacks of a job's program.
+
+    The log stays on this member, and keeps the last 1 to 2 MiB.
+
+    Example: lepton job logs 3f9a --tail 50
+    """
+    lines = call_member(context.obj, lambda member: member.jobs.logs(job))[-(tail or 0) :]
+    if json:
+        print_json({"lines": lines})
+    elif lines:
+        typer.echo("\n".join(lines))
+    else:
+        print_note("The job's program has printed nothing on this member.")

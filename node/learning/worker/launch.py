@@ -1,0 +1,165 @@
+"""Starts a job's worker process with what its program may see: the data, the extra files and the GPUs."""
+
+import asyncio
+import json
+import os
+import re
+import tempfile
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from node.base.environment import child_environment
+from node.base.machine import gpu_devices
+from node.base.ports import LearnerError
+from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, canonical_json, custom_program_in
+from node.programs.data_folder import DataFolderError, scan
+from node.programs.output import Output, printable
+from node.programs.process import ChildProcess
+from node.programs.sandbox import FILES, SandboxCommand, SandboxError, confine, linked_path
+
+SHARED_MEMORY_MB: Final = 4096
+"""The size of /dev/shm, through which data loader workers pass batches, if there is no memory limit."""
+ARCHIVE_NOTE: Final = (
+    "The program opens its data as one file, so it is restarted with a temporary ZIP copy of the folder. "
+    "To avoid the copy, read the folder directly in load_data."
+)
+_ENVIRONMENT: Final = {
+    "OMP_NUM_THREADS": "1",
+    # Arrow's default pool reserves a gigabyte up front, which would count against the memory limit.
+    "ARROW_DEFAULT_MEMORY_POOL": "system",
+    # A worker exits without flushing.
+    "PYTHONUNBUFFERED": "1",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Launch:
+    """Launch settings for a job's worker."""
+
+    command: Sequence[str]
+    hardware: Mapping[str, str]
+    """Environment variables that select the device and thread count."""
+    memory_mb: int | None
+    source: str | None = None
+    """The program's source. None disables programs in the worker."""
+    files: Mapping[str, Path] = field(default_factory=dict)
+    """The program's extra files, by name."""
+    is_sandboxed: bool = False
+    protected: Callable[[], Collection[Path]] = tuple
+    """The paths that a data folder must not lead to."""
+    output: Output | None = None
+
+    def with_source(self, recipe: bytes) -> bytes:
+        """Add the program's source to a recipe from the ledger that has only its digest."""
+        program = custom_program_in(recipe) if self.source is not None else None
+        if program is None or program.source:
+            return recipe
+        content = json.loads(recipe)
+        return canonical_json({**content, "model": {**content.get("model", {}), "source": self.source}})
+
+
+class StartedWorker:
+    """A worker process and its temporary folder."""
+
+    process: ChildProcess
+
+    def __init__(self, launch: Launch, data: Path | None) -> None:
+        self._launch = launch
+        self._scratch: tempfile.TemporaryDirectory[str] | None = None
+        self.data = data
+        self.data_inside = str(data)
+        """The path under which the worker finds the data."""
+        self.has_folder = False
+        self.notes: tuple[str, ...] = ()
+        """Notes on the data for the operator."""
+
+    async def start(self, *, as_archive: bool) -> None:
+        """Start the process. `as_archive` presents a data folder as a ZIP file. Raises `LearnerError`."""
+        launch = self._launch
+        environment = {**child_environment(), **_ENVIRONMENT, **launch.hardware}
+        sandbox = SandboxCommand(list(launch.command))
+        try:
+            if launch.source is not None:
+                sandbox = await asyncio.to_thread(self._prepare, environment, as_archive)
+            self.process = await ChildProcess.start(
+                "training process", sandbox.command, environment, sandbox.descriptors, launch.output
+            )
+        except (SandboxError, DataFolderError, OSError) as error:
+            await asyncio.to_thread(self._remove_scratch)
+            reason = f"Cannot start the training process: {error.strerror}." if isinstance(error, OSError) else error
+            raise LearnerError(str(reason)) from error
+        finally:
+            sandbox.close()
+        if launch.memory_mb is not None:
+            self.process.watch_memory(
+                launch.memory_mb << 20,
+                f"The training process was killed because it used more than {launch.memory_mb} MiB of memory. "
+                "Raise `memory_mb` in [learning] of node.toml, or use a smaller model or batch.",
+            )
+
+    @property
+    def is_bound(self) -> bool:
+        """Whether the worker can read no data but `data`."""
+        return self._launch.is_sandboxed or self.has_folder
+
+    def can_read(self, data: Path | None) -> bool:
+        """Whether the worker can serve a request for this data."""
+        if data is None or data == self.data:
+            return True
+        return not self.is_bound and (self._launch.source is None or not data.is_dir())
+
+    def needs_archive(self, error: str) -> bool:
+        """Whether an error shows that the program expects a ZIP file, as earlier releases gave it for a folder."""
+        path = re.escape(repr(self.data_inside))
+        pattern = f"(IsADirectoryError: .*|ReadError: Unknown archive format ){path}"
+        return self.has_folder and re.search(pattern, error) is not None
+
+    async def kill(self) -> None:
+        """Kill the process and delete its temporary folder."""
+        try:
+            await self.process.kill()
+        finally:
+            if self._scratch is not None:
+                await asyncio.to_thread(self._remove_scratch)
+
+    def _prepare(self, environment: dict[str, str], as_archive: bool) -> SandboxCommand:
+        """Lay out a program's inputs, and add their places to the environment; blocking."""
+        launch, data, linked = self._launch, self.data, list[Path]()
+        self._scratch = tempfile.TemporaryDirectory(prefix="lepton-job-", ignore_cleanup_errors=True)
+        scratch = Path(self._scratch.name)
+        if data is not None and data.is_dir():
+            data, linked = self._present_folder(data, scratch / "data", as_archive)
+        if launch.is_sandboxed:
+            gpus = [] if launch.hardware[DEVICE_VARIABLE] == "cpu" else gpu_devices()
+            shared_bytes = (launch.memory_mb or SHARED_MEMORY_MB) << 20
+            sandbox = confine(launch.command, data, launch.files, gpus, linked=linked, shared_memory_bytes=shared_bytes)
+            self.data_inside, environment[FILES_VARIABLE] = sandbox.data, FILES
+            return sandbox
+        for name, path in launch.files.items():
+            (scratch / "files" / name).parent.mkdir(parents=True, exist_ok=True)
+            (scratch / "files" / name).symlink_to(path)
+        environment |= {FILES_VARIABLE: str(scratch / "files"), "TMPDIR": str(scratch)}
+        self.data_inside = str(data)
+        return SandboxCommand(list(launch.command))
+
+    def _present_folder(self, data: Path, parent: Path, as_archive: bool) -> tuple[Path, list[Path]]:
+        """Return the path to give to the program, and the places that its links lead to."""
+        launch = self._launch
+        folder = scan(data, launch.protected())
+        self.notes, self.has_folder = folder.notes, True
+        if launch.output is not None and (as_archive or folder.notes):
+            launch.output([ARCHIVE_NOTE] if as_archive else [printable(note) for note in folder.notes])
+        parent.mkdir()
+        if as_archive:
+            folder.pack(archive := parent / f"{folder.root.name}.zip")
+            return archive, []
+        if not folder.links:
+            return folder.root, []
+        folder.rebuild(view := parent / folder.root.name, linked_path if launch.is_sandboxed else os.fspath)
+        return view, [folder.root, *folder.targets]
+
+    def _remove_scratch(self) -> None:
+        if self._scratch is not None:
+            self._scratch.cleanup()
