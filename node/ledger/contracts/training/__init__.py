@@ -1,8 +1,9 @@
 """Training jobs: proposed by a member, approved by every participant, and trained in rounds.
 
 The contract takes the place of the FedAvg server as coordinator. It stores only commitments and digests, never updates.
-`jobs` and `rounds` have its methods, `phases` the state machine of a round, `quorums` the voting thresholds, and
-`model_selection` the choice of the best model and early stopping.
+`jobs`, `commitments`, `rounds` and `secure` have its methods, `phases` the state machine of a round, `quorums` the
+voting thresholds, and `model_selection` the choice of the best model and early stopping. `waiting` and
+`verified_reduction` have the additional rules of secure, robust and private jobs.
 
 ===========================  =================================================
 key                          value
@@ -16,6 +17,9 @@ key                          value
 ``gain/<job>``               `Version`: the last model that improved; patience counts from it
 ``leaves/<job>``             `LeafSize`; jobs without it have leaves of `LEAF_VALUES`
 ``aggregation/<job>``        `AggregationRecord`; jobs without it use plain FedAvg
+``keys/<job>``               `JobKeys`; only for secure jobs
+``shares/<job>/<number>``    `ShareRoots`; only for secure jobs
+``false-sums/<job>``         `FalseSums`; only for robust jobs in which a reducer was outvoted
 ``holds-out/<job>``          empty; present if the participants hold out rows
 ``patience/<job>``           `Patience`; only for jobs with early stopping
 ``listed/all/...``           jobs, newest first: `Context.enlist`
@@ -26,6 +30,7 @@ key                          value
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
 from node.ledger.contracts.training.aggregation import AGGREGATION_SINCE, Aggregation, Rule
+from node.ledger.contracts.training.commitments import commit, commit_evaluated, commit_from
 from node.ledger.contracts.training.data_rights import why_not_used
 from node.ledger.contracts.training.jobs import (
     approve,
@@ -37,14 +42,12 @@ from node.ledger.contracts.training.jobs import (
     refuse,
     withdraw,
 )
-from node.ledger.contracts.training.phases import awaited_in, next_round, stand_ins
+from node.ledger.contracts.training.open_round import awaited_in
+from node.ledger.contracts.training.phases import next_round, stand_ins
 from node.ledger.contracts.training.protected_types import ApproveSecure, CommitMasked, FalseSum, JobKey, UnableToUnmask
 from node.ledger.contracts.training.quorums import decisive_reports, round_quorum, upgrade_helps
-from node.ledger.contracts.training.ranges import RangeSum, plan_ranges, sums_of, why_not_leaves
+from node.ledger.contracts.training.ranges import RangeSum, by_span, may_relieve, plan_ranges, sums_of, why_not_leaves
 from node.ledger.contracts.training.rounds import (
-    commit,
-    commit_evaluated,
-    commit_from,
     companions,
     have,
     late,
@@ -56,6 +59,7 @@ from node.ledger.contracts.training.rounds import (
     stop,
     unable,
 )
+from node.ledger.contracts.training.secure import approve_secure, commit_masked, masked_companions, unable_to_unmask
 from node.ledger.contracts.training.store import (
     CONTRACT,
     JobView,
@@ -134,17 +138,20 @@ TRAINING = Contract(
         "propose-with-aggregation": Method(AggregationTerms, propose_with_aggregation, since=AGGREGATION_SINCE),
         "withdraw": Method(Withdraw, withdraw),
         "approve": Method(Approve, approve),
+        "approve-secure": Method(ApproveSecure, approve_secure, since=AGGREGATION_SINCE),
         "refuse": Method(Refuse, refuse),
         "present": Method(Present, present),
         "leave": Method(Leave, leave),
         "commit": Method(Commit, commit, companions),
         "commit-judged": Method(EvaluatedCommit, commit_evaluated, companions),
         "commit-from": Method(CommitFrom, commit_from, companions),
+        "commit-masked": Method(CommitMasked, commit_masked, masked_companions, since=AGGREGATION_SINCE),
         "late": Method(Late, late),
         "missing": Method(Missing, missing),
         "pass-on": Method(PassOn, pass_on),
         "prepared": Method(Prepared, prepared, companions),
         "unable": Method(Unable, unable),
+        "unable-to-unmask": Method(UnableToUnmask, unable_to_unmask, since=AGGREGATION_SINCE),
         "reduced": Method(Reduced, reduced, companions),
         "have": Method(Have, have, companions),
         "stop": Method(Stop, stop),
@@ -210,10 +217,12 @@ __all__ = [
     "Withdraw",
     "awaited",
     "awaited_in",
+    "by_span",
     "changed_jobs",
     "decisive_reports",
     "job",
     "jobs_of",
+    "may_relieve",
     "metrics_of",
     "more_than_third",
     "newest_jobs",

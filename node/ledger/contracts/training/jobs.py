@@ -6,10 +6,12 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import Context, Rejected, is_text
 from node.ledger.contracts.training.data_rights import charge_budgets, check_used, refund_budgets
-from node.ledger.contracts.training.phases import load_open, open_round
+from node.ledger.contracts.training.open_round import load_open
+from node.ledger.contracts.training.phases import open_round, readmit
 from node.ledger.contracts.training.quorums import TWO_OF_THREE_SINCE
 from node.ledger.contracts.training.store import (
     aggregation_key,
+    aggregation_of,
     emit,
     holds_out_key,
     job_key,
@@ -141,6 +143,13 @@ def _conditions(context: Context, terms: JobTerms) -> list[tuple[str, bool, str]
 
 def approve(context: Context, call: Approve) -> None:
     """Approve a job as a participant. The last approval fixes the weights and opens training round 0."""
+    if aggregation_of(context, call.job).aggregation.secure:
+        raise Rejected("needs-key", "this job uses secure aggregation; approve it with a job key (`approve-secure`)")
+    accept_approval(context, call)
+
+
+def accept_approval(context: Context, call: Approve) -> None:
+    """The part of `approve` that secure jobs share."""
     proposed, job = _proposed_for(context, call.job)
     if any(approval.org == context.org for approval in job.approvals):
         raise Rejected("already", "you have approved this job; it starts when all participants have")
@@ -187,7 +196,7 @@ def withdraw(context: Context, call: Withdraw) -> None:
 
 
 def present(context: Context, call: Present) -> None:
-    """Rejoin a job after being dropped: from the next round, or immediately if only two members remain."""
+    """Rejoin a job after being dropped: from the next round, or immediately if the open one is short of members."""
     proposed, job = _load(context, call.job)
     _require_participant(proposed, context.org)
     if job.state not in (JobState.PREPARING, JobState.TRAINING):
@@ -199,7 +208,12 @@ def present(context: Context, call: Present) -> None:
     absent = tuple(org for org in job.absent if org != context.org)
     context.store(job_key(call.job), replace(job, absent=absent))
     emit(context, "present", call.job, job.training_round, context.org)
-    if context.protocol >= TWO_OF_THREE_SINCE:
+    if aggregation_of(context, call.job).waits:
+        open_ = load_open(context, call.job)
+        if context.org in open_.remaining:
+            readmit(open_, context.org)
+            open_.save()
+    elif context.protocol >= TWO_OF_THREE_SINCE:
         _join_pair(context, call.job)
 
 

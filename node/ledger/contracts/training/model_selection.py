@@ -10,7 +10,15 @@ from node.base.metrics import STEPS
 from node.base.selection import LOG_STEPS
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
-from node.ledger.contracts.training.store import best_key, emit, gain_key, holds_out_key, metrics_key, patience_key
+from node.ledger.contracts.training.store import (
+    aggregation_of,
+    best_key,
+    emit,
+    gain_key,
+    holds_out_key,
+    metrics_key,
+    patience_key,
+)
 from node.ledger.contracts.training.types import Patience, ReportedMetric, RoundMetrics, Version
 
 TRIMMED_MIN = 4
@@ -19,15 +27,17 @@ TRIMMED_MIN = 4
 
 def record_metric(context: Context, id_: Digest, training_round: int, org: OrgId, steps: int) -> None:
     """Record a member's metric for this round's model."""
-    check_metric(context, steps)
+    check_metric(context, id_, steps)
     key = metrics_key(id_, training_round)
     metrics = context.load(RoundMetrics, key)
     reported = () if metrics is None else metrics.reported
     context.store(key, RoundMetrics((*reported, ReportedMetric(org, steps))))
 
 
-def check_metric(context: Context, steps: int) -> None:
-    """Raise `Rejected` if the metric is out of range."""
+def check_metric(context: Context, id_: Digest, steps: int) -> None:
+    """Raise `Rejected` if the metric is out of range, or the job publishes none."""
+    if aggregation_of(context, id_).privacy_cost is not None:
+        raise Rejected("private-job", "a private job publishes no metrics: they are computed without noise")
     if not (0 <= steps <= STEPS or (context.protocol >= 2 and steps in LOG_STEPS)):
         raise Rejected("bad-figure", f"a figure is between 0 and {STEPS} steps")
 
@@ -43,34 +53,44 @@ def select_model(context: Context, id_: Digest, version: Version) -> bool:
     It stops after `patience` consecutive rounds without improvement.
     """
     gain, best = (context.load(Version, key(id_)) for key in (gain_key, best_key))
-    if metrics := _metrics_of(context, id_, version):
-        if is_better(metrics, _metrics_of(context, id_, gain)):
+    metrics = _metrics_of(context, id_, version)
+    faulty = aggregation_of(context, id_).aggregation.max_byzantine
+    # A round that returns to `COMMITTING` gets here again with the same model.
+    if best != version and (metrics or (faulty and best is not None)):
+        if is_better(metrics, _metrics_of(context, id_, gain), faulty):
             gain = version
             context.store(gain_key(id_), gain)
         # Metrics are coarsely quantized. In a tie, prefer the later model, which has usually learned more.
-        if gain == version or _is_no_worse(metrics, _metrics_of(context, id_, best)):
+        if gain == version or _is_no_worse(metrics, _metrics_of(context, id_, best), faulty):
             context.store(best_key(id_), version)
             emit(context, "best", id_, version.training_round, version.model.hex())
     patience = context.load(Patience, patience_key(id_))
     return patience is not None and gain is not None and version.training_round - gain.training_round >= patience.rounds
 
 
-def is_better(new: Mapping[OrgId, int], best: Mapping[OrgId, int]) -> bool:
-    """Whether the mean change is positive among the members that evaluated both models.
+def is_better(new: Mapping[OrgId, int], best: Mapping[OrgId, int], faulty: int = 0) -> bool:
+    """Whether the trimmed mean change is positive among the members that evaluated both models.
 
-    If no member evaluated both, the new model wins: no remaining member supports the old one.
+    A robust job trims `faulty` changes at each end, so it needs 2 `faulty` + 1 of them. If there are too few to compare
+    the models, the new one wins, as in a job without metrics. Otherwise a malicious member could keep an untrained
+    model as the result by withholding its reports.
     """
-    changes = sorted(new[org] - best[org] for org in new.keys() & best.keys())
-    if not changes:
-        return True
-    if len(changes) >= TRIMMED_MIN:
+    changes = _changes(new, best, faulty)
+    if not faulty and len(changes) >= TRIMMED_MIN:
         changes = changes[1:-1]
-    return sum(changes) > 0
+    return not changes or sum(changes) > 0
 
 
-def _is_no_worse(new: Mapping[OrgId, int], best: Mapping[OrgId, int]) -> bool:
-    """Whether every member that evaluated the best model scores the new one at least as high."""
+def _is_no_worse(new: Mapping[OrgId, int], best: Mapping[OrgId, int], faulty: int) -> bool:
+    """Whether every member that evaluated the best model scores the new one at least as high, except `faulty`."""
+    if faulty:
+        return all(change >= 0 for change in _changes(new, best, faulty))
     return all(org in new and new[org] >= steps for org, steps in best.items())
+
+
+def _changes(new: Mapping[OrgId, int], best: Mapping[OrgId, int], trimmed: int) -> list[int]:
+    changes = sorted(new[org] - best[org] for org in new.keys() & best.keys())
+    return changes[trimmed : max(0, len(changes) - trimmed)]
 
 
 def _metrics_of(context: Context, id_: Digest, version: Version | None) -> dict[OrgId, int]:

@@ -14,23 +14,34 @@ Rules:
   member stays out of later rounds until it calls `present`.
 - Dropping a candidate starts a new attempt, in which all sums are recomputed.
 - In `CLOSING`, the contributors never change. The backup reducer recomputes a lost sum.
-- The job fails if fewer than `minimum` contributors remain, or if no result can reach a quorum.
+- The job fails if fewer than `minimum` contributors remain, or if no result can reach a quorum. Secure, robust and
+  private jobs wait for members instead: see `waiting`.
 - If members evaluate models, an extra `COMMITTING` phase after the last round evaluates the final one.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from node.base.types import ZERO_DIGEST, Digest, OrgId
-from node.ledger.contracts.contract import Context, Rejected
+from node.ledger.contracts.contract import Context
+from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.data_rights import leave_out
 from node.ledger.contracts.training.model_selection import is_evaluated, record_metric, select_model
+from node.ledger.contracts.training.open_round import (
+    OpenRound,
+    awaited_in,
+    committed,
+    load_open,
+    mark_done,
+    remaining_in,
+)
+from node.ledger.contracts.training.ranges import may_relieve, plan_ranges, with_share_holders
 from node.ledger.contracts.training.store import (
     JobView,
+    aggregation_of,
     early_key,
     emit,
     job_key,
     leaf_values_max,
-    proposed_key,
     round_key,
 )
 from node.ledger.contracts.training.types import (
@@ -45,51 +56,14 @@ from node.ledger.contracts.training.types import (
     JobState,
     JobTerms,
     Phase,
-    Proposed,
     TrainingRound,
     Version,
     leaf_count,
     more_than_third,
 )
-from node.ledger.contracts.training.weights import map_ranges, relieve, without
-
-
-@dataclass(slots=True)
-class OpenRound:
-    """The open training round and its job, as a transaction changes them."""
-
-    context: Context
-    id: Digest
-    terms: JobTerms
-    job: Job
-    round: TrainingRound
-
-    def save(self) -> None:
-        """Write the training round and the job to the state."""
-        self.context.store(round_key(self.id, self.round.training_round), self.round)
-        self.context.store(job_key(self.id), self.job)
-
-    def move(self, phase: Phase) -> None:
-        """Enter a phase. Complaints from the previous one no longer count."""
-        self.round = replace(self.round, phase=phase, lates=(), missing=())
-        emit(self.context, "phase", self.id, self.round.training_round, phase.name.lower())
-
-    @property
-    def is_evaluating(self) -> bool:
-        """Whether this is the extra round in which members only evaluate the final model."""
-        return self.round.training_round > self.terms.rounds
-
-    def end(self) -> None:
-        """End the job successfully, discarding the open round."""
-        self.job = _done(self.context, self.id, self.job, self.round.training_round - 1)
-
-    def fail(self, reason: str) -> None:
-        """Fail the job, or end it successfully if only the final evaluation remained."""
-        if self.is_evaluating:
-            self.end()
-            return
-        self.job = replace(self.job, state=JobState.FAILED, reason=reason)
-        emit(self.context, "failed", self.id, self.round.training_round, reason)
+from node.ledger.contracts.training.verified_reduction import assign_signers
+from node.ledger.contracts.training.waiting import fail_if_result_is_lost, fail_if_too_few, join_cohort, regroup
+from node.ledger.contracts.training.weights import relieve, without
 
 
 def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponent: int | None = None) -> None:
@@ -98,13 +72,15 @@ def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponen
     Participants that may no longer use their data are left out from now on.
     """
     job = leave_out(context, id_, job, terms.purpose)
-    excluded = {*job.absent, *(left.org for left in job.left_out)}
-    cohort = tuple(org for org in terms.participants if org not in excluded and org in context.members.keys)
-    if len(cohort) < terms.minimum:
+    remaining = remaining_in(context, terms, job)
+    cohort = tuple(org for org in remaining if org not in job.absent)
+    waits = aggregation_of(context, id_).waits and job.training_round <= terms.rounds
+    count = len(remaining if waits else cohort)
+    if count < terms.minimum:
         if job.training_round > terms.rounds:
-            context.store(job_key(id_), _done(context, id_, job, terms.rounds))
+            context.store(job_key(id_), mark_done(context, id_, job, terms.rounds))
             return
-        left = "1 member is" if len(cohort) == 1 else f"{len(cohort)} members are"
+        left = "1 member is" if count == 1 else f"{count} members are"
         reason = f"{left} left and the job asks for {terms.minimum}"
         context.store(job_key(id_), replace(job, state=JobState.FAILED, reason=reason))
         emit(context, "failed", id_, job.training_round, reason)
@@ -114,6 +90,8 @@ def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponen
     context.store(round_key(id_, job.training_round), opened)
     context.store(job_key(id_), job)
     emit(context, "opened", id_, job.training_round)
+    if len(cohort) < terms.minimum:
+        emit(context, "waiting", id_, job.training_round, ", ".join(job.absent))
 
 
 def _opened(number: int, cohort: tuple[OrgId, ...], exponent: int, base: Digest, time_ms: int) -> TrainingRound:
@@ -150,7 +128,8 @@ def next_round(job: JobView, model: Digest) -> TrainingRound | None:
         return None
     excluded = {*job.absent, *(left.org for left in job.left_out)}
     cohort = tuple(org for org in job.terms.participants if org not in excluded)
-    return _opened(closing.training_round + 1, cohort, exponent_after(closing), model, closing.opened_ms)
+    exponent = exponent_after(closing, job.aggregation)
+    return _opened(closing.training_round + 1, cohort, exponent, model, closing.opened_ms)
 
 
 def add_commitment(open_: OpenRound, org: OrgId, call: Commit) -> None:
@@ -178,37 +157,10 @@ def _take_early_commits(context: Context, id_: Digest) -> None:
     open_.save()
 
 
-def load_open(context: Context, id_: Digest) -> OpenRound:
-    """The job's open training round. Raises `Rejected`."""
-    proposed, job = context.load(Proposed, proposed_key(id_)), context.load(Job, job_key(id_))
-    if proposed is None or job is None:
-        raise Rejected("unknown-job", "no job has this id; list the jobs to see theirs")
-    if job.state not in (JobState.PREPARING, JobState.TRAINING):
-        raise Rejected("wrong-state", f"the job is {job.state.name.lower()}: no training round is open")
-    record = context.load(TrainingRound, round_key(id_, job.training_round))
-    assert record is not None, "an active job has an open training round"
-    return OpenRound(context, id_, proposed.terms, job, record)
-
-
-def committed(round_: TrainingRound) -> set[OrgId]:
-    """The members that have committed."""
-    return {commitment.org for commitment in round_.commitments}
-
-
-def awaited_in(round_: TrainingRound) -> set[OrgId]:
-    """Members for which the current phase waits: to commit, to report a sum, or to serve one."""
-    if round_.phase is Phase.COMMITTING:
-        return set(round_.cohort) - committed(round_) - set(round_.dropped)
-    if round_.phase is Phase.REDUCING:
-        return {range_.reducer for range_ in round_.ranges if range_.root is None}
-    if round_.phase is Phase.CLOSING:
-        return {range_.reducer for range_ in round_.ranges if range_.start < range_.stop}
-    return set()
-
-
 def _mark_absent(open_: OpenRound, member: OrgId, why: str) -> None:
     """Mark a member absent from later rounds until it calls `present`."""
-    if member not in open_.job.absent:
+    is_gone = open_.protection.waits and member not in open_.remaining
+    if member not in open_.job.absent and not is_gone:
         open_.job = replace(open_.job, absent=tuple(sorted((*open_.job.absent, member))))
     emit(open_.context, why, open_.id, open_.round.training_round, member)
 
@@ -228,6 +180,35 @@ def remove_from_cohort(open_: OpenRound, member: OrgId) -> None:
     drop(open_, member, "late")
 
 
+def remove_for_good(open_: OpenRound, member: OrgId, reason: str) -> None:
+    """Remove a participant from a job that waits for absent members, so that it never waits for this one."""
+    open_.exclude(member, reason)
+    if fail_if_too_few(open_):
+        return
+    if member in open_.round.cohort:
+        remove_from_cohort(open_, member)
+    elif open_.is_verifying:
+        assign_signers(open_)
+    if open_.round.phase is Phase.CLOSING:
+        fail_if_result_is_lost(open_)
+
+
+def readmit(open_: OpenRound, member: OrgId) -> None:
+    """Let a member that has returned take part in the open round of a job that waits for absent members."""
+    join_cohort(open_, member)
+    if open_.is_short:
+        _regroup(open_)
+    elif open_.is_verifying:
+        assign_signers(open_)
+
+
+def _regroup(open_: OpenRound) -> None:
+    regroup(open_)
+    if open_.job.state is not JobState.FAILED:
+        # The readmitted members may all have committed already.
+        end_committing(open_)
+
+
 def relieve_reducer(open_: OpenRound, member: OrgId) -> bool:
     """Reassign the ranges of a reducer that cannot fetch another member's leaves. Returns whether that was possible.
 
@@ -237,7 +218,7 @@ def relieve_reducer(open_: OpenRound, member: OrgId) -> bool:
     round_ = open_.round
     accused = {complaint.member for complaint in round_.missing if complaint.by == member}
     others = [org for org in round_.candidates if org != member and org not in accused]
-    if not accused or not others:
+    if not accused or not others or not may_relieve(round_, open_.aggregation, open_.terms.minimum):
         return False
     give_ranges(open_, member, others)
     return True
@@ -269,6 +250,9 @@ def hand_over(open_: OpenRound, member: OrgId, why: str) -> None:
     The contributors must stay the same: other sums are already published, and two sums that differ by one member would
     reveal that member's update.
     """
+    if open_.protection.waits:
+        _swap_with_backup(open_, member, why)
+        return
     _mark_absent(open_, member, why)
     ranges = open_.round.ranges
     lost = [range_.reducer == member and range_.start < range_.stop for range_ in ranges]
@@ -282,10 +266,34 @@ def hand_over(open_: OpenRound, member: OrgId, why: str) -> None:
     open_.round = replace(open_.round, attempt=open_.round.attempt + 1, ranges=handed_over, lates=(), haves=())
 
 
+def _swap_with_backup(open_: OpenRound, member: OrgId, why: str) -> None:
+    """Like `hand_over`, but never give up a sum: whichever of its two holders returns first can still provide it."""
+    record = open_.round
+    # A backup that has not reported the reducer may be offline too.
+    online = {complaint.by for complaint in record.lates if complaint.member == member} - {member}
+    ranges = tuple(
+        replace(range_, reducer=range_.second, second=member, root=None)
+        if range_.reducer == member and range_.second in online and range_.start < range_.stop
+        else range_
+        for range_ in record.ranges
+    )
+    if ranges != record.ranges:
+        _mark_absent(open_, member, why)
+        open_.round = replace(record, attempt=record.attempt + 1, ranges=ranges, lates=(), haves=())
+
+
 def drop(open_: OpenRound, member: OrgId, why: str) -> None:
     """Drop a member from this training round, and from the next ones until it calls `present`."""
     _mark_absent(open_, member, why)
-    open_.round = replace(open_.round, dropped=(*open_.round.dropped, member))
+    if not open_.protection.waits or member not in open_.round.dropped:
+        open_.round = replace(open_.round, dropped=(*open_.round.dropped, member))
+    if open_.is_short:
+        _regroup(open_)
+        return
+    if open_.is_verifying and member not in open_.round.candidates:
+        # The contributors are the same, so the reported sums remain valid.
+        assign_signers(open_)
+        return
     if open_.round.phase is Phase.COMMITTING:
         end_committing(open_)
         return
@@ -293,26 +301,34 @@ def drop(open_: OpenRound, member: OrgId, why: str) -> None:
     open_.round = replace(
         open_.round, attempt=open_.round.attempt + 1, candidates=candidates, lates=(), missing=(), prepared=()
     )
-    if _check_minimum(open_):
-        open_.round = replace(open_.round, ranges=without(open_.round.ranges, member, candidates))
+    if not _check_minimum(open_):
+        return
+    if open_.is_verifying:
+        open_.round = replace(open_.round, ranges=tuple(replace(range_, root=None) for range_ in open_.round.ranges))
+        assign_signers(open_)
+        return
+    ranges = without(open_.round.ranges, member, candidates)
+    if open_.aggregation.secure and open_.round.phase is Phase.REDUCING:
+        ranges = with_share_holders(ranges, candidates, open_.terms.minimum)
+    open_.round = replace(open_.round, ranges=ranges)
 
 
 def end_committing(open_: OpenRound) -> None:
     """Advance to the next phase once every cohort member has committed or been dropped."""
-    if awaited_in(open_.round):
+    if awaited_in(open_.round) or open_.is_short:
         return
     number = open_.round.training_round
     if (number and select_model(open_.context, open_.id, Version(number - 1, open_.round.base))) or open_.is_evaluating:
         open_.end()
         return
-    open_.round = replace(open_.round, candidates=tuple(sorted(committed(open_.round))))
+    open_.round = replace(open_.round, candidates=tuple(sorted(committed(open_.round) - set(open_.round.dropped))))
     if not _check_minimum(open_):
         return
     if number == 0:
         open_.move(Phase.PREPARING)
         return
     leaves = leaf_count(open_.job.length, len(open_.terms.participants), leaf_values_max(open_.context, open_.id))
-    ranges = map_ranges(leaves, open_.round.candidates)
+    ranges = plan_ranges(leaves, open_.round.candidates, open_.aggregation)
     open_.round = replace(open_.round, ranges=ranges)
     open_.move(Phase.REDUCING)
 
@@ -328,15 +344,21 @@ def _check_minimum(open_: OpenRound) -> bool:
     return False
 
 
-def exponent_after(round_: TrainingRound) -> int:
+def exponent_after(round_: TrainingRound, aggregation: Aggregation) -> int:
     """The next round's quantization exponent: one above the largest declared peak, and close to the current one.
 
     Peaks are self-reported, so they count only up to `PEAK_ABOVE_MAX` above what more than a third of the members
     declared. Otherwise a Byzantine member could raise the scale until the other updates round to zero.
+
+    A robust job ignores the f largest peaks: its rule trims the values that this clips.
     """
+    if aggregation.fixed_exponent is not None:
+        return aggregation.fixed_exponent
     peaks = sorted(commitment.peak_exponent for commitment in round_.commitments if commitment.org in round_.candidates)
-    trusted = peaks[-more_than_third(len(peaks))]
-    wanted = min(peaks[-1], trusted + PEAK_ABOVE_MAX) + 1
+    if aggregation.is_robust:
+        wanted = peaks[-aggregation.max_byzantine - 1] + 1
+    else:
+        wanted = min(peaks[-1], peaks[-more_than_third(len(peaks))] + PEAK_ABOVE_MAX) + 1
     clamped = min(max(wanted, round_.exponent - EXPONENT_STEP_MAX), round_.exponent + EXPONENT_STEP_MAX)
     return min(max(clamped, EXPONENT_MIN), EXPONENT_MAX)
 
@@ -349,17 +371,10 @@ def close_round(open_: OpenRound, model: Digest, next_exponent: int) -> None:
     open_.job = replace(open_.job, model=model)
     emit(open_.context, "closed", open_.id, number, model.hex())
     if number == open_.terms.rounds and not is_evaluated(open_.context, open_.id):
-        open_.job = _done(open_.context, open_.id, open_.job, number)
+        open_.job = mark_done(open_.context, open_.id, open_.job, number)
         open_.save()
         return
     open_.save()
     open_.job = replace(open_.job, training_round=number + 1)
     open_round(open_.context, open_.id, open_.terms, open_.job, next_exponent)
     _take_early_commits(open_.context, open_.id)
-
-
-def _done(context: Context, id_: Digest, job: Job, number: int) -> Job:
-    """Mark the job as done, with the model of round `number` as its last."""
-    assert job.model is not None, "a closed training round has a model"
-    emit(context, "done", id_, number, job.model.hex())
-    return replace(job, state=JobState.DONE, training_round=number)

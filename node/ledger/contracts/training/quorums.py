@@ -7,7 +7,7 @@ different models can never both reach a quorum.
 from collections import Counter
 
 from node.base.types import OrgId
-from node.ledger.contracts.training.phases import awaited_in
+from node.ledger.contracts.training.open_round import awaited_in
 from node.ledger.contracts.training.types import Complaint, HaveBy, JobTerms, Phase, PreparedBy, TrainingRound, quorum
 
 TWO_OF_THREE_SINCE = 2

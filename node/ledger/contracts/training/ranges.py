@@ -39,6 +39,27 @@ def plan_ranges(leaves: int, candidates: Sequence[OrgId], aggregation: Aggregati
     )
 
 
+def may_relieve(record: TrainingRound, aggregation: Aggregation, minimum: int) -> bool:
+    """Whether a reducer that cannot fetch its leaves may pass its ranges on and remain a contributor.
+
+    A secure job needs `minimum` reducers: see `with_share_holders`. A robust job adds signers instead.
+    """
+    if aggregation.secure:
+        return len({range_.reducer for range_ in record.ranges}) > minimum
+    return not aggregation.is_robust
+
+
+def with_share_holders(ranges: Sequence[LeafRange], candidates: Sequence[OrgId], minimum: int) -> tuple[LeafRange, ...]:
+    """Add empty ranges until `minimum` candidates are reducers.
+
+    In a secure job, `reduced` also confirms that the reducer has stored its shares from every candidate. With `minimum`
+    reducers, each contributor has `minimum` - 1 other holders, who can unmask the sum without it.
+    """
+    reducers = {range_.reducer for range_ in ranges}
+    spare = [range_ for range_ in map_ranges(0, candidates) if range_.reducer not in reducers]
+    return (*ranges, *spare[: max(0, minimum - len(reducers))])
+
+
 def by_span(ranges: Sequence[LeafRange]) -> dict[tuple[int, int], list[LeafRange]]:
     """The non-empty entries, grouped by (start, stop)."""
     spans: dict[tuple[int, int], list[LeafRange]] = {}

@@ -4,29 +4,24 @@ There is no leader: a phase ends when enough members of the cohort have reported
 """
 
 from collections import Counter
-from collections.abc import Iterable
 from dataclasses import replace
 
-from node.base.types import ZERO_DIGEST, Digest, OrgId
+from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
-from node.ledger.contracts.training.model_selection import check_metric, record_metric
+from node.ledger.contracts.training.open_round import OpenRound, awaited_in, load_open, load_reported
 from node.ledger.contracts.training.phases import (
-    OpenRound,
-    add_commitment,
-    awaited_in,
     close_round,
-    committed,
     drop,
-    end_committing,
     exponent_after,
     give_ranges,
     hand_over,
-    load_open,
     relieve_reducer,
+    remove_for_good,
     remove_from_cohort,
     stand_ins,
 )
 from node.ledger.contracts.training.quorums import TWO_OF_THREE_SINCE, Report, decisive_reports, round_quorum
+from node.ledger.contracts.training.ranges import may_relieve
 from node.ledger.contracts.training.store import (
     early_key,
     emit,
@@ -34,14 +29,11 @@ from node.ledger.contracts.training.store import (
     training_round,
 )
 from node.ledger.contracts.training.types import (
-    EXPONENT_MAX,
-    EXPONENT_MIN,
     MODEL_VALUES_MAX,
     REASON_CHARACTERS_MAX,
     Commit,
     CommitFrom,
     Complaint,
-    EarlyCommit,
     EarlyCommits,
     EvaluatedCommit,
     Have,
@@ -49,7 +41,6 @@ from node.ledger.contracts.training.types import (
     JobState,
     Late,
     Leave,
-    LeftOut,
     Missing,
     PassOn,
     Phase,
@@ -61,67 +52,7 @@ from node.ledger.contracts.training.types import (
     Unable,
     more_than_third,
 )
-
-
-def commit(context: Context, call: Commit) -> None:
-    """Commit to an update, or in training round 0 to the statistics of the caller's rows."""
-    open_ = _load(context, call.job, call.training_round, Phase.COMMITTING)
-    if context.org in committed(open_.round):
-        raise Rejected("already", "you have committed to this training round")
-    if context.org in open_.round.dropped:
-        raise Rejected("dropped", "you were called late; announce that you are present to join the next one")
-    _check_commitment(open_, call)
-    add_commitment(open_, context.org, call)
-    end_committing(open_)
-    open_.save()
-
-
-def _check_commitment(open_: OpenRound, call: Commit) -> None:
-    if not EXPONENT_MIN <= call.peak_exponent <= EXPONENT_MAX:
-        raise Rejected("bad-exponent", f"the peak exponent is between {EXPONENT_MIN} and {EXPONENT_MAX}")
-    if not 0 <= call.clipped <= open_.job.length:
-        raise Rejected("bad-clipped", "no more values are clipped than the model has")
-
-
-def commit_evaluated(context: Context, call: EvaluatedCommit) -> None:
-    """Like `commit`, and also report the base model's metric."""
-    if call.commit.training_round == 0:
-        raise Rejected("bad-figure", "there is no model yet to be judged")
-    # Record the metric first: if this is the last commitment, it triggers model selection.
-    record_metric(context, call.commit.job, call.commit.training_round - 1, context.org, call.figure)
-    commit(context, call.commit)
-
-
-def commit_from(context: Context, call: CommitFrom) -> None:
-    """Commit to an update of the model `call.base`, which the caller has stored.
-
-    If the round that produces this model is still closing, the call also counts as `have`. The commitment is then held,
-    and takes effect if the round closes with this model.
-    """
-    open_ = load_open(context, call.commit.job)
-    if open_.round.phase is Phase.CLOSING and call.commit.training_round == open_.round.training_round + 1:
-        _commit_early(open_, call)
-        return
-    if call.commit.training_round == open_.round.training_round and call.base != open_.round.base:
-        raise Rejected("wrong-base", "this training round starts from another model; train from that one")
-    if call.figure is None:
-        commit(context, call.commit)
-    else:
-        commit_evaluated(context, EvaluatedCommit(call.commit, call.figure))
-
-
-def _commit_early(open_: OpenRound, call: CommitFrom) -> None:
-    context, number = open_.context, open_.round.training_round
-    if context.org not in open_.round.cohort:
-        raise Rejected("not-in-cohort", "commit to the next training round when it has opened")
-    _check_commitment(open_, call.commit)
-    check_metric(context, call.figure or 0)
-    early_commits = context.load(EarlyCommits, early_key(open_.id)) or EarlyCommits(())
-    # An early commitment can be replaced until its round opens, because the base model may be recomputed.
-    others = tuple(early for early in early_commits.made if early.org != context.org)
-    context.store(early_key(open_.id), EarlyCommits((*others, EarlyCommit(context.org, call))))
-    if HaveBy(context.org, call.base) not in (*open_.round.haves, *open_.round.conflicts):
-        have(context, Have(open_.id, number, call.base))
+from node.ledger.contracts.training.verified_reduction import assign_signers, sign
 
 
 def stop(context: Context, call: Stop) -> None:
@@ -143,24 +74,36 @@ def late(context: Context, call: Late) -> None:
 
     One report is enough if the member reports itself, or no longer belongs to the network.
     """
-    open_ = _load(context, call.job, call.training_round, call.phase, call.attempt)
+    open_ = load_reported(context, call.job, call.training_round, call.phase, call.attempt)
+    if open_.protection.waits and _has_departed(open_, call.member):
+        remove_for_good(open_, call.member, "it left the network")
+        open_.save()
+        return
     if call.member in open_.round.cohort and call.member not in context.members.keys:
         remove_from_cohort(open_, call.member)
         open_.save()
         return
-    if call.member not in awaited_in(open_.round):
+    closing = open_.round.phase is Phase.CLOSING
+    # A verified sum is never replaced: one of its signers is honest.
+    if call.member not in awaited_in(open_.round) or (closing and open_.aggregation.is_robust):
         raise Rejected("not-awaited", f"nobody waits for {call.member} in this phase")
     new_complaint = Complaint(call.member, context.org)
     if not _is_decisive(open_, new_complaint):
         open_.round = replace(open_.round, lates=_add_complaint(open_.round.lates, new_complaint))
     votes = sum(complaint.member == call.member for complaint in open_.round.lates)
-    closing = open_.round.phase is Phase.CLOSING
     if votes >= _quorum(open_) or (context.org == call.member and not closing):
         if closing:
             hand_over(open_, call.member, "late")
         elif context.org == call.member or not relieve_reducer(open_, call.member):
             drop(open_, call.member, "late")
     open_.save()
+
+
+def _has_departed(open_: OpenRound, member: OrgId) -> bool:
+    """Whether a participant has left the network, and the job still counts on it."""
+    if member not in open_.terms.participants or member in open_.context.members.keys:
+        return False
+    return member in open_.round.cohort or all(left.org != member for left in open_.job.left_out)
 
 
 def leave(context: Context, call: Leave) -> None:
@@ -172,15 +115,17 @@ def leave(context: Context, call: Leave) -> None:
         raise Rejected("left-out", "you take no part in this job any more")
     if not is_text(call.why, REASON_CHARACTERS_MAX):
         raise Rejected("bad-reason", f"give the reason in at most {REASON_CHARACTERS_MAX} printable characters")
+    reason = f"it left: {call.why}" if call.why else "it left"
+    if open_.protection.waits:
+        remove_for_good(open_, context.org, reason)
+        open_.save()
+        return
     rest = [org for org in open_.round.cohort if org != context.org]
     if len(rest) < open_.terms.minimum:
         open_.fail(f"{context.org} left and the job asks for {open_.terms.minimum}")
     elif context.org in open_.round.cohort:
         remove_from_cohort(open_, context.org)
-    reason = f"it left: {call.why}" if call.why else "it left"
-    absent = tuple(org for org in open_.job.absent if org != context.org)
-    open_.job = replace(open_.job, absent=absent, left_out=(*open_.job.left_out, LeftOut(context.org, reason)))
-    emit(context, "left-out", call.job, open_.round.training_round, f"{context.org}: {reason}")
+    open_.exclude(context.org, reason)
     open_.save()
 
 
@@ -189,15 +134,17 @@ def missing(context: Context, call: Missing) -> None:
 
     Reports from more than a third of the cohort, which must include an honest member, drop it from the round.
     """
-    open_ = _load(context, call.job, call.training_round, None, call.attempt)
+    open_ = load_reported(context, call.job, call.training_round, None, call.attempt)
     if open_.round.phase not in (Phase.PREPARING, Phase.REDUCING) or call.member not in open_.round.candidates:
         raise Rejected("not-candidate", f"nothing of {call.member} is exchanged in this phase")
     if call.member == context.org:
         raise Rejected("not-candidate", "a member cannot miss what is its own")
     open_.round = replace(open_.round, missing=_add_complaint(open_.round.missing, Complaint(call.member, context.org)))
     votes = sum(complaint.member == call.member for complaint in open_.round.missing)
-    if votes >= more_than_third(len(open_.round.cohort)):
+    if votes >= max(more_than_third(len(open_.round.cohort)), open_.aggregation.max_byzantine + 1):
         drop(open_, call.member, "missing")
+    elif open_.is_verifying:
+        assign_signers(open_)
     open_.save()
 
 
@@ -206,9 +153,9 @@ def pass_on(context: Context, call: PassOn) -> None:
 
     `late` is not always enough for this: without the caller and the accused member, the rest may lack a quorum.
     """
-    open_ = _load(context, call.job, call.training_round, Phase.REDUCING, call.attempt)
+    open_ = load_reported(context, call.job, call.training_round, Phase.REDUCING, call.attempt)
     others = stand_ins(open_.round, context.org)
-    if not others:
+    if not others or not may_relieve(open_.round, open_.aggregation, open_.terms.minimum):
         raise Rejected("no-stand-in", "a range is passed on for missing leaves, to a member that misses none")
     give_ranges(open_, context.org, others)
     open_.save()
@@ -216,7 +163,7 @@ def pass_on(context: Context, call: PassOn) -> None:
 
 def prepared(context: Context, call: Prepared) -> None:
     """Report the result of combining the candidates' statistics. A quorum of equal results opens training round 1."""
-    open_ = _load(context, call.job, 0, Phase.PREPARING, call.attempt)
+    open_ = load_reported(context, call.job, 0, Phase.PREPARING, call.attempt)
     if not 1 <= call.length <= MODEL_VALUES_MAX:
         raise Rejected("bad-length", f"a model has 1 to {MODEL_VALUES_MAX} values")
     if not _report(open_, PreparedBy(context.org, call.preparation, call.model, call.length)):
@@ -230,7 +177,7 @@ def prepared(context: Context, call: Prepared) -> None:
 
 def unable(context: Context, call: Unable) -> None:
     """Report that the statistics cannot be combined. A quorum of such reports ends the job as failed."""
-    open_ = _load(context, call.job, 0, Phase.PREPARING, call.attempt)
+    open_ = load_reported(context, call.job, 0, Phase.PREPARING, call.attempt)
     if not is_text(call.why, REASON_CHARACTERS_MAX):
         raise Rejected("bad-reason", f"give the reason in at most {REASON_CHARACTERS_MAX} printable characters")
     if _report(open_, PreparedBy(context.org, ZERO_DIGEST, ZERO_DIGEST, 0)):
@@ -247,17 +194,21 @@ def _report(open_: OpenRound, new_report: PreparedBy) -> bool:
     open_.round = replace(open_.round, prepared=(*open_.round.prepared, new_report))
     outcomes = Counter(report.result for report in open_.round.prepared)
     agreed = outcomes[new_report.result] >= _quorum(open_)
-    if not agreed and _is_quorum_impossible(open_, outcomes.values()):
+    if not agreed and _is_quorum_impossible(open_, max(outcomes.values()), outcomes.total()):
         open_.fail("the members derived different preparations from the same statistics")
     return agreed
 
 
 def reduced(context: Context, call: Reduced) -> None:
     """Report the sum of a range as its reducer. Once all ranges are reported, the round's contributors are final."""
-    open_ = _load(context, call.job, call.training_round, None, call.attempt)
+    open_ = load_reported(context, call.job, call.training_round, None, call.attempt)
     ranges = open_.round.ranges
     if all(range_.root is not None for range_ in ranges):
         raise Rejected("wrong-phase", f"the training round is {open_.round.phase.name.lower()} and waits for no sum")
+    if open_.aggregation.is_robust:
+        sign(open_, call)
+        open_.save()
+        return
     if not 0 <= call.range_index < len(ranges):
         raise Rejected("unknown-range", f"the ranges of this training round are 0 to {len(ranges) - 1}")
     if ranges[call.range_index].reducer != context.org:
@@ -275,10 +226,16 @@ def reduced(context: Context, call: Reduced) -> None:
 
 def have(context: Context, call: Have) -> None:
     """Report that the caller has stored the new model. A quorum of equal models closes the training round."""
-    open_ = _load(context, call.job, call.training_round, Phase.CLOSING)
+    open_ = load_reported(context, call.job, call.training_round, Phase.CLOSING)
     new_report = HaveBy(context.org, call.model)
+    if open_.aggregation.secure:
+        # The zero digest records `unable-to-unmask`. A member that succeeds after all may replace that report.
+        if call.model == ZERO_DIGEST:
+            raise Rejected("bad-model", "no model has this digest")
+        haves = tuple(report for report in open_.round.haves if report != HaveBy(context.org, ZERO_DIGEST))
+        open_.round = replace(open_.round, haves=haves)
     if _is_decisive(open_, new_report):
-        close_round(open_, call.model, exponent_after(open_.round))
+        close_round(open_, call.model, exponent_after(open_.round, open_.aggregation))
         return
     before = [report for report in open_.round.haves if report.org == context.org]
     if before and (before[0] == new_report or any(report.org == context.org for report in open_.round.conflicts)):
@@ -291,9 +248,9 @@ def have(context: Context, call: Have) -> None:
     open_.round = replace(open_.round, haves=(*open_.round.haves, new_report))
     models = Counter(report.model for report in open_.round.haves)
     if models[call.model] >= _quorum(open_):
-        close_round(open_, call.model, exponent_after(open_.round))
+        close_round(open_, call.model, exponent_after(open_.round, open_.aggregation))
         return
-    if _is_quorum_impossible(open_, models.values()):
+    if is_model_impossible(open_):
         open_.fail("the members derived different models from the same results")
     open_.save()
 
@@ -324,21 +281,6 @@ def companions(view: View, call: Commit | EvaluatedCommit | CommitFrom | Prepare
             return frozenset()
 
 
-def _load(context: Context, id_: Digest, number: int, phase: Phase | None, attempt: int | None = None) -> OpenRound:
-    """The open training round. Raises `Rejected` if the call is for another one, or the caller is not in its cohort."""
-    open_ = load_open(context, id_)
-    if number != open_.job.training_round:
-        raise Rejected("wrong-round", f"training round {open_.job.training_round} is open, not {number}")
-    record = open_.round
-    if context.org not in record.cohort:
-        raise Rejected("not-in-cohort", "this training round's cohort was fixed without you")
-    if phase is not None and record.phase is not phase:
-        raise Rejected("wrong-phase", f"the training round is {record.phase.name.lower()}, not {phase.name.lower()}")
-    if attempt is not None and record.attempt != attempt:
-        raise Rejected("wrong-attempt", f"attempt {record.attempt} is under way, not {attempt}")
-    return open_
-
-
 def _add_complaint(complaints: tuple[Complaint, ...], new_complaint: Complaint) -> tuple[Complaint, ...]:
     if new_complaint in complaints:
         raise Rejected("already", f"you have said this of {new_complaint.member}")
@@ -346,7 +288,8 @@ def _add_complaint(complaints: tuple[Complaint, ...], new_complaint: Complaint) 
 
 
 def _quorum(open_: OpenRound) -> int:
-    return round_quorum(open_.round, open_.terms, open_.context.protocol)
+    # However small the cohort of a robust job gets, its malicious members alone must not be a quorum.
+    return max(round_quorum(open_.round, open_.terms, open_.context.protocol), open_.aggregation.max_byzantine + 1)
 
 
 def _is_decisive(open_: OpenRound, report: Report) -> bool:
@@ -357,7 +300,17 @@ def _is_decisive(open_: OpenRound, report: Report) -> bool:
     )
 
 
-def _is_quorum_impossible(open_: OpenRound, counts: Iterable[int]) -> bool:
+def is_model_impossible(open_: OpenRound) -> bool:
+    """Whether the closing round's reports rule out a quorum for any model."""
+    haves = open_.round.haves
+    models = Counter(have.model for have in haves if have.model != ZERO_DIGEST or not open_.aggregation.secure)
+    return _is_quorum_impossible(open_, max(models.values(), default=0), len(haves))
+
+
+def _is_quorum_impossible(open_: OpenRound, agreeing: int, reported: int) -> bool:
     """Whether no result can reach a quorum any more, even if all members that have not reported agree."""
-    reported = sum(counts := list(counts))
-    return max(counts) + len(open_.round.cohort) - reported < _quorum(open_)
+    if open_.protection.waits:
+        # Absent members join the cohort when they return.
+        cohort = tuple(sorted({*open_.round.cohort, *open_.remaining}))
+        open_ = replace(open_, round=replace(open_.round, cohort=cohort))
+    return agreeing + len(open_.round.cohort) - reported < _quorum(open_)

@@ -8,7 +8,7 @@ from node.base.codec import decode, encode
 from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId, PublicKey
 from node.ledger.contracts.contract import Context, View
-from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.aggregation import AGGREGATION_SINCE, Aggregation
 from node.ledger.contracts.training.protected_types import FalseSum, FalseSums, JobKey, JobKeys, ShareRoots
 from node.ledger.contracts.training.types import (
     LEAF_VALUES,
@@ -262,7 +262,8 @@ def false_sums(view: View, id_: Digest) -> tuple[FalseSum, ...]:
 
 def aggregation_of(view: View, id_: Digest) -> AggregationRecord:
     """A job's aggregation terms and privacy cost."""
-    return view.load(AggregationRecord, aggregation_key(id_)) or AggregationRecord(Aggregation(), None)
+    stored = view.load(AggregationRecord, aggregation_key(id_)) if view.protocol >= AGGREGATION_SINCE else None
+    return stored or AggregationRecord(Aggregation(), None)
 
 
 def leaf_values_max(view: View, id_: Digest) -> int:
@@ -342,7 +343,7 @@ def patience_key(id_: Digest) -> str:
 
 
 def awaited(record: TrainingRound) -> tuple[OrgId, ...]:
-    """The members that the round is waiting for. Never empty while it is open."""
+    """The members that the round is waiting for. Empty only if it is closed or waits for absent members."""
     pending_reducers = {part.reducer for part in record.ranges if part.root is None}
     match record.phase:
         case Phase.COMMITTING:

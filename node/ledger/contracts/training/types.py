@@ -64,7 +64,7 @@ class JobTerms:
     """Sorted; empty means all members at the time of the proposal."""
     rounds: int
     minimum: int
-    """The minimum number of contributors per round; with fewer, the job fails."""
+    """The minimum number of contributors per round. With fewer, the job fails, or waits if `JobView.waits`."""
     recipe: bytes
     """The training config (columns, model and hyperparameters), which the ledger does not interpret."""
     exponent: int = 2
@@ -402,7 +402,7 @@ class PreparedBy:
 
 @dataclass(frozen=True, slots=True)
 class HaveBy:
-    """One member's `have`."""
+    """One member's `have`; the zero digest for `unable-to-unmask`."""
 
     org: OrgId
     model: Digest

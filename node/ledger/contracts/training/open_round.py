@@ -1,0 +1,148 @@
+"""The open training round of a job, as contract methods load, change and save it."""
+
+from dataclasses import dataclass, replace
+
+from node.base.types import Digest, OrgId
+from node.ledger.contracts.contract import Context, Rejected
+from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.store import aggregation_of, emit, job_key, proposed_key, round_key
+from node.ledger.contracts.training.types import (
+    AggregationRecord,
+    Job,
+    JobState,
+    JobTerms,
+    LeftOut,
+    Phase,
+    Proposed,
+    TrainingRound,
+)
+
+
+@dataclass(slots=True)
+class OpenRound:
+    """The open training round and its job, as a transaction changes them."""
+
+    context: Context
+    id: Digest
+    terms: JobTerms
+    job: Job
+    round: TrainingRound
+    protection: AggregationRecord
+
+    def save(self) -> None:
+        """Write the training round and the job to the state."""
+        self.context.store(round_key(self.id, self.round.training_round), self.round)
+        self.context.store(job_key(self.id), self.job)
+
+    def move(self, phase: Phase) -> None:
+        """Enter a phase. Complaints from the previous one no longer count."""
+        self.round = replace(self.round, phase=phase, lates=(), missing=())
+        emit(self.context, "phase", self.id, self.round.training_round, phase.name.lower())
+
+    @property
+    def is_evaluating(self) -> bool:
+        """Whether this is the extra round in which members only evaluate the final model."""
+        return self.round.training_round > self.terms.rounds
+
+    @property
+    def aggregation(self) -> Aggregation:
+        """The job's aggregation terms."""
+        return self.protection.aggregation
+
+    @property
+    def remaining(self) -> list[OrgId]:
+        """The participants that can still take part, including absent ones."""
+        return remaining_in(self.context, self.terms, self.job)
+
+    @property
+    def is_short(self) -> bool:
+        """Whether the round must wait, because too few members can contribute to it."""
+        if not self.protection.waits or self.is_evaluating or self.round.phase is Phase.CLOSING:
+            return False
+        return len(set(self.round.cohort) - set(self.round.dropped)) < self.terms.minimum
+
+    @property
+    def is_verifying(self) -> bool:
+        """Whether the members of a robust job are signing sums."""
+        return self.aggregation.is_robust and self.round.phase is Phase.REDUCING
+
+    def is_masked(self, number: int) -> bool:
+        """Whether this round's updates are masked. Round 0 and the evaluation round have none."""
+        return self.aggregation.secure and 1 <= number <= self.terms.rounds
+
+    def exclude(self, member: OrgId, reason: str) -> None:
+        """Leave a participant out of all later rounds."""
+        self.job = replace(self.job, absent=tuple(org for org in self.job.absent if org != member))
+        if all(left.org != member for left in self.job.left_out):
+            self.job = replace(self.job, left_out=(*self.job.left_out, LeftOut(member, reason)))
+            emit(self.context, "left-out", self.id, self.round.training_round, f"{member}: {reason}")
+
+    def end(self) -> None:
+        """End the job successfully, discarding the open round."""
+        self.job = mark_done(self.context, self.id, self.job, self.round.training_round - 1)
+
+    def fail(self, reason: str) -> None:
+        """Fail the job, or end it successfully if only the final evaluation remained."""
+        if self.is_evaluating:
+            self.end()
+            return
+        self.job = replace(self.job, state=JobState.FAILED, reason=reason)
+        emit(self.context, "failed", self.id, self.round.training_round, reason)
+
+
+def load_open(context: Context, id_: Digest) -> OpenRound:
+    """The job's open training round. Raises `Rejected`."""
+    proposed, job = context.load(Proposed, proposed_key(id_)), context.load(Job, job_key(id_))
+    if proposed is None or job is None:
+        raise Rejected("unknown-job", "no job has this id; list the jobs to see theirs")
+    if job.state not in (JobState.PREPARING, JobState.TRAINING):
+        raise Rejected("wrong-state", f"the job is {job.state.name.lower()}: no training round is open")
+    record = context.load(TrainingRound, round_key(id_, job.training_round))
+    assert record is not None, "an active job has an open training round"
+    return OpenRound(context, id_, proposed.terms, job, record, aggregation_of(context, id_))
+
+
+def load_reported(
+    context: Context, id_: Digest, number: int, phase: Phase | None, attempt: int | None = None
+) -> OpenRound:
+    """The open training round. Raises `Rejected` if the call is for another one, or the caller is not in its cohort."""
+    open_ = load_open(context, id_)
+    if number != open_.job.training_round:
+        raise Rejected("wrong-round", f"training round {open_.job.training_round} is open, not {number}")
+    record = open_.round
+    if context.org not in record.cohort:
+        raise Rejected("not-in-cohort", "this training round's cohort was fixed without you")
+    if phase is not None and record.phase is not phase:
+        raise Rejected("wrong-phase", f"the training round is {record.phase.name.lower()}, not {phase.name.lower()}")
+    if attempt is not None and record.attempt != attempt:
+        raise Rejected("wrong-attempt", f"attempt {record.attempt} is under way, not {attempt}")
+    return open_
+
+
+def remaining_in(context: Context, terms: JobTerms, job: Job) -> list[OrgId]:
+    """The participants that are neither left out of the job nor gone from the network."""
+    excluded = {left.org for left in job.left_out}
+    return [org for org in terms.participants if org not in excluded and org in context.members.keys]
+
+
+def committed(round_: TrainingRound) -> set[OrgId]:
+    """The members that have committed."""
+    return {commitment.org for commitment in round_.commitments}
+
+
+def awaited_in(round_: TrainingRound) -> set[OrgId]:
+    """Members for which the current phase waits: to commit, to report a sum, or to serve one."""
+    if round_.phase is Phase.COMMITTING:
+        return set(round_.cohort) - committed(round_) - set(round_.dropped)
+    if round_.phase is Phase.REDUCING:
+        return {range_.reducer for range_ in round_.ranges if range_.root is None}
+    if round_.phase is Phase.CLOSING:
+        return {range_.reducer for range_ in round_.ranges if range_.start < range_.stop}
+    return set()
+
+
+def mark_done(context: Context, id_: Digest, job: Job, number: int) -> Job:
+    """Mark the job as done, with the model of round `number` as its last."""
+    assert job.model is not None, "a closed training round has a model"
+    emit(context, "done", id_, number, job.model.hex())
+    return replace(job, state=JobState.DONE, training_round=number)
