@@ -11,7 +11,7 @@ from typing import Protocol
 
 from node.base.errors import ExplainedError
 from node.base.metrics import Evaluation
-from node.base.normalization import NormLayer
+from node.base.normalization import NormLayer, Span
 from node.base.top_levels import TopLevelEntry, TopLevels
 from node.base.types import (
     GENESIS_HEIGHT,
@@ -425,6 +425,10 @@ class Learner(Protocol):
 
     def pooled_layers(self, preparation: bytes) -> tuple[NormLayer, ...]:
         """The model's BatchNorm layers, if the job pools their statistics."""
+        ...
+
+    def buffers(self, preparation: bytes) -> tuple[Span, ...]:
+        """The positions of the model's buffers, which are not trained by gradient descent."""
         ...
 
     def worked_s(self, job: Digest) -> float | None:
