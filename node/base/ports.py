@@ -431,6 +431,10 @@ class Learner(Protocol):
         """The positions of the model's buffers, which are not trained by gradient descent."""
         ...
 
+    def tensors(self, preparation: bytes) -> tuple[tuple[str, int], ...]:
+        """The name and size of each tensor in the flat model, in order."""
+        ...
+
     def worked_s(self, job: Digest) -> float | None:
         """The CPU time that the job's process has used; None if it has none. Blocking."""
         ...

@@ -15,6 +15,7 @@ from blake3 import blake3
 from torch import nn
 
 from node.learning.program.loader import averaged_tensors, bytes_of
+from node.programs.source import program_modules
 
 COPIED_BYTES_MAX: Final = 16 << 20
 """Tensors are copied up to this total. The others, and all parameters, are only hashed."""
@@ -85,7 +86,8 @@ def _reachable(module: nn.Module, variables: dict[str, Any]) -> Iterator[tuple[s
     # Compare by storage, so that views of saved tensors count as saved.
     saved = {value.untyped_storage().data_ptr() for _, value in averaged_tensors(module) if _is_dense(value)}
     pending: deque[tuple[str, Any]] = deque([*module.named_parameters(), *module.named_buffers()])
-    pending += [("", module), ("", variables)]
+    modules = program_modules()
+    pending += [("", module), ("", variables), *((name, vars(other)) for name, other in modules.items())]
     seen = set()
     while pending:
         name, value = pending.popleft()
@@ -102,7 +104,7 @@ def _reachable(module: nn.Module, variables: dict[str, Any]) -> Iterator[tuple[s
             pending += _entries(name, value)
         elif isinstance(value, tuple):
             pending += _entries(name, value)
-        elif isinstance(value, nn.Module | SimpleNamespace) or type(value).__module__ == variables["__name__"]:
+        elif isinstance(value, nn.Module | SimpleNamespace) or type(value).__module__ in modules:
             pending.append((name, getattr(value, "__dict__", None)))
 
 

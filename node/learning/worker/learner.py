@@ -15,12 +15,12 @@ from typing import Any, Final
 import psutil
 
 from node.base.metrics import Evaluation
-from node.base.normalization import NormLayer
+from node.base.normalization import NormLayer, Span
 from node.base.ports import LearnerError, PreparedModel, Statistics, Trained
 from node.base.types import Digest, OrgId
 from node.learning.program.catalog import is_builtin
 from node.learning.spec import modelfile
-from node.learning.spec.preprocessing import pooled_layers
+from node.learning.spec.preprocessing import pooled_layers, read_preprocessing
 from node.learning.spec.recipe import (
     DEVICE_VARIABLE,
     THREADS_VARIABLE,
@@ -157,6 +157,12 @@ class ProcessLearner:
 
     def pooled_layers(self, preprocessing: bytes) -> tuple[NormLayer, ...]:
         return pooled_layers(preprocessing)
+
+    def buffers(self, preprocessing: bytes) -> tuple[Span, ...]:
+        return modelfile.buffer_spans(preprocessing)
+
+    def tensors(self, preprocessing: bytes) -> tuple[tuple[str, int], ...]:
+        return tuple((tensor.name, tensor.length) for tensor in read_preprocessing(preprocessing).layout)
 
     async def close(self, job: Digest) -> None:
         process = self._processes.pop(job, None)
