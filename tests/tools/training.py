@@ -9,8 +9,9 @@ import json
 from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing
+from dataclasses import replace
 from pathlib import Path
-from typing import cast
+from typing import Any, cast
 
 import numpy as np
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
@@ -18,7 +19,7 @@ from numpy.typing import NDArray
 
 from node.base.codec import decode
 from node.base.metrics import Evaluation
-from node.base.normalization import NormLayer
+from node.base.normalization import NormLayer, Span
 from node.base.ports import (
     BulkRefused,
     Learner,
@@ -34,20 +35,25 @@ from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, Train
 from node.edge.storage.sealed import FileSealer
 from node.edge.telemetry import SystemEntropy
 from node.edge.transport.limits import FETCHES_PER_PEER_MAX
-from node.engine.exchange import Fetcher, Server
+from node.engine.exchange import Chunks, Fetcher, Served, Server
 from node.engine.training import EgressPolicy, TrainingEngine
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (
     TRAINING,
+    Aggregation,
+    AggregationTerms,
     Approve,
+    ApproveSecure,
     JobState,
     JobTerms,
     JobView,
+    LeafTerms,
     Phase,
     TrainingRound,
     job,
     training_round,
 )
+from node.ledger.contracts.training.types import LEAF_VALUES
 from node.ledger.memory import MemoryState
 from node.ledger.protocol import LATEST
 from node.testing.contract_bench import ContractBench
@@ -157,6 +163,10 @@ class FakeLearner:
         end = 8 + int.from_bytes(file[:8], "big")
         return file[8:end], file[end:]
 
+    def buffers(self, preparation: bytes) -> tuple[Span, ...]:
+        """See `Learner`."""
+        return ()
+
     def pooled_layers(self, preparation: bytes) -> tuple[NormLayer, ...]:
         """See `Learner`."""
         return ()
@@ -207,7 +217,7 @@ class _Transport:
         """Deliver in the next turn of the loop."""
         heard = decode(cast("type[PeerMessage]", PeerMessage), message)
         member = self._world.members.get(peer)
-        if isinstance(heard, TrainingProgress) and member is not None and member.alive:
+        if isinstance(heard, TrainingProgress) and member is not None and self._world.reaches(self._org, peer):
             asyncio.get_running_loop().call_soon(member.engine.on_heard, self._org, heard)
 
     async def fetch(self, peer: OrgId, request: bytes) -> AsyncIterator[bytes | memoryview]:
@@ -220,7 +230,7 @@ class _Transport:
         world = self._world
         member = world.members.get(peer)
         await _pause(world.delay(self._org))
-        if member is None or not member.alive or (self._org, peer) in world.blocked:
+        if member is None or not world.reaches(self._org, peer) or (self._org, peer) in world.blocked:
             raise LinkError(f"{peer} cannot be reached")
         if (self._org, peer) in world.swallowing:
             await asyncio.Event().wait()
@@ -228,7 +238,7 @@ class _Transport:
             answer = member.server.serve(self._org, request)
             while (chunk := await member.next_of(answer)) is not None:
                 await _pause(world.delay(self._org) + world.members[self._org].chunk_s)
-                if not member.alive:
+                if not world.reaches(self._org, peer):
                     raise LinkError(f"{peer} went away")
                 world.sent[peer] += len(chunk)
                 world.received[self._org] += len(chunk)
@@ -238,8 +248,8 @@ class _Transport:
             raise PeerRefused(f"{peer} refused: {refusal}") from refusal
 
     def connected(self) -> frozenset[OrgId]:
-        """All members that are running."""
-        return frozenset(org for org, member in self._world.members.items() if member.alive and org != self._org)
+        """All members that are running, on this side of a partition."""
+        return frozenset(org for org in self._world.members if org != self._org and self._world.reaches(self._org, org))
 
     def cut(self, peer: OrgId, seconds: float, reason: str) -> None:
         """Block the link in both directions, permanently whatever `seconds` says."""
@@ -295,13 +305,23 @@ class WorldMember:
             behind=lambda: self.behind,
             egress=self.egress,
         )
-        self.server.register(self.engine.served())
+        self.server.register([self._observed(served) for served in self.engine.served()])
         self.alive = True
         self.task = asyncio.create_task(self.engine.run())
         self.follow()
 
+    def _observed(self, served: Served[Any]) -> Served[Any]:
+        async def answer(peer: OrgId, request: Any) -> Chunks:
+            async for chunk in served.answer(peer, request):
+                self._world.on_served(self.org, peer, request, chunk)
+                yield chunk
+
+        return replace(served, answer=answer)
+
     def follow(self) -> None:
         """Take the blocks that this member lacks, one after the other."""
+        if self.org in self._world.partitioned:
+            return
         while self.alive and self._next_block is None and self._height < len(self._world.blocks):
             if delay_s := self._world.delay(self.org):
                 self._next_block = asyncio.get_running_loop().call_later(delay_s, self._block_arrives)
@@ -349,6 +369,8 @@ class WorldMember:
 
     async def _submit(self, contract: str, method: str, payload: bytes) -> None:
         await _pause(self._world.delay(self.org))
+        while self.org in self._world.partitioned:  # noqa: ASYNC110 as a mempool retries
+            await asyncio.sleep(1)
         self._world.take(self.org, method, payload)
 
 
@@ -356,7 +378,15 @@ class TrainingWorld:
     """Members m0, m1, ... and one job; `async with` starts and ends them."""
 
     def __init__(
-        self, folder: Path, count: int = 4, *, length: int = 5_000, protocol: int = LATEST, **terms: object
+        self,
+        folder: Path,
+        count: int = 4,
+        *,
+        length: int = 5_000,
+        protocol: int = LATEST,
+        aggregation: Aggregation | None = None,
+        privacy_cost: int | None = None,
+        **terms: object,
     ) -> None:
         self.orgs = [OrgId(f"m{at}") for at in range(count)]
         self.bench = ContractBench(TRAINING, self.orgs, protocol=protocol)
@@ -370,6 +400,7 @@ class TrainingWorld:
             "progress_deadline_ms": 1_200,
         }
         self.terms = JobTerms(**(chosen | terms))  # type: ignore[arg-type]
+        self._aggregation, self._privacy_cost = aggregation, privacy_cost
         self.members = {org: WorldMember(self, org, folder / org, length) for org in self.orgs}
         self.blocks: list[Writes] = []
         self._told: dict[bytes, bytes] = {}
@@ -379,6 +410,12 @@ class TrainingWorld:
         """(asker, asked) whose bulk requests fail."""
         self.swallowing: set[tuple[OrgId, OrgId]] = set()
         """(asker, asked) whose bulk requests are never answered."""
+        self.partitioned: set[OrgId] = set()
+        """Members that reach only each other, and not the ledger. Call `follow` on a member that is taken out."""
+        self.on_served: Callable[[OrgId, OrgId, Any, bytes | memoryview], None] = lambda server, peer, request, chunk: (
+            None
+        )
+        """Called with every chunk that a member serves, before any encryption for a relay."""
         self.tamper: Callable[[OrgId, OrgId, bytes], bytes] = lambda sender, receiver, chunk: chunk
         self.sent: Counter[OrgId] = Counter()
         self.received: Counter[OrgId] = Counter()
@@ -391,7 +428,11 @@ class TrainingWorld:
     async def __aenter__(self) -> "TrainingWorld":
         for member in self.members.values():
             member.start()
-        self.id, _ = self.bench.call(self.orgs[0], "propose", self.terms)
+        if self._aggregation is None:
+            self.id, _ = self.bench.call(self.orgs[0], "propose", self.terms)
+        else:
+            terms = AggregationTerms(LeafTerms(self.terms, LEAF_VALUES, None), self._aggregation, self._privacy_cost)
+            self.id, _ = self.bench.call(self.orgs[0], "propose-with-aggregation", terms)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -401,8 +442,17 @@ class TrainingWorld:
     def approve(self, rows: Mapping[str, int] | None = None) -> None:
         """Approve the job for all participants, with 100 rows each unless `rows` says otherwise."""
         for org in self.job.terms.participants:
-            self.bench.call(org, "approve", Approve(self.id, Digest(bytes(32)), (rows or {}).get(org, 100)))
+            approval = Approve(self.id, Digest(bytes(32)), (rows or {}).get(org, 100))
+            if self.job.aggregation.secure:
+                key = self.members[org].engine.job_keys.create(self.id)
+                self.bench.call(org, "approve-secure", ApproveSecure(approval, key))
+            else:
+                self.bench.call(org, "approve", approval)
         self._tell()
+
+    def reaches(self, org: OrgId, peer: OrgId) -> bool:
+        """Whether `peer` is running, and no partition separates it from `org`."""
+        return self.members[peer].alive and (org in self.partitioned) == (peer in self.partitioned)
 
     def upgrade(self) -> None:
         """Adopt the latest protocol version, as after a vote."""

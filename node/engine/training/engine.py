@@ -425,8 +425,8 @@ class TrainingEngine(Capability):
             running.data.release()
 
     def _view_of(self, job_view: JobView, record: TrainingRound) -> LedgerView:
-        members = self._members()
-        return LedgerView(job_view, record, frozenset(org for org in record.cohort if org not in members))
+        members, counted = self._members(), {*record.cohort, *job_view.waiting_for}
+        return LedgerView(job_view, record, frozenset(org for org in counted if org not in members))
 
     def _expected(self, current: JobView) -> LedgerView | None:
         """The expected next round, which this member trains for while the others finish the current one."""

@@ -102,7 +102,10 @@ class JobView:
     @property
     def waiting_for(self) -> tuple[OrgId, ...]:
         """The absent members, of which `shortfall` must return; empty if the round has enough members."""
-        return tuple(org for org in self.absent if not self.is_left_out(org)) if self.shortfall else ()
+        if not self.shortfall or self.current is None:
+            return ()
+        taking_part = set(self.current.cohort).difference(self.absent)
+        return tuple(org for org in self.terms.participants if org not in taking_part and not self.is_left_out(org))
 
     def key_of(self, org: OrgId) -> PublicKey:
         """A participant's X25519 key for this secure job. Raises `KeyError` if it has not approved."""
