@@ -9,7 +9,8 @@ from pathlib import Path
 from node.app.daemon.queries.privacy import charge_summary
 from node.app.daemon.transfers import grants_for_data
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
-from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
+from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data, keep
+from node.app.folder.data_links import folder_in
 from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import ProgramRefused, Programs
@@ -64,7 +65,7 @@ class Approvals:
         self._programs = Programs(folder)
 
     async def with_file(self, job: JobView, data: str, accept_range: Collection[str] = ()) -> PreparedApproval:
-        """Prepare an approval that trains on a file in the member's folder."""
+        """Prepare an approval that trains on a file or folder in the member's folder."""
         self._require_not_approved(job)
         self._require_acceptable(job)
         path = self._resolve_in_folder(data)
@@ -79,7 +80,7 @@ class Approvals:
             salt = previous.salt
         else:
             salt = self._entropy.bytes(SALT_BYTES)
-        committed = replace(await asyncio.to_thread(commit_file, path, data, salt), notes=statistics.notes)
+        committed = replace(await asyncio.to_thread(commit_data, path, data, salt), notes=statistics.notes)
         await asyncio.to_thread(archive_selection, self._folder.approvals, job.id)
         await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
         charge = charge_summary(self._state, job, "")
@@ -195,6 +196,8 @@ class Approvals:
 
     def _resolve_in_folder(self, data: str) -> Path:
         root = self._folder.root.resolve()
+        if (folder := folder_in(root, data)) is not None:
+            return folder
         path = (root / data).resolve()
         if not path.is_relative_to(root):
             raise OperatorRefusal(f"{data} is outside the member's folder, so the daemon won't open it; copy it there")
