@@ -167,6 +167,10 @@ class FakeLearner:
         """See `Learner`."""
         return ()
 
+    def tensors(self, preparation: bytes) -> tuple[tuple[str, int], ...]:
+        """See `Learner`."""
+        return (("weights", self.length),)
+
     def pooled_layers(self, preparation: bytes) -> tuple[NormLayer, ...]:
         """See `Learner`."""
         return ()
