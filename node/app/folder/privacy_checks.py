@@ -1,14 +1,19 @@
 """Privacy checks that only the member can make: the ledger reads neither recipes nor rows."""
 
-import hashlib
-from collections.abc import Collection
+import os
+from collections.abc import Collection, Mapping
 from functools import lru_cache
 from pathlib import Path
+from typing import BinaryIO
 
+from node.app.folder.commitments import CHUNK_BYTES
 from node.base.ports import LearnerError
-from node.edge.vault import Vault, VaultError
+from node.base.table_formats import TABLE_KINDS
+from node.edge.vault import Vault, VaultError, Version
+from node.edge.vault.sources import IMAGES
 from node.learning.spec.recipe import Privacy, parse_recipe
 from node.ledger.contracts.training import JobView
+from node.programs.data_folder import DataFolderError, scan
 
 RECIPES_CACHED_MAX = 16
 
@@ -33,24 +38,44 @@ def why_inconsistent(job: JobView) -> str | None:
 
 
 def require_no_budgeted_copy(path: Path, budgeted: Collection[str], vault: Vault) -> None:
-    """Raise `LearnerError` if the file is identical to a version of one of these data sets. Blocking.
+    """Raise `LearnerError` if the file or folder contains a version of one of these data sets. Blocking.
 
     Training on it would bypass their budgets. Raises `OSError`.
     """
-    size = path.stat().st_size
-    for version in vault.look()[0]:
-        if version.data not in budgeted or version.plain_bytes != size:
-            continue
-        try:
-            with path.open("rb") as file, vault.open(version) as stored:
-                digests = {hashlib.file_digest(rows, "sha256").digest() for rows in (file, stored)}  # type: ignore[arg-type]
-        except VaultError as error:
-            raise LearnerError(f"cannot compare the data with {version.data}, which has a budget: {error}") from error
-        if len(digests) == 1:
-            raise LearnerError(
-                f"the data is a copy of {version.data}, which has a privacy budget; to train on it, approve a private "
-                f"job with --dataset {version.data}"
-            )
+    try:
+        files = scan(path).files if path.is_dir() else {path.name: str(path)}
+        sizes = {name: os.path.getsize(file) for name, file in files.items()}
+        for version in vault.look()[0]:
+            if version.data in budgeted and _contains(files, sizes, version, vault):
+                advice = (
+                    f"to train on it, approve a private job with --dataset {version.data}"
+                    if version.kind in TABLE_KINDS.values()
+                    else "only tables can be charged, so remove the budget to train on it"
+                )
+                raise LearnerError(f"the data is a copy of {version.data}, which has a privacy budget; {advice}")
+    except (DataFolderError, VaultError) as error:
+        raise LearnerError(f"cannot compare the data with data sets that have a privacy budget: {error}") from error
+
+
+def _contains(files: Mapping[str, str], sizes: Mapping[str, int], version: Version, vault: Vault) -> bool:
+    if version.kind == IMAGES:
+        # By names and sizes: decrypting all images in every round would take longer than training.
+        return sum(sizes.values()) >= version.plain_bytes and all(
+            sizes.get(file.path) == file.size_bytes for file in vault.files(version)
+        )
+    for name, path in files.items():
+        if sizes[name] == version.plain_bytes:
+            with open(path, "rb") as file, vault.open(version) as stored:
+                if _are_equal(file, stored):
+                    return True
+    return False
+
+
+def _are_equal(first: BinaryIO, second: BinaryIO) -> bool:
+    while chunk := first.read(CHUNK_BYTES):
+        if chunk != second.read(CHUNK_BYTES):
+            return False
+    return not second.read(1)
 
 
 @lru_cache(maxsize=RECIPES_CACHED_MAX)
