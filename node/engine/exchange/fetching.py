@@ -42,7 +42,7 @@ DETOUR_MS = 30_000
 """A linked member that delivered nothing is also asked through relays for this long."""
 RELAYS_MAX = 2
 """The number of relays to try for each member without a direct link."""
-EARLY_PER_PEER_MAX = 2
+EARLY_PER_PEER_MAX = 3
 """The maximum number of early requests per peer. A new one cancels the oldest, to free the link's request slots."""
 REPORTS_PER_DEADLINE = 4
 

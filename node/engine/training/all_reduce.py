@@ -17,19 +17,17 @@ from node.core.averaging import (
 )
 from node.core.averaging.integers import allocate
 from node.core.averaging.masking import Unmasker
-from node.engine.exchange import Watch
+from node.engine.exchange import Piece, Watch
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.models import Model, Models
 from node.engine.training.pieces import LeavesPiece, ResultPiece
 from node.engine.training.requests import ResultRequest
 from node.engine.training.round_data import RunningRound
-from node.engine.training.task import Member, Task, leaves_request, root_of
+from node.engine.training.secure import DurableLeaves
+from node.engine.training.task import REFUSED_MS, Member, Task, leaves_request, root_of
 from node.engine.training.threads import to_thread_if_large
 from node.ledger.contracts.training import sums_of
 from node.ledger.contracts.training.ranges import by_span
-
-REFUSED_MS = 1_000
-"""How long all peers may refuse a sum, or leaves already reported missing, before the data counts as lost."""
 
 
 class AllReduce:
@@ -48,7 +46,11 @@ class AllReduce:
         piece = LeavesPiece(leaves_request(task, work), root_of(task.record, work.owner), layout)
         # An owner that another member has reported missing has already had its deadline.
         is_accused = any(complaint.member == work.owner for complaint in task.record.missing)
-        await self._member.fetch(task.job, piece, [work.owner], task.watch, REFUSED_MS if is_accused else None)
+        wanted: Piece = piece
+        roles = {(entry.start, entry.stop, entry.reducer, entry.second) for entry in task.record.ranges}
+        if task.job.aggregation.secure and (work.start, work.stop, work.owner, self._member.org) in roles:
+            wanted = await DurableLeaves(piece, self._member.store, task, work).restored()
+        await self._member.fetch(task.job, wanted, [work.owner], task.watch, REFUSED_MS if is_accused else None)
         task.running.data.inputs[work.owner, work.start, work.stop] = piece.chunks
 
     async def reduce(self, task: Task, work: Reduce, previous: RunningRound | None) -> Digest:

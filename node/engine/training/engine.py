@@ -43,6 +43,7 @@ from node.core.averaging import (
 )
 from node.core.averaging import Effect as RoundEffect
 from node.core.averaging import Input as RoundInput
+from node.core.averaging.types import Corrupt
 from node.core.scheduling import Effect as ScheduleEffect
 from node.core.scheduling import (
     EndWork,
@@ -68,6 +69,7 @@ from node.engine.training.models import Models
 from node.engine.training.preparation import Preparation
 from node.engine.training.retention import ModelRetention
 from node.engine.training.round_data import RoundData, RunningRound
+from node.engine.training.secure import JobKeyStore, SecureAggregation
 from node.engine.training.serving import Server
 from node.engine.training.task import Member, Task
 from node.engine.training.trainer import Rows, Trainer
@@ -157,10 +159,13 @@ class TrainingEngine(Capability):
         self._egress = egress
         member = Member(org, state, learner, self._store, fetcher, clock, entropy, egress, log)
         self._models = Models(member)
+        self.job_keys = JobKeyStore(inputs, sealer, entropy)
+        self._secure = SecureAggregation(member, self.job_keys, self._running)
         self._worker = Worker(
             Preparation(member, self._models, self._on_notes),
-            Trainer(member, self._models, rows, self._loader, self._on_trained, self._on_data_error),
+            Trainer(member, self._models, self._secure, rows, self._loader, self._on_trained, self._on_data_error),
             AllReduce(member, self._models),
+            self._secure,
         )
         self._retention = ModelRetention(state, self._store, self._models, learner.start_of, log)
         self._inbox: deque[tuple[RoundKey, RoundInput]] = deque()
@@ -190,8 +195,8 @@ class TrainingEngine(Capability):
         self._progress: dict[OrgId, str] = {}
 
     def served(self) -> Iterable[Served[Any]]:
-        """Statistics, updates, sums and models."""
-        return self._egress.guard(self._server.served(), self._state)
+        """Statistics, updates, shares, sums and models."""
+        return self._egress.guard((*self._server.served(), *self._secure.served()), self._state)
 
     def status(self) -> Mapping[str, Any]:
         """This member's training status.
@@ -208,7 +213,12 @@ class TrainingEngine(Capability):
             "losses": dict(self._losses),
             "trouble": self._error,
             "failing_jobs": self._failing_jobs(),
-            "notes": [*self._notes, *([STILL_LOADING] if self._is_absent_loading() else [])],
+            "notes": [
+                *self._notes,
+                *self._worker.trainer.notes(self._worked_on),
+                *self._secure.notes(),
+                *([STILL_LOADING] if self._is_absent_loading() else []),
+            ],
             "worked_on": None if self._worked_on is None else self._worked_on.hex(),
         }
         current = self._current_job()
@@ -341,6 +351,8 @@ class TrainingEngine(Capability):
             changed = jobs_of(training, self._org)
         else:
             changed = [job_view for id_ in unread if (job_view := job(training, id_)) is not None]
+        for id_ in self._secure.ended_jobs(None if unread is None else changed):
+            self._spawn(id_, self._secure.forget, id_)
         for job_view in changed:
             if self._org not in job_view.terms.participants:
                 continue
@@ -579,6 +591,8 @@ class TrainingEngine(Capability):
             self._error = ""
         if isinstance(task.work, Train):
             self._schedule.append(JobSucceeded(key[0]))
+        if isinstance(outcome, Corrupt):
+            self._on_data_error(f"round {key[1]}: {outcome.reason}")
         if isinstance(task.work, MakeModel | Prepare):
             task.running.applied.set()
         if isinstance(task.work, MakeModel) and isinstance(outcome, bytes):

@@ -1,7 +1,7 @@
 """Stores this member's updates (encrypted) and models on disk.
 
 An update is written before this member commits to it, so that it can still serve it after a restart. Inputs from others
-are not written: they can be fetched again until the training round closes.
+can be fetched again until the training round closes, so only secure jobs write some of them.
 """
 
 import hashlib
@@ -62,21 +62,21 @@ class TrainingFiles:
 
     def write_statistics(self, job: Digest, statistics: SaltedStatistics) -> None:
         """Store this member's statistics before it commits to them. Raises `OSError`."""
-        self.write_sealed(_input_name(job, 0), encode(statistics))
+        self.write_sealed(input_name(job, 0), encode(statistics))
 
     def statistics(self, job: Digest) -> SaltedStatistics | None:
         """This member's statistics, if the file exists and can be read."""
-        content = self.read_sealed(_input_name(job, 0))
+        content = self.read_sealed(input_name(job, 0))
         return None if content is None else decode(SaltedStatistics, content)
 
     def write_update(self, job: Digest, training_round: int, update: OwnUpdate) -> None:
         """Store an update before this member commits to it. Raises `OSError`."""
-        name = _input_name(job, training_round)
+        name = input_name(job, training_round)
         write_parts_atomically(self._inputs / name, seal_update(self._sealer, name, update), mode=PRIVATE_MODE)
 
     def update(self, job: Digest, training_round: int, leaf: int) -> OwnUpdate | None:
         """This member's update, if the file exists and can be read. `leaf` is the number of slots per leaf."""
-        name = _input_name(job, training_round)
+        name = input_name(job, training_round)
         try:
             with (self._inputs / name).open("rb") as file:
                 return open_update(self._sealer, name, file, leaf)
@@ -193,15 +193,19 @@ class TrainingFiles:
 
         If the job has `ended`, all its updates are deleted. The last `needed` models are kept regardless of the limit.
         """
-        for path in self._inputs.glob(f"{_short(job)}-*.sealed"):
-            if ended or int(path.stem.rpartition("-")[2]) < training_round:
-                path.unlink(missing_ok=True)
+        self.forget_inputs(job, None if ended else training_round)
         for number, path in self._rounds(job):
             if self._rounds_kept and number < training_round - max(self._rounds_kept, needed) and number != best:
                 self._delete(path)
             elif ended and number not in (best, training_round - 1):
                 # Job listings only need the digest of each job's result.
                 self._digests.pop(path, None)
+
+    def forget_inputs(self, job: Digest, before: int | None = None) -> None:
+        """Delete the encrypted inputs of the rounds before this one, or of all rounds."""
+        for path in self._inputs.glob(f"{_short(job)}-*.sealed"):
+            if before is None or int(path.stem.rpartition("-")[2]) < before:
+                path.unlink(missing_ok=True)
 
     def remove(self, job: Digest, training_round: int) -> Path:
         """Delete a model and leave a tombstone, so that it is not fetched again after a restart. Raises `OSError`."""
@@ -264,8 +268,9 @@ def _short(job: Digest) -> str:
     return job.hex()[:16]
 
 
-def _input_name(job: Digest, training_round: int) -> str:
-    return f"{_short(job)}-{training_round}.sealed"
+def input_name(job: Digest, training_round: int, part: str = "") -> str:
+    """The name of a round's update, or of another `part` of its inputs. `forget` deletes all of them."""
+    return f"{_short(job)}-{part and f'{part}-'}{training_round}.sealed"
 
 
 def _tombstone(model: Path) -> Path:

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from node.base.types import Digest, OrgId
 from node.core.averaging import AveragingRound, Chunk, CommittedUpdate, LedgerView, Result, SaltedStatistics, Work
+from node.core.averaging.shares import Dealing, DealtShares, Seeds
 from node.engine.training.files import TrainingFiles
 
 
@@ -22,6 +23,14 @@ class RoundData:
         self.fetched: dict[tuple[int, int], Result] = {}
         self.lost: set[tuple[int, int]] = set()
         """Ranges whose sum this member could not fetch."""
+        self.dealing: Dealing | None = None
+        """In a secure job, the shares of this member's seeds."""
+        self.shares: dict[OrgId, DealtShares] = {}
+        """The shares that this member holds, by dealer."""
+        self.seeds: dict[OrgId, Seeds] | None = None
+        """The reconstructed seeds, by contributor."""
+        self.note: str | None = None
+        """Why the round cannot proceed here, for the member's status."""
         self._store = store
         self._leaf = leaf
         self._own: CommittedUpdate | None = None

@@ -15,6 +15,8 @@ from node.engine.training.requests import LeavesRequest
 from node.engine.training.round_data import RunningRound
 from node.ledger.contracts.training import JobView, TrainingRound
 
+REFUSED_MS = 1_000
+"""How long all peers may refuse a sum, or data already reported missing, before it counts as lost."""
 QUIET_DEADLINES = 2
 """A learner that uses no CPU time for this many deadlines is considered hung, and heartbeats stop."""
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Protocol, TypeVar, cast
 
 from node.base.ports import LearnerError
+from node.base.precision import precision_notes, precision_report
 from node.base.selection import published_steps
 from node.base.types import ZERO_DIGEST, Digest
 from node.core.averaging import (
@@ -22,10 +23,13 @@ from node.core.averaging.leaves import SEED_BYTES
 from node.core.scheduling import retry_after_ms
 from node.engine.training.files import OwnUpdate
 from node.engine.training.loading import Loader
-from node.engine.training.models import Models
+from node.engine.training.models import Model, Models
 from node.engine.training.round_data import RunningRound
+from node.engine.training.secure import SecureAggregation
 from node.engine.training.task import Member, Task, leaves_request
+from node.engine.training.threads import to_thread_if_large
 from node.ledger.contracts.training import JobView, plan_ranges
+from node.ledger.contracts.training.aggregation import BILLION
 from node.ledger.contracts.training.types import EXPONENT_MIN
 
 T = TypeVar("T")
@@ -58,6 +62,7 @@ class Trainer:
         self,
         member: Member,
         models: Models,
+        secure: SecureAggregation,
         rows: Rows,
         loader: Loader,
         on_trained: Callable[[int, float], None],
@@ -70,10 +75,17 @@ class Trainer:
         """
         self._member = member
         self._models = models
+        self._secure = secure
         self._rows = rows
         self._loader = loader
         self._on_trained = on_trained
         self._on_data_error = on_data_error
+        self._noted_job: Digest | None = None
+        self._notes: tuple[str, ...] = ()
+
+    def notes(self, job: Digest | None) -> tuple[str, ...]:
+        """Warnings about the job's latest update that did not fit its `max_update`. They never leave this member."""
+        return self._notes if job == self._noted_job else ()
 
     async def train(self, task: Task, previous: RunningRound | None) -> TrainOutcome:
         """Produce what this member commits to in the task's round. Raises `LearnerError`, `RuleError` and `OSError`."""
@@ -86,17 +98,20 @@ class Trainer:
             return await self._compute_statistics(task)
         if job.is_evaluating:
             return await self._evaluate(task, previous)
+        if job.aggregation.secure:
+            await self._secure.require_key(job)
         own = await asyncio.to_thread(store.update, job.id, record.training_round, job.leaf_values)
         if own is None or (own.base, own.exponent) != (record.base, record.exponent):
             own = await self._train(task, previous)
         encoded = own.encoded
         task.running.data.keep(encoded.update)
+        shares = await self._secure.deal(task, encoded.update.seed) if job.aggregation.secure else None
         self._prefetch_leaves(task)
         evaluation = (await asyncio.to_thread(store.metrics, job.id)).get(record.training_round - 1)
         metric = published_steps(evaluation, job.terms.recipe, job.protocol)
         if job.aggregation.max_update_billionths:
             # The peak and the clip count describe this one update, which secure and private jobs protect.
-            return TrainOutcome(encoded.update.root, EXPONENT_MIN, 0, metric)
+            return TrainOutcome(encoded.update.root, EXPONENT_MIN, 0, metric, shares)
         return TrainOutcome(encoded.update.root, encoded.peak_exponent, encoded.clipped, metric)
 
     async def _compute_statistics(self, task: Task) -> TrainOutcome:
@@ -121,14 +136,34 @@ class Trainer:
         if trained.judged is not None:
             await asyncio.to_thread(self._member.store.write_metrics, job.id, number - 1, trained.judged)
         seed = self._member.entropy.bytes(SEED_BYTES)
-        return await asyncio.to_thread(self._store_update, task, layout, parameters, trained.parameters, seed)
+        own = await asyncio.to_thread(self._store_update, task, layout, parameters, trained.parameters, seed)
+        if job.aggregation.max_update_billionths:
+            await self._check_precision(task, base, layout, trained.parameters)
+        return own
+
+    async def _check_precision(self, task: Task, base: Model, layout: Layout, new: bytes) -> None:
+        max_update = task.job.aggregation.max_update_billionths / BILLION
+        tensors = self._member.learner.tensors(base.preparation)
+        report = await to_thread_if_large(
+            len(new), precision_report, flat(base.parameters), flat(new), tensors, max_update, layout.pooled
+        )
+        if not report:
+            return
+        self._notes = tuple(
+            f"Round {task.record.training_round}: {note}" for note in precision_notes(report, max_update)
+        )
+        if self._noted_job != task.job.id:
+            self._noted_job = task.job.id
+            for note in self._notes:
+                self._member.log(note)
 
     def _store_update(self, task: Task, layout: Layout, base: bytes, new: bytes, seed: bytes) -> OwnUpdate:
         """Apply the egress policy, then encode and store the update. Blocking."""
         record, egress = task.record, self._member.egress
         limited = flat(egress.apply(base, new, self._member.log))
+        masker = self._secure.masker(task, seed) if task.job.aggregation.secure else None
         encoded = encode_update(
-            layout, flat(base), limited, record.exponent, seed, toward_zero=egress.norm_max is not None
+            layout, flat(base), limited, record.exponent, seed, toward_zero=egress.norm_max is not None, masker=masker
         )
         own = OwnUpdate(record.base, record.exponent, encoded)
         self._member.store.write_update(task.job.id, record.training_round, own)

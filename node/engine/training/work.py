@@ -17,9 +17,12 @@ from node.core.averaging import (
     Train,
     WorkOutcome,
 )
+from node.core.averaging.shares import UnmaskError
+from node.core.averaging.types import Corrupt, FetchShares, Unmask
 from node.engine.training.all_reduce import AllReduce
 from node.engine.training.preparation import Preparation
 from node.engine.training.round_data import RunningRound
+from node.engine.training.secure import SecureAggregation
 from node.engine.training.task import Task
 from node.engine.training.trainer import Trainer
 
@@ -31,12 +34,19 @@ class Worker:
     preparation: Preparation
     trainer: Trainer
     all_reduce: AllReduce
+    secure: SecureAggregation
 
     async def perform(self, task: Task, previous: RunningRound | None) -> WorkOutcome:
         """Run a work item to completion.
 
         `previous` is the previous round, if it is still running here. Raises `LearnerError`, `RuleError` and `OSError`.
         """
+        try:
+            return await self._perform(task, previous)
+        except UnmaskError as error:
+            return Corrupt(str(error))
+
+    async def _perform(self, task: Task, previous: RunningRound | None) -> WorkOutcome:
         match task.work:
             case Train():
                 return await self.trainer.train(task, previous)
@@ -46,12 +56,17 @@ class Worker:
                 return await self.preparation.prepare(task, candidates)
             case FetchLeaves():
                 await self.all_reduce.fetch_leaves(task, task.work, previous)
+            case FetchShares(owner):
+                await self.secure.fetch_shares(task, owner)
             case Reduce():
                 return await self.all_reduce.reduce(task, task.work, previous)
             case FetchResult():
                 await self.all_reduce.fetch_result(task, task.work, previous)
+            case Unmask():
+                await self.secure.recover_seeds(task)
             case MakeModel():
-                return await self.all_reduce.make_model(task, previous)
+                unmasker = self.secure.unmasker(task) if task.job.aggregation.secure else None
+                return await self.all_reduce.make_model(task, previous, unmasker)
             case _:
                 assert_never(task.work)
         return None
