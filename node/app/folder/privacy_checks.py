@@ -6,7 +6,6 @@ from functools import lru_cache
 from pathlib import Path
 from typing import BinaryIO
 
-from node.app.folder.commitments import CHUNK_BYTES
 from node.base.ports import LearnerError
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import Vault, VaultError, Version
@@ -15,6 +14,7 @@ from node.learning.spec.recipe import Privacy, parse_recipe
 from node.ledger.contracts.training import JobView
 from node.programs.data_folder import DataFolderError, scan
 
+CHUNK_BYTES = 1 << 20
 RECIPES_CACHED_MAX = 16
 
 
