@@ -30,6 +30,7 @@ from node.engine.training import TrainingEngine
 from node.engine.transfer import TransferEngine
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import (
+    ApproveSecure,
     FalseSum,
     JobState,
     JobView,
@@ -223,7 +224,14 @@ class Backend:
             prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range)
         else:
             prepared = await self._approvals.with_file(job, data, accept_range)
-        outcome = await self.submit("training", "approve", encode(prepared.approve), APPROVAL_WAIT_S)
+        method, payload = "approve", encode(prepared.approve)
+        if job.aggregation.secure:
+            try:
+                key = await asyncio.to_thread(self._training.job_keys.create, job.id)
+            except OSError as error:
+                raise OperatorRefusal(f"cannot store this member's key for the job: {error}") from error
+            method, payload = "approve-secure", encode(ApproveSecure(prepared.approve, key))
+        outcome = await self.submit("training", method, payload, APPROVAL_WAIT_S)
         return replace(outcome, notes=prepared.notes)
 
     async def recover(self) -> dict[str, Any]:
