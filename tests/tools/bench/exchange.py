@@ -1,23 +1,28 @@
 """One member of the averaging measurement: a training engine on the real transport, and the bare butterfly.
 
-Run as `python -m tests.tools.bench.exchange ORG VALUES ROUNDS FOLDER` by `Crew`. The ledger is the real contract on
+Run as `python -m tests.tools.bench.exchange ORG VALUES FOLDER` by `Crew`. The ledger is the real contract on
 a state in memory; the conductor sends every transaction to all members in one order, so all states are the same.
 """
 
 import asyncio
 import contextlib
+import resource
 import sys
 import time
 import traceback
+from collections import defaultdict
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
+import psutil
 import uvloop
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from node.base.codec import decode
+from node.app.daemon.allocator import tune_allocator
+from node.app.daemon.main import SWITCH_INTERVAL_S
+from node.base.codec import decode, encode
 from node.base.ports import Trained
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.edge.storage import FileSealer, make_private_folder
@@ -30,12 +35,16 @@ from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (
     LEAF_VALUES_MAX,
     TRAINING,
+    Aggregation,
+    AggregationTerms,
     Approve,
+    ApproveSecure,
     JobState,
     JobTerms,
     JobView,
     LeafTerms,
     Phase,
+    Rule,
     job,
     training_round,
 )
@@ -50,6 +59,15 @@ ROWS = 100
 DEADLINE_MS = 60_000
 """Nobody is late here, however busy the machine is."""
 HELD_POLL_S = 0.005
+MODELS_KEPT = 2
+KINDS = {
+    "plain": Aggregation(bits=24),
+    "eight_bit": Aggregation(bits=8),
+    "secure": Aggregation(secure=True, max_update_billionths=4 * 10**9),
+    "trimmed": Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1, bits=24),
+}
+CHANGE_VALUES = 100_003
+"""A learner's change repeats after this many values, so that it takes no memory worth counting."""
 
 
 class Acquaintances:
@@ -78,17 +96,14 @@ class Acquaintances:
 
 
 class GatedLearner(FakeLearner):
-    """Adds the same vector in each training round, and answers when the conductor says so."""
+    """Adds the same vector in each round. It starts, and returns, when the conductor says so."""
 
     def __init__(self, org: OrgId, length: int, say: Callable[[Message], None]) -> None:
         super().__init__(org, length)
-        self.added = super().update(0)
-        self.go: dict[int, asyncio.Event] = {}
+        self.change = FakeLearner(org, CHANGE_VALUES).update(0)
+        self.may_train = defaultdict[int, asyncio.Event](asyncio.Event)
+        self.may_return = defaultdict[int, asyncio.Event](asyncio.Event)
         self._say = say
-
-    def may_answer(self, training_round: int) -> asyncio.Event:
-        """Set when the conductor lets this training round's trainings answer."""
-        return self.go.setdefault(training_round, asyncio.Event())
 
     async def train(
         self,
@@ -100,19 +115,23 @@ class GatedLearner(FakeLearner):
         progress: Callable[[str], None],
     ) -> Trained:
         """See `Learner`."""
-        new = (np.frombuffer(base, dtype="<f4") + self.added).astype("<f4", copy=False).tobytes()
+        await self.may_train[training_round].wait()
+        values = np.resize(self.change, self.length)
+        values += np.frombuffer(base, dtype="<f4")
+        # Like a reply from the training process, the new model is briefly in memory twice.
+        new = values.tobytes()
+        del values
         self._say({"trained": training_round})
-        await self.may_answer(training_round).wait()
+        await self.may_return[training_round].wait()
         return Trained(new, 0.5)
 
 
 class BenchMember:
     """One member from its start until the conductor is gone."""
 
-    def __init__(self, worker: Worker, org: OrgId, values: int, rounds: int, folder: Path) -> None:
+    def __init__(self, worker: Worker, org: OrgId, values: int, folder: Path) -> None:
         self._worker = worker
         self._org = org
-        self._rounds = rounds
         self._tls = make_tls_secret(org)
         self._members = Acquaintances(org, self._tls.certificate)
         self._links = asyncio.Event()
@@ -139,14 +158,30 @@ class BenchMember:
             await self._introduce()
             self._bench = ContractBench(TRAINING, self._members.orgs())
             self._engine = self._make_engine()
-            bare = BareButterfly(identity(self._org, self._tls), self._members.orgs(), self._learner.added)
-            opened.push_async_callback(bare.close)
-            certificates = {str(org): bytes_ for org, bytes_ in self._members.accepted.items()}
-            self._worker.say({"linked": await bare.start(certificates)})
+            self._worker.say({"linked": True})
+            while (message := await self._worker.hear()) is not None:
+                if "listen" in message:
+                    await self._run_bare()
+                else:
+                    self._take(message)
+            await self._end_tasks()
+
+    async def _run_bare(self) -> None:
+        vector = np.resize(self._learner.change, self._learner.length)
+        bare = BareButterfly(identity(self._org, self._tls), self._members.orgs(), vector)
+        certificates = {str(org): bytes_ for org, bytes_ in self._members.accepted.items()}
+        try:
+            self._worker.say({"listening": [self._org, await bare.start(certificates)]})
             bare.connect(certificates, (await self._expect("ports"))["ports"])
             while (message := await self._worker.hear()) is not None:
-                await self._take(message, bare)
-            await self._end_tasks()
+                if "offer" in message:
+                    bare.offer()
+                    self._worker.say({"offered": True})
+                else:
+                    await bare.average()
+                    self._worker.say({"bare": time.monotonic()})
+        finally:
+            await bare.close()
 
     async def _introduce(self) -> None:
         self._data_key = X25519PrivateKey.generate()
@@ -193,6 +228,7 @@ class BenchMember:
             members=self._members.orgs,
             models=self._folder / "models",
             inputs=self._folder / "inputs",
+            models_kept=MODELS_KEPT,
             log=lambda text: print(text, file=sys.stderr, flush=True),
         )
         self._server.register(engine.served())
@@ -204,32 +240,39 @@ class BenchMember:
             raise ConnectionError(f"the conductor went away before {word!r}")
         return message
 
-    async def _take(self, message: Message, bare: BareButterfly) -> None:
+    def _take(self, message: Message) -> None:
         match message:
-            case {"offer": int()}:
-                bare.offer()
-                self._worker.say({"offered": True})
-            case {"bare": int()}:
-                await bare.average()
-                self._worker.say({"bare": time.monotonic()})
-            case {"train": True}:
-                self._begin()
+            case {"job": str(kind), "rounds": int(rounds)}:
+                self._begin(KINDS[kind], rounds)
+            case {"train": int(number)}:
+                self._learner.may_train[number].set()
             case {"go": int(number)}:
-                self._learner.may_answer(number).set()
+                self._cpu_s = time.process_time()
+                self._learner.may_return[number].set()
             case {"call": [str(org), str(method), str(payload)]}:
                 self._run_call(org, method, bytes.fromhex(payload))
             case _:
                 raise ValueError(f"the conductor said {message}")
 
-    def _begin(self) -> None:
-        """The job is proposed and approved by all, on every member's own copy of the state alike."""
-        terms = JobTerms("bench", "a bench", (), self._rounds, 1, b"{}", progress_deadline_ms=DEADLINE_MS)
-        self._job, _ = self._bench.call(
-            self._members.orgs()[0], "propose-with-leaves", LeafTerms(terms, LEAF_VALUES_MAX, None)
+    def _begin(self, aggregation: Aggregation, rounds: int) -> None:
+        """Propose the job, as every member does on its own copy of the state, and approve it."""
+        self._idle_bytes = psutil.Process().memory_info().rss
+        orgs = self._members.orgs()
+        terms = JobTerms(
+            "bench", "a bench", (), rounds, 2 * len(orgs) // 3 + 1, b"{}", progress_deadline_ms=DEADLINE_MS
         )
-        for org in self._members.orgs():
-            self._bench.call(org, "approve", Approve(self._job, Digest(bytes(32)), ROWS))
+        proposal = AggregationTerms(LeafTerms(terms, LEAF_VALUES_MAX, None), aggregation)
+        self._job, _ = self._bench.call(orgs[0], "propose-with-aggregation", proposal)
         self._spawn(self._engine.run())
+        self._spawn(self._approve(aggregation))
+
+    async def _approve(self, aggregation: Aggregation) -> None:
+        approve = Approve(self._job, Digest(bytes(32)), ROWS)
+        if aggregation.secure:
+            key = await asyncio.to_thread(self._engine.job_keys.create, self._job)
+            await self._submit(TRAINING.name, "approve-secure", encode(ApproveSecure(approve, key)))
+        else:
+            await self._submit(TRAINING.name, "approve", encode(approve))
 
     def _run_call(self, org: str, method: str, payload: bytes) -> None:
         try:
@@ -245,7 +288,7 @@ class BenchMember:
         found = job(self._bench.view, self._job)
         assert found is not None, "it was proposed"
         if found.state is JobState.FAILED:
-            self._worker.say({"trouble": found.reason})
+            self._worker.say({"error": found.reason})
         for number in range(1, found.training_round + 1):
             record = training_round(self._bench.view, self._job, number)
             if record is None:
@@ -265,7 +308,17 @@ class BenchMember:
     async def _tell_when_held(self, number: int, found: JobView) -> None:
         while await asyncio.to_thread(self._engine.result_path, found) is None:  # noqa: ASYNC110 files give no event
             await asyncio.sleep(HELD_POLL_S)
-        self._worker.say({"held": number, "at": time.monotonic()})
+        peers = [org for org in self._members.orgs() if org != self._org]
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+        self._worker.say(
+            {
+                "held": number,
+                "at": time.monotonic(),
+                "cpu_s": time.process_time() - self._cpu_s,
+                "sent_bytes": sum(self._transport.traffic(peer).bulk_sent for peer in peers),
+                "peak_bytes": peak - self._idle_bytes,
+            }
+        )
 
     async def _submit(self, contract: str, method: str, payload: bytes) -> None:
         self._worker.say({"submit": [method, payload.hex()]})
@@ -285,7 +338,7 @@ class BenchMember:
         error = None if task.cancelled() else task.exception()
         if error is not None:
             traceback.print_exception(error)
-            self._worker.say({"trouble": repr(error)})
+            self._worker.say({"error": repr(error)})
 
     async def _end_tasks(self) -> None:
         tasks = list(self._tasks)
@@ -294,10 +347,12 @@ class BenchMember:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _run(org: str, values: int, rounds: int, folder: Path) -> None:
+async def _run(org: str, values: int, folder: Path) -> None:
     worker = await Worker.open()
-    await BenchMember(worker, OrgId(org), values, rounds, folder).run()
+    await BenchMember(worker, OrgId(org), values, folder).run()
 
 
 if __name__ == "__main__":
-    uvloop.run(_run(sys.argv[1], int(sys.argv[2]), int(sys.argv[3]), Path(sys.argv[4])))
+    tune_allocator()
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    uvloop.run(_run(sys.argv[1], int(sys.argv[2]), Path(sys.argv[3])))

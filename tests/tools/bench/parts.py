@@ -6,7 +6,7 @@ from pathlib import Path
 
 from node.local.plan import read_scenario
 from node.programs.sandbox import why_not
-from tests.tools.bench.averaging import measure_averaging
+from tests.tools.bench.averaging import AVERAGING_FIGURES, SCALING_FIGURES, measure_averaging, measure_scaling
 from tests.tools.bench.busy import measure_busy
 from tests.tools.bench.catchup import measure_catch_up
 from tests.tools.bench.compute import measure_compute, measure_plans
@@ -133,7 +133,10 @@ PARTS: Mapping[str, Benchmark] = {
         lambda place: measure_web(place.root),
         seconds_max=400,
     ),
-    "averaging": Benchmark(("averaging_over_stream",), lambda place: measure_averaging(place.root)),
+    "averaging": Benchmark(AVERAGING_FIGURES, lambda place: measure_averaging(place.root), seconds_max=900),
+    "scaling": Benchmark(
+        SCALING_FIGURES, lambda place: measure_scaling(place.root), seconds_max=1_800, on_request=True
+    ),
     "tables": Benchmark(("table_speed_over_pyarrow", "table_mb"), lambda place: measure_tables(place.root, SMALL_MB)),
     "gigabyte": Benchmark(
         ("table_speed_over_pyarrow", "table_mb"),
