@@ -56,7 +56,7 @@ class Models:
             preparation, parameters = await asyncio.to_thread(learner.open_model, file)
             model = self.latest = Model(record.base, preparation, file[: len(file) - len(parameters)], parameters)
         require_approved_recipe(job.terms.recipe, model.preparation)
-        layout = Layout.of(job, learner.pooled_layers(model.preparation))
+        layout = Layout.of(job, learner.pooled_layers(model.preparation), learner.buffers(model.preparation))
         if (extra := len(model.parameters) // 4 - layout.model_length) != 0:
             # Both numbers come from a quorum of the cohort, whose members may be malicious.
             raise LearnerError(f"the model has {job.length + extra} values, but the ledger says {job.length}")

@@ -138,7 +138,9 @@ def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
     memory = ["memory", "memory-rounds", "memory-tasks", "memory-transfers"]
     assert chosen_parts("memory") == memory
     assert chosen_parts(None) == [
-        name for name in PARTS if name not in (*memory, "scenarios", "gigabyte", "compute-plans", *chosen_parts("wan"))
+        name
+        for name in PARTS
+        if name not in (*memory, "scenarios", "scaling", "gigabyte", "compute-plans", *chosen_parts("wan"))
     ]
 
 

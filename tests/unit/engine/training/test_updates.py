@@ -1,0 +1,42 @@
+"""Stored updates survive a restart, also across an upgrade."""
+
+import hashlib
+import struct
+
+import numpy as np
+
+from node.base.crypto import merkle_root
+from node.core.averaging import Layout, encode_update
+from node.edge.storage import FileSealer
+from node.engine.training.files import TrainingFiles, input_name
+from node.engine.training.updates import OwnUpdate
+from node.ledger.contracts.training import Aggregation
+from tests.tools.averaging import SEED
+
+JOB, BASE = b"j" * 32, b"b" * 32
+
+
+def files_in(folder):
+    return TrainingFiles(folder / "models", folder / "inputs", FileSealer(bytes(32)), print)
+
+
+def test_an_update_is_read_back_unless_it_is_truncated(tmp_path):
+    files, new = files_in(tmp_path), np.random.default_rng(0).random(600_000, np.float32)
+    encoded = encode_update(Layout(new.size, aggregation=Aggregation(bits=8)), np.zeros_like(new), new, 0, SEED)
+    files.write_update(JOB, 1, OwnUpdate(BASE, 0, encoded))
+    assert files.update(JOB, 1, 256).encoded.update.root == encoded.update.root
+    (path,) = (tmp_path / "inputs").iterdir()
+    path.write_bytes(path.read_bytes()[:-1])
+    assert files.update(JOB, 1, 256) is None
+
+
+def test_an_update_in_the_released_format_keeps_its_root(tmp_path):
+    files, leaves = files_in(tmp_path), np.arange(-256, 256, dtype="<i4").reshape(2, 256)
+    packed = leaves.view(np.uint8).reshape(-1, 4)[:, :3].tobytes()
+    files.write_sealed(input_name(JOB, 1), struct.pack(">q32sqqqI32sI", 1, BASE, 2, 0, 0, 32, SEED, 1536) + packed)
+    salts = [hashlib.blake2b(at.to_bytes(8, "big"), digest_size=16, key=SEED).digest() for at in range(2)]
+
+    own = files.update(JOB, 1, 256)
+
+    assert (own.base, own.exponent) == (BASE, 2)
+    assert own.encoded.update.root == merkle_root([salts[at] + leaves[at].tobytes() for at in range(2)])
