@@ -61,11 +61,14 @@ class JobProposal:
         """The method and payload for a network at this protocol version. Raises `JobFileError`."""
         recipe, aggregation = parse_recipe(self.terms.recipe), self.aggregation
         leaves = LeafTerms(self.terms, LEAF_VALUES_MAX, self.patience, bool(recipe.held_out))
-        if recipe.privacy is None and aggregation == Aggregation():
-            return "propose-with-leaves", encode(leaves)
         if protocol < AGGREGATION_SINCE:
+            if recipe.privacy is None and aggregation == Aggregation():
+                return "propose-with-leaves", encode(leaves)
             feature = "[privacy]" if recipe.privacy else "secure = true" if aggregation.secure else "[aggregation]"
             raise JobFileError(f"{feature} {tables.UPGRADE}")
+        if aggregation.bits == Aggregation().bits and not aggregation.secure:
+            # Unmasked values fit into 24 bits, so the precision is the same.
+            aggregation = replace(aggregation, bits=24)
         cost = None if recipe.privacy is None else recipe.privacy.cost
         return "propose-with-aggregation", encode(AggregationTerms(leaves, aggregation, cost))
 

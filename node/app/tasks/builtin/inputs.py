@@ -44,6 +44,11 @@ def job_in(config: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
     """The recipe of the job file among the task's files, and the number of training rounds."""
     file = file_in(config, ".toml", ".json")
     described = read_job_file(file)
+    if "privacy" in described:
+        raise InputError(
+            "This task trains without noise, so its scores are not differentially private. To run it anyway, remove "
+            f"[privacy] from {file.name}."
+        )
     recipe: dict[str, Any] = described["recipe"]
     require_no_program(recipe)
     return recipe, int(config.get("rounds", described["rounds"]))

@@ -6,6 +6,7 @@ import tomllib
 import pytest
 
 from node.app.formats.jobfile import JobFileError, read_proposal, terms_from_file
+from node.app.tasks.builtin.inputs import InputError, job_in
 from node.base.codec import decode
 from node.base.ports import LearnerError
 from node.learning.spec.recipe import parse_recipe
@@ -56,6 +57,20 @@ def test_a_job_without_the_tables_has_no_protections(propose):
 
     assert (proposal.aggregation, proposal.terms.minimum, proposal.notes) == (Aggregation(), 3, ())
     assert proposal.call(1)[0] == "propose-with-leaves"
+
+
+@pytest.mark.parametrize(
+    ("tables", "bits"), [("", 24), (ROBUST, 24), (PRIVATE, 24), (SECURE, 32), (AUTO + "bits = 8", 8)]
+)
+def test_updates_are_as_narrow_as_their_precision_allows(propose, tables, bits):
+    assert on_ledger(propose(tables)).aggregation.bits == bits
+
+
+def test_tasks_that_train_without_noise_reject_a_private_job(propose, tmp_path):
+    propose(PRIVATE)
+
+    with pytest.raises(InputError, match="not differentially private"):
+        job_in({"files": {"job.toml": str(tmp_path / "job.toml")}})
 
 
 @pytest.mark.parametrize(("count", "minimum"), [(4, 3), (7, 5)])
