@@ -9,9 +9,11 @@ from typing import TYPE_CHECKING
 
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument
+from node.api.job_files import fetch_shared_files
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import Job, JobSummary, Status
 from node.api.tables import find_schema
+from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import JobProposal, read_job_file, read_proposal, terms_from_file
 from node.app.formats.protection_tables import max_update_of
@@ -155,7 +157,7 @@ class Jobs:
             return Tried(
                 terms, await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show, max_update))
             )
-        learner = local_learner(session.folder, file.parent)
+        learner = local_learner(session.folder, file.parent, show_output=True)
         return Tried(
             terms,
             await run_in_thread(
@@ -252,9 +254,11 @@ class Jobs:
     ) -> Outcome:
         """Approve a job and select the data to train on. The rows stay with this member.
 
+        Extra files that the proposer shares are downloaded first.
+
         Args:
             job: The job's id or a unique prefix.
-            data: A file to train on. A table outside the member's folder is first encrypted into the vault.
+            data: A file or folder to train on. A table outside the member's folder is first encrypted into the vault.
             data_set: A data set in the vault to train on, instead of `data`.
             basis: The id of the grant for another member's data set. Defaults to any valid grant.
             accept_range: Names of columns to allow even though most of their values are outside the job's range.
@@ -274,6 +278,7 @@ class Jobs:
         id_ = await session.find("job", job)
         grant_id = parse_digest(basis, "request") if basis else b""
         full_name = session.full_name(data_set) if data_set else ""
+        await fetch_shared_files(session, id_)
         with ExitStack() as stack:
             vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
             readable = readable_rows(session.folder, str(data), session.say, lambda: vaults[0])
@@ -283,6 +288,11 @@ class Jobs:
                     id_, rows.file, data_set=full_name or rows.data_set, basis=grant_id, accept_range=accept_range
                 )
             )
+
+    async def logs(self, job: str) -> Sequence[str]:
+        """Return the lines that the job's program printed on this member, including tracebacks."""
+        id_ = await self._session.find("job", job)
+        return await run_in_thread(lambda: job_logs(Folder(self._session.folder)).read(id_.hex()))
 
     async def refuse(self, job: str, why: str) -> Outcome:
         """Refuse a proposed job, which ends it. All members can read `why`."""

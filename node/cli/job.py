@@ -13,7 +13,7 @@ from rich.table import Table
 from node.api import Member, Outcome
 from node.api.shapes import Job, Status
 from node.app.formats.jobfile import DEADLINE_MS
-from node.cli import jobfile
+from node.cli import jobfile, joblogs
 from node.cli.common import (
     CommandError,
     Json,
@@ -36,6 +36,7 @@ from node.operator import OperatorError
 
 commands = typer.Typer(no_args_is_help=True, help="Propose, approve and monitor federated training jobs.")
 jobfile.add_to(commands)
+commands.command()(joblogs.logs)
 
 JobId = Annotated[str, typer.Argument(help="The job id, or a prefix of it.")]
 
@@ -135,7 +136,7 @@ def approve(
     job: JobId,
     data: Annotated[
         str,
-        typer.Option(help="The file to train on. A table outside the member folder is first encrypted into the vault."),
+        typer.Option(help="The file or folder to train on. A table from elsewhere is first encrypted into the vault."),
     ] = "",
     dataset: Annotated[
         str,

@@ -1,13 +1,16 @@
 """Training pages: the job list, and a job's learning curves, contributors and models."""
 
 import asyncio
+import json
 from typing import Any
 
 from starlette.requests import Request
 
 from node.api import Member
+from node.api.job_files import format_bytes
 from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
+from node.learning.spec.recipe import custom_program_in
 from node.operator import DaemonRefused
 from node.web.pages import PageData
 
@@ -29,6 +32,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
     is_worked_on = status["worked_on"] == job["id"]
     usable = [entry["data"] for entry in data if entry["owner"] == status["org"] or entry["here"]]
     is_asked = job["state"] == "proposed" and status["org"] in set(job["participants"]) - set(job["approved"])
+    program = custom_program_in(json.dumps(job["recipe"]).encode())
     return PageData(
         "job.html",
         job["name"],
@@ -36,6 +40,8 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "job": job,
             "org": status["org"],
             "usable": usable,
+            "folders": member.programs.data_folders() if program and not job["recipe"].get("columns") else [],
+            "download": format_bytes(sum(program.shared.values())) if is_asked and program and program.shared else "",
             "protections": [(TOPICS[line.topic], line) for line in describe(job)],
             "charges": await _charges(member, job["id"], usable) if is_asked else [],
             "program": await _program_to_review(member, job, status["org"]),

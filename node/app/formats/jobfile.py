@@ -4,7 +4,6 @@ The file is TOML or JSON. `name`, `purpose`, `rounds` and `recipe` (the model an
 `FIELDS` lists all fields.
 """
 
-import hashlib
 import json
 import tomllib
 from collections.abc import Callable, Sequence
@@ -14,11 +13,11 @@ from pathlib import Path
 from typing import Any
 
 from node.app.formats import protection_tables as tables
+from node.app.formats.program_table import read_model_table
 from node.base.codec import encode
 from node.base.documents import read_json
 from node.base.errors import ExplainedError
 from node.base.types import OrgId, is_org_id
-from node.learning.program.catalog import builtin_programs
 from node.learning.spec.recipe import parse_recipe, privacy_in
 from node.ledger.contracts.training import (
     AGGREGATION_SINCE,
@@ -33,6 +32,7 @@ from node.ledger.contracts.training import (
     LeafTerms,
     why_not_aggregation,
 )
+from node.programs.bundle import BundleError
 
 FILE_BYTES_MAX = 1 << 20
 FIELDS = frozenset(
@@ -196,7 +196,7 @@ def _patience(file: Path, job: dict[str, Any], patience: int | None) -> int | No
 
 
 def with_program(file: Path, recipe: Any) -> Any:
-    """Inline the source of the program that `model.file` names: a file next to the job file, or a built-in program.
+    """Inline the source of the program that `model.file` names: a file or folder next to the job file, or a built-in.
 
     The program's extra files, also next to the job file, are listed with their SHA-256 digests.
 
@@ -205,22 +205,10 @@ def with_program(file: Path, recipe: Any) -> Any:
     model = recipe.get("model") if isinstance(recipe, dict) else None
     if not isinstance(model, dict) or not isinstance(name := model.get("file"), str):
         return recipe
-    path = file.parent / name
     try:
-        builtin = builtin_programs().get(name.removesuffix(".py"))
-        source = builtin if builtin is not None and not path.exists() else path.read_text("utf-8-sig")
-        files = model.get("files", [])
-        if isinstance(files, list):
-            files = {str(filename): _digest_of(file.parent / str(filename)) for filename in files}
-    except (OSError, ValueError) as error:
+        return {**recipe, "model": read_model_table(file.parent, model)}
+    except (BundleError, OSError, ValueError) as error:
         raise JobFileError(f"{file}: cannot read the program {name} or one of its files: {error}") from error
-    model_fields = {field: value for field, value in model.items() if field != "file"}
-    return {**recipe, "model": {"kind": "program", **model_fields, "files": files, "source": source}}
-
-
-def _digest_of(path: Path) -> str:
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def read_job_file(file: Path) -> dict[str, Any]:

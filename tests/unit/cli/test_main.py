@@ -40,6 +40,7 @@ def test_a_command_loads_no_other_command():
         "common",
         "job",
         "jobfile",
+        "joblogs",
         "jobprotections",
         "jobstatus",
         "jobterms",
