@@ -1,0 +1,63 @@
+"""What leaves a real member in a private job, measured as an observer of the ledger and the models would."""
+
+import numpy as np
+import pytest
+
+from node.app.formats.jobfile import read_proposal
+from node.base.accounting import cost_of
+from node.core.averaging import flat
+from node.learning.spec.modelfile import open_model
+from node.ledger.contracts.training import JobState
+from node.ledger.protocol import LATEST
+from node.testing.cluster import Cluster
+from tests.members.test_privacy_budgets import M1, client, job_of
+from tests.tools.sharing import PURPOSE, add_rows
+
+ROWS, UNUSED, ROUNDS, EPOCHS, RATE, NORM, EPSILON = 500, 1000, 2, 2, 0.1, 0.5, 8
+
+
+def categorical(name, count):
+    categories = [f"c{index}" for index in range(count)]
+    return {"kind": "categorical", "name": name, "categories": categories, "indicate_missing": False}
+
+
+JOB = {
+    "name": "canaries",
+    "purpose": PURPOSE,
+    "rounds": ROUNDS,
+    "privacy": {"epsilon": EPSILON, "max_grad_norm": NORM},
+    "recipe": {
+        "label": "ill",
+        "weight": "weight",
+        "held_out": True,
+        "columns": [categorical("canary", ROWS), categorical("unused", UNUSED)],
+        "model": {"kind": "logistic"},
+        "training": {"epochs": EPOCHS, "batch_rows": 64, "optimiser": "sgd", "learning_rate": RATE},
+        "seed": 0,
+    },
+}
+# Each row has a category of its own and a gradient far above the clipping norm. No row has an `unused` category.
+TABLE = "canary,unused,weight,ill\n" + "".join(f"c{index},,1000,1\n" for index in range(ROWS))
+
+
+async def test_committed_updates_are_clipped_and_carry_the_noise_that_was_paid_for(tmp_path):
+    proposal = read_proposal(tmp_path, job=JOB, count=1, protocol=LATEST)
+    async with Cluster(1, network="memory") as cluster, client(cluster[M1]) as member:
+        await add_rows(cluster, "m1/patients", TABLE, tmp_path)
+        id_ = (await cluster[M1].submit("training", *proposal.call(LATEST))).receipt.transaction.hex()
+        await member.jobs.approve(id_, data_set="patients")
+        await cluster.until(lambda: job_of(cluster, id_).state >= JobState.DONE, 60)
+        job, versions = job_of(cluster, id_), await member.models.list(id_)
+        files = [next(cluster[M1].folder.models.rglob(f"round-{number}.safetensors")) for number in range(ROUNDS + 1)]
+        models = np.array([flat(open_model(file.read_bytes())[1]) for file in files])
+
+    # With one contributor, a model's change is exactly the committed update. Express it in clipping norms.
+    updates = np.diff(models, axis=0) * (0.8 * ROWS) / (RATE * NORM)
+    canaries, unused = updates[:, 1 : 1 + ROWS] / EPOCHS, updates[:, 1 + ROWS :] / np.sqrt(EPOCHS)
+    # A clipped gradient is split evenly between the bias and the row's category, and a fifth of the rows is held out.
+    assert canaries.mean() == pytest.approx(0.8 / np.sqrt(2), rel=0.3)
+    assert unused.std() == pytest.approx(np.sqrt(ROUNDS * EPOCHS * 1e6 / job.privacy_cost), rel=0.08)
+    assert abs(np.corrcoef(unused)[0, 1]) < 0.16
+    assert (job.state, job.privacy_cost, job.approvals[0].rows) == (JobState.DONE, cost_of(EPSILON), ROWS)
+    assert any(version["here"] for version in versions), "the member evaluates the models"
+    assert not any(version["members"] for version in versions), "but publishes no metrics"
