@@ -15,8 +15,9 @@ from rich.console import Console
 import node
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
+from node.base.selection import metric_title
 from node.learning.spec.recipe import custom_program_in
-from node.local.comparison import Comparison, measure
+from node.local.comparison import Comparison, MemberComparison, measure
 from node.local.plan import Scenario, member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.protections import Protections, check, protect
@@ -69,7 +70,7 @@ async def _run(options: SpawnOptions) -> int:
             shares = await asyncio.to_thread(partition_rows, scenario, members, root, options.seed)
             await asyncio.to_thread(cluster.found, scenario.name)
             if custom_program_in(json.dumps(scenario.recipe).encode()) is not None:
-                allow_unsandboxed_programs(cluster)
+                allow_unsandboxed_programs(cluster, scenario.folder)
             screen.step("Starting the members")
             await cluster.start()
             screen.say(f"Started {counted(len(members), 'member')} in {short_path(root)}")
@@ -134,7 +135,7 @@ def _report(
     rounds: int,
     cluster: ProcessCluster,
     ended: Ended,
-    comparison: Comparison,
+    comparison: Comparison | None,
     seconds: float,
 ) -> None:
     head = next(iter(ended.statuses.values()))
@@ -144,40 +145,41 @@ def _report(
     print_line(console, f"Time:    {seconds:.0f} s")
     if not options.keep:
         print_line(console, "Next:    add --keep to leave the network running and try other commands")
-    show_comparison(console, comparison)
+    if comparison is not None:
+        show_comparison(console, comparison, scenario.recipe)
     if options.json is not None:
-        content = as_json(scenario.name, options.seed, rounds, cluster, ended, comparison, seconds)
+        content = as_json(scenario, options.seed, rounds, cluster, ended, comparison, seconds)
         options.json.write_text(json.dumps(content, indent=2) + "\n")
 
 
 def as_json(
-    scenario: str, seed: int, rounds: int, cluster: ProcessCluster, ended: Ended, comparison: Comparison, seconds: float
+    scenario: Scenario,
+    seed: int,
+    rounds: int,
+    cluster: ProcessCluster,
+    ended: Ended,
+    comparison: Comparison | None,
+    seconds: float,
 ) -> dict[str, Any]:
     """The contents of the file that `--json` writes."""
-    aucs = comparison.alone_aucs
     head = max(ended.statuses.values(), key=lambda status: int(status["height"]))
     members = []
-    for member in comparison.members:
-        status: Mapping[str, Any] = ended.statuses.get(member.org) or {}
+    results = {} if comparison is None else {member.org: _member_metrics(member) for member in comparison.members}
+    for org in sorted(cluster.orgs):
+        status: Mapping[str, Any] = ended.statuses.get(org) or {}
         members.append(
             {
-                "org": member.org,
+                "org": org,
                 "pid": status.get("pid"),
-                "dir": str(cluster.folder(member.org)),
+                "dir": str(cluster.folder(org)),
                 "height": status.get("height"),
                 "head_digest": status.get("head_digest"),
-                "positives": member.together.positives,
-                "negatives": member.together.negatives,
-                "auc_alone": member.alone.auc if member.alone else None,
-                "auc_together": member.together.auc,
-                "accuracy_alone": member.alone.accuracy if member.alone else None,
-                "accuracy_together": member.together.accuracy,
-                "r_squared_together": member.together.r_squared,
-                "mean_error_together": member.together.mean_error,
+                **results.get(org, {}),
             }
         )
     return {
-        "scenario": scenario,
+        "scenario": scenario.name,
+        "metric": metric_title(scenario.recipe),
         "seed": seed,
         "rounds": rounds,
         "aggregation": ended.job["aggregation"],
@@ -187,15 +189,37 @@ def as_json(
         "model_path": ended.model_path,
         "seconds": round(seconds, 3),
         "members": members,
-        "overall": {
-            "auc_alone_mean": sum(aucs) / len(aucs) if aucs else None,
-            "auc_alone_best": max(aucs) if aucs else None,
-            "auc_together": comparison.together.auc,
-            "auc_pooled": comparison.pooled.auc,
-            "auc_macro": comparison.auc_macro,
-            "accuracy_together": comparison.together.accuracy,
-            "r_squared_together": comparison.together.r_squared,
-            "r_squared_pooled": comparison.pooled.r_squared,
-            "mean_error_together": comparison.together.mean_error,
-        },
+        "overall": None if comparison is None else _overall_metrics(comparison),
+    }
+
+
+def _member_metrics(member: MemberComparison) -> dict[str, Any]:
+    return {
+        "positives": member.together.positives,
+        "negatives": member.together.negatives,
+        "auc_alone": member.alone.auc if member.alone else None,
+        "auc_together": member.together.auc,
+        "accuracy_alone": member.alone.accuracy if member.alone else None,
+        "accuracy_together": member.together.accuracy,
+        "r_squared_together": member.together.r_squared,
+        "mean_error_together": member.together.mean_error,
+        "metrics_alone": member.alone.metrics if member.alone else None,
+        "metrics_together": member.together.metrics,
+    }
+
+
+def _overall_metrics(comparison: Comparison) -> dict[str, Any]:
+    aucs = comparison.alone_aucs
+    return {
+        "auc_alone_mean": sum(aucs) / len(aucs) if aucs else None,
+        "auc_alone_best": max(aucs) if aucs else None,
+        "auc_together": comparison.together.auc,
+        "auc_pooled": comparison.pooled.auc,
+        "auc_macro": comparison.auc_macro,
+        "accuracy_together": comparison.together.accuracy,
+        "r_squared_together": comparison.together.r_squared,
+        "r_squared_pooled": comparison.pooled.r_squared,
+        "mean_error_together": comparison.together.mean_error,
+        "metrics_together": comparison.together.metrics,
+        "metrics_pooled": comparison.pooled.metrics,
     }

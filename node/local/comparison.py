@@ -60,11 +60,14 @@ def measure(
     federated_model: bytes,
     progress: Callable[[str, int, int], None],
     say: Callable[[str], None],
-) -> Comparison:
-    """Train the baselines and evaluate all models. Raises `LearnerError`.
+) -> Comparison | None:
+    """Train the baselines and evaluate all models. None if a member has no test set. Raises `LearnerError`.
 
     `progress` receives a description, the number of finished baselines and their total. `say` prints a warning.
     """
+    if any(share.held_out is None for share in shares):
+        say("No baselines: each member's data must be a table, or a folder with train/ and test/ and no links.")
+        return None
     # The scenario's program is trusted, because the user supplied it.
     os.environ.setdefault(FILES_VARIABLE, str(scenario.folder))
     recipe = json.dumps(scenario.recipe, sort_keys=True, separators=(",", ":")).encode()
@@ -94,4 +97,4 @@ def _train_local_only(recipe: bytes, share: Share, rounds: int, say: Callable[[s
 
 
 def _evaluate(model: bytes, shares: Sequence[Share]) -> Evaluation:
-    return judge(model, [share.held_out for share in shares])
+    return judge(model, [share.held_out for share in shares if share.held_out is not None])

@@ -1,6 +1,7 @@
 """Reads scenarios, partitions their rows among the members, and splits them into training and test sets."""
 
 import json
+import shutil
 from collections import Counter
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -8,17 +9,20 @@ from typing import Any
 
 import pyarrow as pa
 
+from node.app.folder.data_links import link_folder
 from node.app.formats.jobfile import read_job_file, terms_from_file, with_program
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import is_org_id
 from node.learning.data.split import deal, split, write_table
 from node.learning.data.table import read_table
 from node.local.processes import ClusterError
+from node.programs.data_folder import scan
 from node.tables.matching import match_names
 
 SCENARIOS = Path(__file__).parent / "scenarios"
 HELD_OUT = 1 / 4
 SETTINGS = ("minimum", "deadline_ms", "aggregation", "privacy")
+_STRATUM = "\0stratum"
 _INVALID_NAME = "is not a valid organisation name: use 1 to 63 characters from a-z, 0-9, '-' and '_'"
 
 
@@ -38,18 +42,19 @@ class Scenario:
 
     @property
     def label(self) -> str:
-        """The name of the label column."""
-        label = self.recipe["label"]
+        """The name of the label column; empty if the job has none."""
+        label = self.recipe.get("label") or ""
         return str(label["name"] if isinstance(label, dict) else label)
 
 
 @dataclass(frozen=True, slots=True)
 class Share:
-    """One member's partition: its training and test files."""
+    """One member's partition: its training and test data."""
 
     org: str
     train: Path
-    held_out: Path
+    held_out: Path | None
+    """None for data that only the program can read, unless it is a folder with `train` and `test` inside."""
 
 
 def scenario_names() -> list[str]:
@@ -75,7 +80,7 @@ def read_scenario(named: str) -> Scenario:
     # Validate the job before any daemon is started.
     terms = terms_from_file(path, rounds=None, participants=[], minimum=None, count=1, deadline_ms=None)
     job = read_job_file(path)
-    files = _named_files(path, job["members"]) if "members" in job else _discover_files(folder)
+    files = _named_files(path, job["members"]) if "members" in job else _discover_files(folder, job["recipe"])
     if terms.participants and set(terms.participants) != files.keys():
         raise ClusterError(f"{path}: every organisation with a data file participates; remove `participants`")
     settings = {name: job[name] for name in SETTINGS if name in job}
@@ -98,17 +103,21 @@ def _named_files(path: Path, members: Any) -> dict[str, str]:
     for org, file in members.items():
         if not is_org_id(org):
             raise ClusterError(f"{path}: {org!r} in `members` {_INVALID_NAME}")
-        if not isinstance(file, str) or not (path.parent / file).is_file():
+        if not isinstance(file, str) or not file or not (path.parent / file).exists():
             raise ClusterError(f"{path}: the data file of {org} is missing: {file!r}")
     return members
 
 
-def _discover_files(folder: Path) -> dict[str, str]:
-    """The data files in the folder, each named after its organisation."""
+def _discover_files(folder: Path, recipe: dict[str, Any]) -> dict[str, str]:
+    """The tables in the folder, each named after its organisation. Without any, the folders that a program can load."""
+    entries = [path for path in sorted(folder.iterdir()) if not path.name.startswith((".", "__"))]
+    paths = [path for path in entries if path.suffix.lower() in TABLE_KINDS]
+    if not paths and not recipe.get("columns"):
+        named = (recipe["model"].get("file", ""), *recipe["model"].get("files", ()))
+        of_program = {part for name in named for part in Path(name).parts[:1]}
+        paths = [path for path in entries if path.is_dir() and path.name not in of_program]
     files: dict[str, str] = {}
-    for path in sorted(folder.iterdir()):
-        if path.suffix.lower() not in TABLE_KINDS or path.name.startswith("."):
-            continue
+    for path in paths:
         if not is_org_id(path.stem):
             raise ClusterError(f"{path} must be named after its organisation, but {path.stem!r} {_INVALID_NAME}")
         if path.stem in files:
@@ -172,20 +181,49 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
     members_per_file = Counter(file for _, file in members)
     partitions: dict[str, list[pa.Table]] = {}
     for file, parts in members_per_file.items():
+        if not _is_table(scenario.folder / file):
+            if parts > 1:
+                raise ClusterError(f"cannot divide {file} among {parts} members: it is not a table")
+            continue
         table = read_table(scenario.folder / file)
-        columns = [scenario.label, *(str(column["name"]) for column in scenario.recipe["columns"])]
+        inputs = [str(column["name"]) for column in scenario.recipe.get("columns", ())]
+        columns = [scenario.label, *inputs] if scenario.label else inputs
         renames = match_names(columns, table.column_names)
         table = table.rename_columns([renames.get(name, name) for name in table.column_names])
         if absent := [name for name in columns if name not in table.column_names]:
             raise ClusterError(f"{scenario.folder / file} is missing columns that the job needs: {', '.join(absent)}")
-        partitions[file] = deal(table, scenario.label, parts, seed)
+        partitions[file] = deal(_with_stratum(table, scenario.label), _STRATUM, parts, seed)
     shares = []
     for org, file in members:
-        train, held_out = split(partitions[file].pop(0), scenario.label, HELD_OUT, seed)
+        if file not in partitions:
+            shares.append(_whole_share(org, scenario.folder / file, root / org))
+            continue
+        train, held_out = split(partitions[file].pop(0), _STRATUM, HELD_OUT, seed)
         suffix = Path(file).suffix
-        share = Share(org, root / org / "data" / f"train{suffix}", root / "held_out" / f"{org}{suffix}")
-        for table, path in ((train, share.train), (held_out, share.held_out)):
+        paths = root / org / "data" / f"train{suffix}", root / "held_out" / f"{org}{suffix}"
+        for table, path in zip((train, held_out), paths, strict=True):
             path.parent.mkdir(parents=True, exist_ok=True)
-            write_table(table, path)
-        shares.append(share)
+            write_table(table.drop_columns(_STRATUM), path)
+        shares.append(Share(org, *paths))
     return sorted(shares, key=lambda share: share.org)
+
+
+def _with_stratum(table: pa.Table, label: str) -> pa.Table:
+    """Add the column to stratify by: the label, or a constant if the job has none."""
+    return table.append_column(_STRATUM, table[label] if label else pa.nulls(len(table)))
+
+
+def _is_table(path: Path) -> bool:
+    return path.suffix.lower() in TABLE_KINDS and not path.is_dir()
+
+
+def _whole_share(org: str, data: Path, member: Path) -> Share:
+    """Give a member data that only the program can read. A folder is linked, not copied."""
+    (member / "data").mkdir(parents=True, exist_ok=True)
+    if not data.is_dir():
+        return Share(org, Path(shutil.copy(data, member / "data")), None)
+    is_split = (data / "train").is_dir() and (data / "test").is_dir()
+    link, _ = link_folder(member, data / "train" if is_split else data)
+    # The baselines read the folders directly, where a program could skip linked ones.
+    has_baselines = is_split and not any(scan(data / part).links for part in ("train", "test"))
+    return Share(org, member / link, data / "test" if has_baselines else None)

@@ -1,7 +1,6 @@
 """Data may lie anywhere: the daemon reads them from the member's vault or folder, where no more stays than it needs."""
 
 import secrets
-import zipfile
 
 import pytest
 
@@ -96,16 +95,19 @@ def test_of_data_that_the_daemon_refuses_nothing_stays(member, data):
     assert member.kept == ([], [])
 
 
-def test_a_folder_of_images_becomes_one_file_with_the_same_fingerprint_each_time(member):
-    photos = member.desk / "photos"
-    for name in ("cat/1.png", "dog/1.png", ".cache"):
-        (photos / name).parent.mkdir(parents=True, exist_ok=True)
-        (photos / name).write_text(name)
+def test_a_folder_is_linked_once_and_not_copied(member):
+    (member.desk / "photos").mkdir()
 
-    with member.readable("photos") as first:
-        (photos / "cat" / "1.png").touch()
-        with member.readable("photos") as second:
-            assert first == second
+    with member.readable("photos") as first, member.readable("photos") as second, member.readable(first.file) as third:
+        assert first == second == third
 
-    with zipfile.ZipFile(member.folder / first.file) as packed:
-        assert packed.namelist() == ["cat/1.png", "dog/1.png"]
+    assert (member.folder / first.file).readlink() == member.desk / "photos"
+
+
+def test_the_link_to_a_refused_folder_is_removed(member):
+    (member.desk / "photos").mkdir()
+
+    with pytest.raises(DaemonRefused), member.readable("photos"):
+        raise DaemonRefused("it does not fit the job")
+
+    assert member.kept == ([], [])

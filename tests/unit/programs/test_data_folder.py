@@ -1,0 +1,70 @@
+"""Data folders: symbolic links, protected paths and fingerprints."""
+
+import os
+
+import pytest
+
+from node.app.folder.commitments import commit_data
+from node.app.folder.program_files import private_paths
+from node.app.folder.settings import Folder, Settings
+from node.programs.data_folder import DataFolderError, scan
+from tests.unit.programs.test_bundle import write
+
+
+@pytest.fixture
+def scans(tmp_path):
+    write(tmp_path, {"scans/a/1.txt": "1", "archive/exam/2.txt": "2", "passphrase": "x"})
+    for member in ("own", "other"):
+        write(tmp_path / member, {"node.toml": "", "keys/node.key": "x", "vault/part": "x", "held-out.key": "x"})
+    (tmp_path / "scans" / "b").symlink_to("../archive/exam")
+    return tmp_path / "scans"
+
+
+def test_linked_folders_become_ordinary_ones(scans, tmp_path):
+    folder = scan(scans)
+
+    folder.rebuild(tmp_path / "view")
+
+    assert sorted(path.read_text() for path in (tmp_path / "view").rglob("*.txt")) == ["1", "2"]
+    assert folder.targets == (tmp_path / "archive" / "exam",)
+    assert str(tmp_path / "archive") in folder.notes[0]
+
+
+@pytest.mark.parametrize(
+    "target",
+    ["own", "own/keys/node.key", "own/vault", "own/held-out.key", "passphrase", "other", "other/keys/node.key", "."],
+)
+def test_a_link_cannot_lead_to_private_files(scans, tmp_path, target):
+    settings = Settings(org="own", listen="127.0.0.1:1", passphrase_file="../passphrase")
+    (tmp_path / "archive" / "exam" / "link").symlink_to(tmp_path / target)
+
+    with pytest.raises(DataFolderError, match="keys or other private files"):
+        scan(scans, private_paths(Folder(tmp_path / "own"), settings))
+
+
+@pytest.mark.parametrize(("target", "message"), [("nowhere", "broken symbolic link"), ("..", "leads back")])
+def test_an_unusable_link_is_reported(scans, target, message):
+    (scans / "a" / "link").symlink_to(target)
+
+    with pytest.raises(DataFolderError, match=f"link.*{message}"):
+        scan(scans)
+
+
+def test_a_special_file_is_reported(scans):
+    os.mkfifo(scans / "pipe")
+
+    with pytest.raises(DataFolderError, match="socket, pipe or device"):
+        scan(scans)
+
+
+def test_the_fingerprint_covers_names_and_linked_contents_but_not_times(scans):
+    def fingerprint():
+        return commit_data(scans, "scans", bytes(32)).commitment
+
+    first = fingerprint()
+    (scans / "a" / "1.txt").touch()
+    assert fingerprint() == first
+    (scans / "b" / "2.txt").write_text("changed")
+    second = fingerprint()
+    (scans / "a").rename(scans / "c")
+    assert len({first, second, fingerprint()}) == 3
