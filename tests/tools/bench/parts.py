@@ -15,6 +15,7 @@ from tests.tools.bench.daemon import measure_daemon
 from tests.tools.bench.figures import Figure
 from tests.tools.bench.growth import COUNT, measure_growth
 from tests.tools.bench.memory import measure_memory
+from tests.tools.bench.privacy import ENCODING_FIGURES, FIGURES, measure_privacy
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.scenarios import measure_scenarios
 from tests.tools.bench.sharing import measure_sharing
@@ -75,6 +76,15 @@ def _growth(workload: str) -> Benchmark:
     )
 
 
+def _privacy(scenario: str, figures: tuple[str, ...] = FIGURES) -> Benchmark:
+    return Benchmark(
+        tuple(f"{scenario}_{figure}" for figure in figures),
+        lambda place: measure_privacy(place.root, scenario, figures),
+        seconds_max=900,
+        on_request=True,
+    )
+
+
 PARTS: Mapping[str, Benchmark] = {
     "daemon": Benchmark(("daemon_idle_mb",), lambda place: measure_daemon(place.root)),
     "consensus": Benchmark(
@@ -114,6 +124,9 @@ PARTS: Mapping[str, Benchmark] = {
     "scenarios": Benchmark(
         ("together_over_pooled",), lambda place: measure_scenarios(place.root), seconds_max=7_200, on_request=True
     ),
+    **{f"privacy-{scenario}": _privacy(scenario) for scenario in ("heart", "credit", "drives")},
+    # The only table whose model is large enough for 8-bit leaves.
+    "privacy-flights": _privacy("flights", ENCODING_FIGURES),
     "sharing-rules": Benchmark(("decisions_per_s",), lambda place: measure_rulings()),
     "sharing": Benchmark(
         ("add_over_crypto", "fetch_over_stream", "resident_mb"),

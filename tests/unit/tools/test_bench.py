@@ -92,6 +92,7 @@ def test_json_holds_machine_flat_figures_and_raw_numbers():
 
 
 def test_the_parts_give_the_figures_that_were_promised():
+    privacy = ("trimmed_worst_auc", "private_auc", "secure_auc_difference", "eight_bit_auc_difference")
     assert {name: part.figures for name, part in PARTS.items()} == {
         "daemon": ("daemon_idle_mb",),
         "consensus": ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),
@@ -108,6 +109,10 @@ def test_the_parts_give_the_figures_that_were_promised():
         "training-cnn": ("cnn_round_over_training",),
         "training-mlp": ("mlp_round_over_training",),
         "scenarios": ("together_over_pooled",),
+        **{
+            f"privacy-{name}": tuple(f"{name}_{figure}" for figure in privacy[2 * (name == "flights") :])
+            for name in ("heart", "credit", "drives", "flights")
+        },
         "sharing": ("add_over_crypto", "fetch_over_stream", "resident_mb"),
         "sharing-rules": ("decisions_per_s",),
         "averaging": (
@@ -140,7 +145,16 @@ def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
     assert chosen_parts(None) == [
         name
         for name in PARTS
-        if name not in (*memory, "scenarios", "scaling", "gigabyte", "compute-plans", *chosen_parts("wan"))
+        if name
+        not in (
+            *memory,
+            "scenarios",
+            "scaling",
+            "gigabyte",
+            "compute-plans",
+            *chosen_parts("wan"),
+            *chosen_parts("privacy"),
+        )
     ]
 
 
