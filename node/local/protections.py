@@ -26,14 +26,14 @@ class Protections:
 
 
 def protect(scenario: Scenario, options: Protections) -> Scenario:
-    """Return the scenario with these options."""
+    """Return the scenario with these options. Built-in scenarios default to `secure = "auto"`."""
     is_builtin = scenario.folder.parent == SCENARIOS
     if is_builtin and options.epsilon is not None:
         scenario = _with_private_settings(scenario)
     settings = dict(scenario.settings)
     if options.epsilon is not None:
         settings["privacy"] = {**settings.get("privacy", {}), "epsilon": options.epsilon}
-    aggregation = dict(settings.get("aggregation", {}))
+    aggregation = ({"secure": "auto"} if is_builtin else {}) | settings.get("aggregation", {})
     if options.secure is not None:
         aggregation["secure"] = options.secure
     if options.rule is not None:
