@@ -206,10 +206,12 @@ class Jobs:
             JobFileError: The job file is invalid.
         """
         file, session = Path(file), self._session
+        job = read_job_file(file)
         protocol = (await session.client.status())["protocol"]
         members = (await session.client.query(topics.MEMBERSHIP))["members"]
         proposal = read_proposal(
             file,
+            job=job,
             count=sum(member["votes"] for member in members),
             protocol=protocol,
             rounds=rounds,

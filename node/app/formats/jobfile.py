@@ -233,6 +233,10 @@ def read_job_file(file: Path) -> dict[str, Any]:
     if not isinstance(job, dict) or not {"name", "purpose", "rounds", "recipe"} <= job.keys():
         what = "must have" if form == "TOML" else "must be a JSON object with"
         raise JobFileError(f"{file} {what} `name`, `purpose`, `rounds` and `recipe`")
+    for field in ("name", "purpose"):
+        # JSON can escape lone surrogates, which the ledger cannot store.
+        if isinstance(text := job[field], str) and any("\ud800" <= char <= "\udfff" for char in text):
+            raise JobFileError(f"{text!r} is not UTF-8; fix `{field}` in {file}")
     try:
         tables.check_placement(job, FIELDS)
     except (ValueError, RecursionError) as error:
