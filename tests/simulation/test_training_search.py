@@ -1,0 +1,34 @@
+"""A few seeds of `scripts/sim-training`, and proof that its oracles notice broken rules."""
+
+import pytest
+
+from node.ledger.contracts.training import Aggregation, Phase, Rule
+from tests.tools.training_search.bugs import BUGS
+from tests.tools.training_search.oracles import Violation
+from tests.tools.training_search.run import run
+from tests.tools.training_search.scenario import MAX_UPDATE_BILLIONTHS, Fault, Scenario, draw
+
+SECURE = Aggregation(secure=True, max_update_billionths=MAX_UPDATE_BILLIONTHS)
+ROBUST = Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1, bits=24)
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3, 4, 6, 7])
+def test_jobs_survive_random_faults(seed, tmp_path):
+    run(draw(seed), tmp_path)
+
+
+def test_a_reducer_that_restarts_does_not_need_a_contributor_that_never_returns(tmp_path):
+    closing = (1, Phase.CLOSING)
+    faults = (Fault(closing, 0, "kill", ("m3",), None), Fault(closing, 0, "kill", ("m0", "m1", "m2"), 1.5))
+    run(Scenario(0, "secure", 4, 3, SECURE, faults, (), 0.05), tmp_path)
+
+
+def test_a_reducer_that_signs_false_sums_is_outvoted_and_recorded(tmp_path):
+    reached = run(Scenario(1, "robust", 4, 3, ROBUST, (), ("m2",), 0.005), tmp_path)
+    assert reached["false sum recorded"] == 1
+
+
+def test_the_search_notices_a_job_that_does_not_resume(tmp_path):
+    outage = Fault((1, Phase.COMMITTING), 0, "kill", ("m3",), 4)
+    with BUGS["present does not readmit"](), pytest.raises(Violation, match="did not resume"):
+        run(Scenario(0, "robust", 4, 4, ROBUST, (outage,), (), 0.005), tmp_path)

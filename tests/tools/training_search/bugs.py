@@ -1,0 +1,25 @@
+"""Deliberately broken rules. The search must find a violation for each."""
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import replace
+from typing import Any
+from unittest.mock import patch
+
+from node.engine.training.secure.serving import ShareServer
+from node.ledger.contracts.training import jobs, rounds, verified_reduction
+from node.ledger.contracts.training.open_round import OpenRound
+
+
+def _trust_one_signer(open_: OpenRound, call: Any) -> None:
+    open_.protection = replace(open_.protection, aggregation=replace(open_.aggregation, max_byzantine=0))
+    verified_reduction.sign(open_, call)
+
+
+BUGS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
+    "shares are revealed before the contributors are final": lambda: patch.object(
+        ShareServer, "_why_no_reveal", lambda self, peer, request: None
+    ),
+    "one signature verifies a sum": lambda: patch.object(rounds, "sign", _trust_one_signer),
+    "present does not readmit": lambda: patch.object(jobs, "readmit", lambda open_, member: None),
+}

@@ -1,0 +1,170 @@
+"""Runs one scenario: injects its faults, lets curious members ask for shares, and applies the oracles."""
+
+import asyncio
+import random
+from collections import Counter
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from node.base.codec import decode, encode
+from node.base.ports import BulkRefused
+from node.base.types import Digest, OrgId
+from node.engine.exchange.requests import ask_for
+from node.engine.training.secure.pieces import RevealRequest, SharesRequest
+from node.ledger.contracts.training import CommitFrom, JobState, JobView, Phase, Reduced
+from tests.tools.training import TrainingWorld
+from tests.tools.training_search.oracles import History, Shares, Violation, check_models, require
+from tests.tools.training_search.scenario import ROUNDS, Fault, Scenario
+from tests.tools.virtual_time import run_virtually
+
+RESUME_S = 120
+"""The job must end this soon after the last fault has."""
+FALSE_ROOT = Digest(b"false".ljust(32))
+
+
+def run(scenario: Scenario, folder: Path) -> Counter[str]:
+    """Returns the situations that the run reached. Raises `Violation`."""
+    return run_virtually(lambda loop: _Run(scenario, folder).play())
+
+
+class _Run:
+    def __init__(self, scenario: Scenario, folder: Path) -> None:
+        self._scenario = scenario
+        self._rng = random.Random(scenario.seed)
+        self._world = TrainingWorld(
+            folder,
+            scenario.count,
+            length=60,
+            aggregation=scenario.aggregation,
+            privacy_cost=1_000 if scenario.kind == "private" else None,
+            rounds=ROUNDS,
+            minimum=scenario.minimum,
+        )
+        self._history = History()
+        self._shares = Shares(self._world.orgs)
+        self._pending = list(scenario.faults)
+        self._tasks: list[asyncio.Task[None]] = []
+        self._outages: Counter[tuple[str, OrgId]] = Counter()
+        self._switching = asyncio.Lock()
+        self._stage: tuple[int, Phase, int] = (0, Phase.COMMITTING, -1)
+        self._violations: list[Violation] = []
+        self._reached: Counter[str] = Counter()
+
+    async def play(self) -> Counter[str]:
+        world, scenario = self._world, self._scenario
+        world.delay = lambda org: self._rng.uniform(0, scenario.latency_s)
+        world.on_change = self._on_change
+        world.on_served = self._shares.observe
+        self._corrupt_liars()
+        async with world:
+            world.approve({org: self._rng.randint(50, 500) for org in world.orgs})
+            self._on_change(world.job)
+            try:
+                await self._until_ended()
+                self._shares.check(scenario.minimum, self._history.contributors)
+                await self._check_result()
+            finally:
+                for task in self._tasks:
+                    task.cancel()
+        return self._reached
+
+    async def _until_ended(self) -> None:
+        """Wait until the faults are over, and the job has ended or has had `RESUME_S` to do so."""
+        while True:
+            started = len(self._tasks)
+            await asyncio.gather(*self._tasks)
+            with suppress(TimeoutError):
+                await self._world.until(lambda job, seen=started: not job.active or len(self._tasks) > seen, RESUME_S)
+            if len(self._tasks) == started:
+                return
+
+    async def _check_result(self) -> None:
+        world, job = self._world, self._world.job
+        if self._violations:
+            raise self._violations[0]
+        require(not job.active, f"the job did not resume: {job.current}, absent: {job.absent}")
+        require(job.state is JobState.DONE, f"the job failed: {job.reason}")
+        blamed = {false.org for false in job.false_sums} | {left.org for left in job.left_out}
+        require(blamed <= set(self._scenario.liars), f"honest members were excluded: {job.left_out}")
+        self._reached["false sum recorded"] += bool(job.false_sums)
+        for org, member in world.members.items():
+            errors = [line for line in member.engine.status()["failing_jobs"].values() if "unexpected" in line]
+            require(not errors, f"{org}: {errors}")
+        try:
+            check_models(world, await world.models())
+        except TimeoutError:
+            raise Violation("a running member never got the final model") from None
+
+    def _on_change(self, job: JobView) -> None:
+        record = job.current
+        assert record is not None
+        try:
+            self._history.observe(job)
+        except Violation as violation:
+            self._violations.append(violation)
+        before, self._stage = self._stage, (record.training_round, record.phase, record.attempt)
+        if before == self._stage or self._stage[2] > 50:
+            return
+        self._reached["waited for members"] += bool(job.shortfall)
+        self._reached["returned to committing"] += self._stage[:2] < before[:2]
+        self._reached["closed without a member"] += record.phase is Phase.CLOSING and len(record.candidates) < len(
+            job.weights
+        )
+        for fault in [fault for fault in self._pending if fault.stage <= self._stage[:2]]:
+            self._pending.remove(fault)
+            self._tasks.append(asyncio.create_task(self._inject(fault)))
+        if job.aggregation.secure and record.training_round:
+            self._tasks.append(asyncio.create_task(self._snoop(record.training_round)))
+
+    async def _inject(self, fault: Fault) -> None:
+        await asyncio.sleep(fault.delay_s)
+        if self._world.job.active:
+            self._reached[f"{fault.action} in {self._stage[1].name.lower()}"] += 1
+        await self._change(fault, 1)
+        if fault.duration_s is not None:
+            await asyncio.sleep(fault.duration_s)
+            await self._change(fault, -1)
+
+    async def _change(self, fault: Fault, step: int) -> None:
+        """Begin or end a fault. Faults may overlap."""
+        world = self._world
+        for org in fault.victims:
+            self._outages[fault.action, org] += step
+        world.partitioned = {org for org in world.orgs if self._outages["partition", org]}
+        world.blocked = {(asker, org) for org in world.orgs if self._outages["block", org] for asker in world.orgs}
+        async with self._switching:
+            for org, member in world.members.items():
+                if member.alive and self._outages["kill", org]:
+                    await member.stop()
+                elif not member.alive and not self._outages["kill", org]:
+                    member.start()
+                member.follow()
+
+    async def _snoop(self, number: int) -> None:
+        """One member asks all others for shares, whether or not the protocol tells it to."""
+        await asyncio.sleep(self._rng.uniform(0, 4 * self._scenario.latency_s))
+        world = self._world
+        snooper = world.orgs[self._scenario.seed % len(world.orgs)]
+        for org, member in world.members.items():
+            for request in (SharesRequest(world.id, number), RevealRequest(world.id, number)):
+                if member.alive and org != snooper:
+                    with suppress(BulkRefused):
+                        async for _ in member.server.serve(snooper, encode(ask_for(request, 0))):
+                            pass
+
+    def _corrupt_liars(self) -> None:
+        world, take = self._world, self._world.take
+        for org in self._scenario.liars:
+            learner = world.members[org].learner
+            learner.update = lambda number, honest=learner.update: -1_000 * honest(number)
+
+        def lie(org: OrgId, method: str, payload: bytes) -> None:
+            if org in self._scenario.liars and method == "reduced" and self._rng.random() < 0.3:
+                payload = encode(replace(decode(Reduced, payload), root=FALSE_ROOT))
+            if org in self._scenario.liars and method == "commit-from":
+                call = decode(CommitFrom, payload)
+                payload = encode(replace(call, commit=replace(call.commit, peak_exponent=self._rng.choice((-40, 40)))))
+            take(org, method, payload)
+
+        world.take = lie

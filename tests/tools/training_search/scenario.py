@@ -1,0 +1,80 @@
+"""Draws a job and a schedule of faults from a seed."""
+
+import random
+from dataclasses import dataclass
+
+from node.base.types import OrgId
+from node.ledger.contracts.training import Aggregation, Phase, Rule, quorum
+
+ROUNDS = 2
+MAX_UPDATE_BILLIONTHS = 4 * 10**9
+KINDS = ("secure", "robust", "secure", "robust", "private")
+ACTIONS = ("kill", "kill", "partition", "block")
+STAGES = (
+    (0, Phase.COMMITTING),
+    (0, Phase.PREPARING),
+    *(
+        (number, phase)
+        for number in range(1, ROUNDS + 1)
+        for phase in (Phase.COMMITTING, Phase.REDUCING, Phase.CLOSING)
+    ),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """Begins `delay_s` after the job first reaches the stage, and lasts `duration_s`.
+
+    `kill` restarts the victims afterwards, `partition` separates them from the ledger and the other members, and
+    `block` makes only their bulk data unavailable.
+    """
+
+    stage: tuple[int, Phase]
+    delay_s: float
+    action: str
+    victims: tuple[OrgId, ...]
+    duration_s: float | None
+    """None if the victim never returns."""
+
+
+@dataclass(frozen=True, slots=True)
+class Scenario:
+    """One job with its faults."""
+
+    seed: int
+    kind: str
+    count: int
+    minimum: int
+    aggregation: Aggregation
+    faults: tuple[Fault, ...]
+    liars: tuple[OrgId, ...]
+    """Members of a robust job that send huge updates, declare false peaks and sign false sums."""
+    latency_s: float
+
+
+def draw(seed: int) -> Scenario:
+    """The scenario of a seed."""
+    rng = random.Random(seed)
+    kind = KINDS[seed % len(KINDS)]
+    count = rng.randint(4 if kind == "robust" else 3, 7)
+    orgs = [OrgId(f"m{at}") for at in range(count)]
+    if kind == "robust":
+        faulty = rng.randint(1, (count - 1) // 3)
+        rule = rng.choice((Rule.TRIMMED_MEAN, Rule.MEDIAN))
+        aggregation, lowest = Aggregation(rule=rule, max_byzantine=faulty, bits=24), 2 * faulty + 1
+        liars = tuple(rng.sample(orgs, rng.randint(0, faulty)))
+    else:
+        aggregation = Aggregation(secure=kind == "secure", max_update_billionths=MAX_UPDATE_BILLIONTHS)
+        lowest, liars = 3 if kind == "secure" else 2, ()
+    spare = count - len(liars)
+    minimum = rng.choice((quorum(count), rng.randint(lowest, spare)))
+    faults = [_fault(rng, orgs) for _ in range(rng.randint(1, 5))]
+    if not liars and count > max(minimum, quorum(count)) and rng.random() < 0.4:
+        faults.append(Fault(rng.choice(STAGES), rng.uniform(0, 0.1), "kill", (rng.choice(orgs),), None))
+    return Scenario(seed, kind, count, minimum, aggregation, tuple(faults), liars, rng.choice((0.005, 0.05, 0.2)))
+
+
+def _fault(rng: random.Random, orgs: list[OrgId]) -> Fault:
+    victims = rng.sample(orgs, rng.choice((1, 1, 2, rng.randint(1, len(orgs)))))
+    delay_s = rng.choice((0, rng.uniform(0, 0.1), rng.uniform(0, 3)))
+    return Fault(rng.choice(STAGES), delay_s, rng.choice(ACTIONS), tuple(victims), rng.choice((0.1, 1.5, 4, 12)))
