@@ -17,13 +17,13 @@ from node.core.averaging import (
 )
 from node.core.averaging.integers import allocate
 from node.core.averaging.masking import Unmasker
-from node.engine.exchange import Piece, Watch
+from node.engine.exchange import Watch
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.models import Model, Models
 from node.engine.training.pieces import LeavesPiece, ResultPiece
 from node.engine.training.requests import ResultRequest
 from node.engine.training.round_data import RunningRound
-from node.engine.training.secure import DurableLeaves
+from node.engine.training.secure import StoredChunks, needs_durability
 from node.engine.training.task import REFUSED_MS, Member, Task, leaves_request, root_of
 from node.engine.training.threads import to_thread_if_large
 from node.ledger.contracts.training import sums_of
@@ -43,14 +43,17 @@ class AllReduce:
     async def fetch_leaves(self, task: Task, work: FetchLeaves, previous: RunningRound | None) -> None:
         """Fetch leaves from their owner, and verify them against its commitment."""
         layout = await self._layout(task, previous)
-        piece = LeavesPiece(leaves_request(task, work), root_of(task.record, work.owner), layout)
+        root = root_of(task.record, work.owner)
+        piece = LeavesPiece(leaves_request(task, work), root, layout)
         # An owner that another member has reported missing has already had its deadline.
         is_accused = any(complaint.member == work.owner for complaint in task.record.missing)
-        wanted: Piece = piece
         roles = {(entry.start, entry.stop, entry.reducer, entry.second) for entry in task.record.ranges}
-        if task.job.aggregation.secure and (work.start, work.stop, work.owner, self._member.org) in roles:
-            wanted = await DurableLeaves(piece, self._member.store, task, work).restored()
-        await self._member.fetch(task.job, wanted, [work.owner], task.watch, REFUSED_MS if is_accused else None)
+        is_kept = needs_durability(task.job) and (work.start, work.stop, work.owner, self._member.org) in roles
+        stored = StoredChunks(self._member.store, task, root, work.start, work.stop)
+        if not (is_kept and await stored.restore(piece)):
+            await self._member.fetch(task.job, piece, [work.owner], task.watch, REFUSED_MS if is_accused else None)
+            if is_kept:
+                await stored.write(piece.chunks)
         task.running.data.inputs[work.owner, work.start, work.stop] = piece.chunks
 
     async def reduce(self, task: Task, work: Reduce, previous: RunningRound | None) -> Digest:
@@ -66,6 +69,8 @@ class AllReduce:
             size = len(inputs) * layout.update_bytes(*span)
             async with Heartbeat("summing", task.watch, self._member.clock):
                 result = await to_thread_if_large(size, reduce_range, layout, *span, inputs, weights)
+                if needs_durability(task.job):
+                    await StoredChunks(self._member.store, task, result.root, *span).write(result.chunks)
             data.reduced[span] = (work.contributors, result)
         for (start, stop), entries in by_span(task.record.ranges).items():
             if all(entry.reducer != org for entry in entries):
@@ -84,7 +89,9 @@ class AllReduce:
             task.watch.unobtainable(reason)
 
         watch = Watch(task.watch.arrived, task.watch.waiting, unobtainable)
-        await self._member.fetch(task.job, piece, holders, watch, REFUSED_MS)
+        is_kept = needs_durability(task.job) and self._member.org in (work.reducer, work.backup)
+        if not (is_kept and await StoredChunks(self._member.store, task, work.root, *span).restore(piece)):
+            await self._member.fetch(task.job, piece, holders, watch, REFUSED_MS)
         data.fetched[span] = piece.result
         data.lost.discard(span)
 

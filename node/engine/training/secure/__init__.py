@@ -1,11 +1,11 @@
 """The engine's side of secure aggregation. The protocol is described in `docs/internals/secure-aggregation.md`.
 
-Start with `aggregation`, which runs the work items. `keys` stores each job's key, `holding` the shares, and `backup` a
-backup reducer's leaves. `pieces` and `serving` exchange shares with other members.
+Start with `aggregation`, which runs the work items. `keys` stores each job's key, `holding` the shares, and
+`durability` sums and backup leaves. `pieces` and `serving` exchange shares with other members.
 """
 
 from node.engine.training.secure.aggregation import SecureAggregation
-from node.engine.training.secure.backup import DurableLeaves
+from node.engine.training.secure.durability import StoredChunks, needs_durability
 from node.engine.training.secure.keys import JobKeyStore
 
-__all__ = ["DurableLeaves", "JobKeyStore", "SecureAggregation"]
+__all__ = ["JobKeyStore", "SecureAggregation", "StoredChunks", "needs_durability"]

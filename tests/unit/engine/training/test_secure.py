@@ -10,6 +10,7 @@ from node.base.ports import BulkRefused, LearnerError
 from node.base.types import Digest
 from node.edge.storage.sealed import FileSealer
 from node.edge.telemetry import SystemEntropy
+from node.engine.training.requests import ResultRequest
 from node.engine.training.secure import JobKeyStore
 from node.engine.training.secure.pieces import RevealRequest
 from node.ledger.contracts.training import Approve, ApproveSecure, Phase, Withdraw
@@ -68,6 +69,21 @@ async def test_all_members_may_restart_in_any_phase_without_training_again(tmp_p
 
         assert world.record(1).candidates == tuple(world.orgs)
         assert [member.learner.trainings for member in world.members.values()] == [1] * 4
+
+
+async def test_a_round_survives_the_loss_of_a_contributor_and_a_restart_of_all_others(tmp_path):
+    async with secure_world(tmp_path) as world:
+        withheld = withhold(world, ResultRequest)
+        world.approve(ROWS)
+        await world.until(in_phase(Phase.CLOSING))
+        for member in world.members.values():
+            await member.stop()
+        withheld.clear()
+        for org in ("m0", "m1", "m3"):
+            world.members[org].start()
+        await assert_weighted_mean(world)
+
+        assert world.record(1).candidates == tuple(world.orgs)
 
 
 async def test_with_too_few_shares_the_round_waits_and_says_so(tmp_path):
