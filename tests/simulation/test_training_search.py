@@ -17,10 +17,11 @@ def test_jobs_survive_random_faults(seed, tmp_path):
     run(draw(seed), tmp_path)
 
 
-def test_a_reducer_that_restarts_does_not_need_a_contributor_that_never_returns(tmp_path):
+@pytest.mark.parametrize(("kind", "aggregation"), [("secure", SECURE), ("robust", ROBUST)])
+def test_a_restarted_reducer_does_not_need_a_contributor_that_never_returns(kind, aggregation, tmp_path):
     closing = (1, Phase.CLOSING)
     faults = (Fault(closing, 0, "kill", ("m3",), None), Fault(closing, 0, "kill", ("m0", "m1", "m2"), 1.5))
-    run(Scenario(0, "secure", 4, 3, SECURE, faults, (), 0.05), tmp_path)
+    run(Scenario(0, kind, 4, 3, aggregation, faults, (), 0.05), tmp_path)
 
 
 def test_a_reducer_that_signs_false_sums_is_outvoted_and_recorded(tmp_path):

@@ -23,7 +23,7 @@ from node.engine.training.models import Model, Models
 from node.engine.training.pieces import LeavesPiece, ResultPiece
 from node.engine.training.requests import ResultRequest
 from node.engine.training.round_data import RunningRound
-from node.engine.training.secure import StoredChunks, needs_durability
+from node.engine.training.secure import StoredChunks
 from node.engine.training.task import REFUSED_MS, Member, Task, leaves_request, root_of
 from node.engine.training.threads import to_thread_if_large
 from node.ledger.contracts.training import sums_of
@@ -48,7 +48,7 @@ class AllReduce:
         # An owner that another member has reported missing has already had its deadline.
         is_accused = any(complaint.member == work.owner for complaint in task.record.missing)
         roles = {(entry.start, entry.stop, entry.reducer, entry.second) for entry in task.record.ranges}
-        is_kept = needs_durability(task.job) and (work.start, work.stop, work.owner, self._member.org) in roles
+        is_kept = task.job.waits and (work.start, work.stop, work.owner, self._member.org) in roles
         stored = StoredChunks(self._member.store, task, root, work.start, work.stop)
         if not (is_kept and await stored.restore(piece)):
             await self._member.fetch(task.job, piece, [work.owner], task.watch, REFUSED_MS if is_accused else None)
@@ -69,7 +69,7 @@ class AllReduce:
             size = len(inputs) * layout.update_bytes(*span)
             async with Heartbeat("summing", task.watch, self._member.clock):
                 result = await to_thread_if_large(size, reduce_range, layout, *span, inputs, weights)
-                if needs_durability(task.job):
+                if task.job.waits:
                     await StoredChunks(self._member.store, task, result.root, *span).write(result.chunks)
             data.reduced[span] = (work.contributors, result)
         for (start, stop), entries in by_span(task.record.ranges).items():
@@ -89,7 +89,7 @@ class AllReduce:
             task.watch.unobtainable(reason)
 
         watch = Watch(task.watch.arrived, task.watch.waiting, unobtainable)
-        is_kept = needs_durability(task.job) and self._member.org in (work.reducer, work.backup)
+        is_kept = task.job.waits and any(self._member.org in sum_.holders for sum_ in sums_of(task.record))
         if not (is_kept and await StoredChunks(self._member.store, task, work.root, *span).restore(piece)):
             await self._member.fetch(task.job, piece, holders, watch, REFUSED_MS)
         data.fetched[span] = piece.result

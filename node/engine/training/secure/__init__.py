@@ -5,7 +5,7 @@ Start with `aggregation`, which runs the work items. `keys` stores each job's ke
 """
 
 from node.engine.training.secure.aggregation import SecureAggregation
-from node.engine.training.secure.durability import StoredChunks, needs_durability
+from node.engine.training.secure.durability import StoredChunks
 from node.engine.training.secure.keys import JobKeyStore
 
-__all__ = ["JobKeyStore", "SecureAggregation", "StoredChunks", "needs_durability"]
+__all__ = ["JobKeyStore", "SecureAggregation", "StoredChunks"]

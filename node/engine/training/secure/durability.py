@@ -1,7 +1,7 @@
 """Keeps a reducer's sum, and a backup reducer's leaves, on disk until the round closes.
 
-The contributors of a secure or private round cannot change once they are final, and every sum needs the leaves of all
-of them. If one contributor then disappears, the others could not recompute what they lose in a restart.
+The contributors of a secure, robust or private round cannot change once they are final, and every sum needs the leaves
+of all of them. If one contributor then disappears, the others could not recompute what they lose in a restart.
 """
 
 import asyncio
@@ -13,12 +13,6 @@ from node.core.averaging import Chunk
 from node.engine.exchange import Piece
 from node.engine.training.files import TrainingFiles, input_name
 from node.engine.training.task import Task
-from node.ledger.contracts.training import JobView
-
-
-def needs_durability(job: JobView) -> bool:
-    """Whether the job's contributors are frozen, and only one member computes each sum."""
-    return job.waits and not job.aggregation.is_robust
 
 
 class StoredChunks:
