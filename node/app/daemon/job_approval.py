@@ -140,12 +140,8 @@ class Approvals:
 
     def _require_acceptable(self, job: JobView) -> None:
         """Reject a job that misstates its privacy or violates the egress policy."""
-        if (why := why_inconsistent(job)) is not None:
+        if (why := why_inconsistent(job) or self._egress.why_not(job)) is not None:
             raise OperatorRefusal(why)
-        try:
-            self._egress.check_job(job)
-        except LearnerError as error:
-            raise OperatorRefusal(str(error)) from error
 
     async def _require_no_bypass(self, path: Path, declared: tuple[str, ...]) -> None:
         try:

@@ -58,13 +58,19 @@ class EgressPolicy:
             )
         return violations
 
+    def why_not(self, job: JobView) -> str | None:
+        """Why this member may send nothing in the job, for its operator; None if the job complies."""
+        if not (violations := self.violations(job)):
+            return None
+        return (
+            f"this member's egress policy does not allow the job: {'; '.join(violations)}. Ask {job.proposer} to "
+            "propose a job that complies, or change node.toml and restart the daemon"
+        )
+
     def check_job(self, job: JobView) -> None:
-        """Raise `LearnerError` if this member may send nothing in the job."""
-        if violations := self.violations(job):
-            raise LearnerError(
-                f"this member's egress policy does not allow the job: {'; '.join(violations)}. Ask {job.proposer} to "
-                "propose a job that complies, or change node.toml and restart the daemon"
-            )
+        """Raise `LearnerError` unless the job complies."""
+        if (why := self.why_not(job)) is not None:
+            raise LearnerError(why)
 
     def guard(self, served: Iterable[Served[Any]], state: StateReader) -> list[Served[Any]]:
         """Make the handlers refuse statistics, updates, shares, sums and models of jobs that violate the policy."""
