@@ -14,11 +14,13 @@ from node.api.session import Session, run_in_thread
 from node.api.shapes import ModelVersion
 from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import atomic_write
+from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
 from node.learning.spec.recipe import custom_program_in
 
 FLOAT32_BYTES = 4
+STATE_DICT_SUFFIXES = (".pt", ".pth", ".safetensors")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,17 +43,37 @@ class Predictions:
     """A model's predictions for a file."""
 
     answers: list[Any]
-    """One prediction per row: the probability of class 1, a probability for each class name, or a regression value."""
+    """One prediction per row: the probability of class 1, a probability for each class name, or a regression value.
+
+    Outputs with more dimensions are NumPy arrays. Without a label, this is what the program returned for the example.
+    """
     columns: dict[str, list[Any]]
-    """The predictions as output columns. `LABEL_probability_CLASS` is the probability of one class."""
+    """The predictions as output columns. `LABEL_probability_CLASS` is the probability of one class.
+
+    Empty if the predictions do not fit in a table, as with images.
+    """
     meanings: dict[str, str] = field(default_factory=dict)
     """A description of each output column."""
+    source: Path | None = None
+    """The file or folder that was read."""
 
     def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
-        """Write the rows of `data` and their predictions to a .csv, .xlsx or .parquet file. Returns any warnings."""
-        from node.learning.evaluation.predict import write_with_predictions
+        """Write the predictions to a .csv, .xlsx, .parquet, .npy or .npz file. Returns any warnings.
 
-        return write_with_predictions(self.columns, Path(data), Path(out), read_as)
+        If both `data` and `out` are tables, the predictions follow the columns of `data`.
+        """
+        from node.learning.evaluation.outputs import ARRAY_SUFFIXES, write_arrays
+        from node.learning.evaluation.predict import write_columns, write_with_predictions
+
+        if Path(out).suffix.lower() in ARRAY_SUFFIXES:
+            write_arrays(self.answers, Path(out))
+            return ()
+        if not self.columns:
+            raise InvalidArgument("these predictions do not fit in a table; write them to a .npz, .npy or JSON file")
+        source = self.source if self.source is not None and not Path(data).exists() else Path(data)
+        if self.source is not None and (source.is_dir() or source.suffix.lower() not in TABLE_KINDS):
+            return write_columns(self.columns, Path(out))
+        return write_with_predictions(self.columns, source, Path(out), read_as)
 
 
 class Models:
@@ -84,7 +106,8 @@ class Models:
 
         Args:
             model: The model's name or path.
-            data: A file with the job's input columns.
+            data: A file with the job's input columns, or a file or folder for a program's `load_data`. A relative path
+                that does not exist is looked up in the member's folder.
             accept_range: Names of columns to allow even though their values are far outside the expected range.
             read_as: Overrides for parsing the table, like the `--read-as` option.
         """
@@ -96,27 +119,33 @@ class Models:
         path, _ = await self._file_of(model)
 
         def run_prediction() -> Predictions:
-            content = _read(path)
+            content, source = _read(path), self._find_data(Path(data))
             predict_fn = predict_in_process
             if _has_custom_program(content):
                 # A custom program runs in a sandboxed subprocess.
                 predict_fn = partial(one_shot.predict, local_learner(self._session.folder))
-            predictions = predict_fn(content, Path(data), self._session.say, accepted=accept_range, read_as=read_as)
-            return Predictions(predictions, columns_of(predictions, content), column_descriptions(content))
+            predictions = predict_fn(content, source, self._session.say, accepted=accept_range, read_as=read_as)
+            columns = columns_of(predictions, content)
+            meanings = {name: meaning for name, meaning in column_descriptions(content).items() if name in columns}
+            return Predictions(predictions, columns, meanings, source)
 
         return await run_in_thread(run_prediction)
 
     async def export(self, model: Path | str, out: Path | str, *, data: Path | str | None = None) -> None:
-        """Export a model and its preprocessing to ONNX.
+        """Export a model as a PyTorch state dict, or to ONNX with its preprocessing.
 
         Args:
             model: The model's name or path.
-            out: The output file.
-            data: Sample input, required if the program loads its own data. Only its shape is exported.
+            out: The output file. A .pt, .pth or .safetensors file gets the state dict, and any other gets ONNX.
+            data: Sample input for ONNX, required if the program loads its own data. Only its shape is exported.
 
         Raises:
-            InvalidArgument: The `onnx` extra is not installed.
+            InvalidArgument: `out` is the model file itself, or the `onnx` extra is not installed.
         """
+        if Path(out).suffix.lower() in STATE_DICT_SUFFIXES:
+            path, _ = await self._file_of(model)
+            await run_in_thread(lambda: self._export_state_dict(path, Path(out)))
+            return
         if not all(map(find_spec, ("onnx", "onnxscript"))):
             raise InvalidArgument(
                 "ONNX export needs the packages onnx and onnxscript; install them with: pip install '.[onnx]'"
@@ -131,7 +160,8 @@ class Models:
             content = _read(path)
             if not _has_custom_program(content):
                 return write_onnx(content)
-            return one_shot.export(local_learner(self._session.folder), content, None if data is None else Path(data))
+            sample = None if data is None else self._find_data(Path(data))
+            return one_shot.export(local_learner(self._session.folder), content, sample)
 
         graph = await run_in_thread(run_export)
         with atomic_write(Path(out), mode=0o666) as file:
@@ -150,6 +180,28 @@ class Models:
     async def list(self, job: str) -> list[ModelVersion]:
         """List the models of a job's most recent rounds, oldest first."""
         return await self._session.client.models(await self._session.find("job", job))
+
+    def _export_state_dict(self, path: Path, out: Path) -> None:
+        # Imported lazily: the daemon and other calls must not load torch.
+        from node.learning.export.state_dict import to_torch_format, write_state_dict
+        from node.learning.worker import one_shot
+
+        content = _read(path)
+        if out.exists() and out.samefile(path):
+            raise InvalidArgument(f"{out} is the model file itself; export the state dict to another file")
+        if _has_custom_program(content):
+            state = one_shot.export_state_dict(local_learner(self._session.folder), content)
+        else:
+            state = write_state_dict(content)
+        with atomic_write(out, mode=0o666) as file:
+            file.write(state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
+
+    def _find_data(self, data: Path) -> Path:
+        for path in (data, self._session.folder / data):
+            if path.exists():
+                return path
+        where = "" if data.is_absolute() else " in the working directory or the member's folder"
+        raise InvalidArgument(f"cannot read {data}: there is no such file{where}")
 
     async def _file_of(self, model: Path | str) -> tuple[Path, ModelVersion | None]:
         if isinstance(model, Path) or str(model).endswith(".safetensors"):

@@ -10,7 +10,14 @@ REPORTED_CLASS_ROWS_MIN = 10
 """Minimum number of held-out rows per class for reporting a metric."""
 STEPS = 50
 """Reported metrics are rounded to steps of 0.02."""
+METRICS_MAX = 128
+"""Limit on a program's own metrics."""
 BUILT_IN_METRICS = ("auc", "accuracy", "f1", "log_loss", "calibration_error", "r_squared", "mean_error")
+
+
+def format_metric(value: float) -> str:
+    """Three decimals, or three significant digits for a metric such as a loss that is very small or large."""
+    return f"{value:.3f}" if value == 0 or 0.01 <= abs(value) < 1e5 else f"{value:.3g}"
 
 
 @dataclass(frozen=True, slots=True)

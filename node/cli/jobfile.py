@@ -13,6 +13,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from node.api import Member
 from node.app.common.units import counted
 from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE
+from node.base.metrics import format_metric
 from node.cli.common import CommandError, Json, call_member, console, print_json, print_note, print_table, write_out
 from node.cli.progress import byte_bar
 from node.cli.table import ReadAs, print_notes
@@ -83,7 +84,7 @@ def new(
 def check(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="The job file (TOML or JSON).")],
-    data: Annotated[Path, typer.Option(help="The file to train on.")],
+    data: Annotated[Path, typer.Option(help="The file or folder to train on.")],
     rounds: Annotated[
         int | None, typer.Option(min=1, max=ROUNDS_MAX, help="Number of training rounds. Default: the file's `rounds`.")
     ] = None,
@@ -150,7 +151,15 @@ def print_trial(file: Path, data: Path, rounds: int, trial: "Trial") -> None:
 
 
 def _metric_rows(evaluation: "Evaluation") -> list[tuple[str, str]]:
-    held_out = f"{evaluation.positives + (evaluation.negatives or 0):,} held-out rows"
+    held_out = f"{evaluation.rows:,} held-out rows"
+    rows = [(f"{name} on {held_out}", format_metric(value)) for name, value in evaluation.metrics.items()]
+    if evaluation.selected is not None and evaluation.headline is None:
+        rows.append((f"{evaluation.selected} on {held_out}", "undefined"))
+    has_label = evaluation.accuracy is not None or evaluation.mean_error is not None
+    return rows + _label_metric_rows(evaluation, held_out) if has_label else rows
+
+
+def _label_metric_rows(evaluation: "Evaluation", held_out: str) -> list[tuple[str, str]]:
     if evaluation.mean_error is not None:
         r_squared = (
             "undefined (the label is constant)" if evaluation.r_squared is None else f"{evaluation.r_squared:.3f}"
@@ -192,9 +201,11 @@ def _obstacle_rows(recipe: bytes, trial: "Trial") -> list[tuple[str, str]]:
     rows = [
         ("[egress] limits", f"values_max below {trial.update_values:,} blocks the job"),
         ("[egress] limits", f"norm_max below {trial.update_norm:.2g} clips updates like yours"),
-        *([few_rows] if trial.without_noise is None else []),
-        ("missing column", f"all {len(columns)} columns are required; any but the label may be empty"),
     ]
+    if not columns:
+        return rows + [("too few examples", "a member needs at least 5")] * (trial.without_noise is None)
+    rows += [few_rows] * (trial.without_noise is None)
+    rows.append(("missing column", f"all {len(columns)} columns are required; any but the label may be empty"))
     rows += [
         ("different category names", f"{column['name']}: {', '.join(column['categories'])}") for column in categorical
     ]
@@ -216,8 +227,9 @@ def _evaluation_as_json(evaluation: "Evaluation") -> dict[str, Any]:
 def _recipe_columns(content: bytes) -> list[dict[str, Any]]:
     """The recipe's columns, including the label."""
     recipe = jsonlib.loads(content)
-    label = recipe["label"]
-    return [*recipe["columns"], label if isinstance(label, dict) else {"kind": "label", "name": label}]
+    if (label := recipe.get("label")) is None:
+        return []
+    return [*recipe.get("columns", ()), label if isinstance(label, dict) else {"kind": "label", "name": label}]
 
 
 def trial_as_json(recipe: bytes, rounds: int, trial: "Trial") -> dict[str, Any]:

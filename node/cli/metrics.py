@@ -3,20 +3,22 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from node.base.metrics import format_metric
+from node.base.selection import metric_title, selection_of
 from node.cli.common import print_table
 
 _BARS = "▁▂▃▄▅▆▇█"
 CURVE_ROUNDS_MAX = 40
 """A longer curve would not fit on a line."""
+OTHER_METRICS_MAX = 3
+"""How many of a program's other metrics follow on a round's line."""
 Z_95 = 1.96
 """The z-score of a two-sided 95% confidence interval."""
 
 
 def metric_name(job: Mapping[str, Any]) -> str:
-    """The name of the job's main metric: R² for regression, otherwise AUC."""
-    recipe = job.get("recipe")
-    label = recipe.get("label") if isinstance(recipe, dict) else None
-    return "R²" if isinstance(label, dict) and label.get("kind") == "numeric" else "AUC"
+    """The name of the metric that selects the job's best model."""
+    return metric_title(job.get("recipe"))
 
 
 def metric_value(entry: Mapping[str, Any]) -> float | None:
@@ -45,8 +47,11 @@ def round_line(job: Mapping[str, Any], entry: Mapping[str, Any]) -> str:
     history = [metric_value(other) for other in job["figures"] if other["training_round"] <= entry["training_round"]]
     value = metric_value(entry)
     scope = "" if entry["together"] is not None else " (your data only)"
-    text = "undefined" if value is None else f"{value:.3f}"
-    return f"round {entry['training_round']:>3}: {metric_name(job)} {text}{scope}  {curve(history)}"
+    text = "undefined" if value is None else format_metric(value)
+    line = f"round {entry['training_round']:>3}: {metric_name(job)} {text}{scope}  {curve(history)}"
+    own = {} if entry["here"] is None else entry["here"].get("metrics", {})
+    others = [f"{name} {format_metric(own[name])}" for name in own if name != selection_of(job.get("recipe")).name]
+    return f"{line}  your data: {', '.join(others[:OTHER_METRICS_MAX])}" if others else line
 
 
 def print_metrics(job: Mapping[str, Any]) -> None:
@@ -64,7 +69,8 @@ def print_metrics(job: Mapping[str, Any]) -> None:
     total = sum(job["rows"][org] for org in orgs)
     rows.append(("overall", f"{total:,}", *(number(entry["together"]) for entry in shown.values())))
     if orgs:
-        print_table(f"{metric_name(job)} on held-out rows", ["member", "training rows", *columns], rows)
+        direction = "" if selection_of(job.get("recipe")).maximize else " (lower is better)"
+        print_table(f"{metric_name(job)} on held-out rows{direction}", ["member", "training rows", *columns], rows)
     if result["here"] is not None:
         title = f"round {result['training_round']} model on your {result['here']['rows']:,} held-out rows"
         print_table(title, ["", ""], local_metric_rows(result["here"]))
@@ -73,6 +79,7 @@ def print_metrics(job: Mapping[str, Any]) -> None:
 def local_metric_rows(local: Mapping[str, Any]) -> list[tuple[str, str]]:
     """This member's metrics, with confidence intervals where they can be computed."""
     rows = [
+        *((name, number(value)) for name, value in local.get("metrics", {}).items()),
         ("AUC", _with_interval(local["auc"], local["auc_error"])),
         ("accuracy", _with_interval(local["accuracy"], proportion_error(local["accuracy"], local["rows"]))),
         ("F1", number(local["f1"])),
@@ -114,8 +121,8 @@ def comparison_rows(jobs: Sequence[Mapping[str, Any]]) -> list[tuple[str, ...]]:
 
 
 def number(value: float | None) -> str:
-    """Format with three decimals, or as an empty string for None."""
-    return "" if value is None else f"{value:.3f}"
+    """Format a metric, or return an empty string for None."""
+    return "" if value is None else format_metric(value)
 
 
 def _with_interval(value: float | None, error: float | None) -> str:

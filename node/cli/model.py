@@ -23,6 +23,8 @@ from node.cli.common import (
 )
 from node.cli.metrics import number
 from node.cli.table import ReadAs
+from node.learning.spec.privacy import describe_privacy
+from node.learning.spec.recipe import canonical_json, parse_recipe
 
 commands = typer.Typer(no_args_is_help=True, help="Run, inspect and export trained models.")
 
@@ -53,7 +55,10 @@ def predict(
     context: typer.Context,
     data: Annotated[
         Path,
-        typer.Option(help="A CSV, Excel, Parquet or JSON Lines file with the model's input columns, not preprocessed."),
+        typer.Option(
+            help="A CSV, Excel, Parquet or JSON Lines file with the model's input columns, not preprocessed. "
+            "For a program with `load_data`, any file or folder that it reads."
+        ),
     ],
     version: VersionArgument = "",
     model: ModelFile = None,
@@ -63,13 +68,16 @@ def predict(
     out: Annotated[
         Path | None,
         typer.Option(
-            "--out", "-o", help="Write the input rows and their predictions to this .csv, .xlsx or .parquet file."
+            "--out",
+            "-o",
+            help="Write the input rows and their predictions to this .csv, .xlsx or .parquet file, or the predictions "
+            "alone to a .npy or .npz file.",
         ),
     ] = None,
     accept_range: AcceptedRanges = None,
     read_as: ReadAs = None,
 ) -> None:
-    """Predict a probability, class or number for each row of a file.
+    """Predict a probability, class, number or array for each row or example.
 
     Predictions are in the order of the input. A classifier adds one probability column per class, such as
     `churn_probability_Yes`; use that column to rank rows.
@@ -78,20 +86,30 @@ def predict(
 
     Example: lepton model predict --model model.safetensors --data patients.csv --out predicted.xlsx
     """
+    # Imported here because it loads NumPy, which would slow down every other command.
+    from node.learning.evaluation.outputs import ARRAY_SUFFIXES, as_json, describe
+
     formats, source = read_as or [], _model_source(model, version)
     predictions = call_member(
         context.obj,
         lambda member: member.models.predict(source, data, accept_range=accept_range or (), read_as=formats),
     )
     if json is not None:
-        write_out(json, jsonlib.dumps(predictions.answers) + "\n", private=True)
+        write_out(json, as_json(predictions.answers) + "\n", private=True)
         console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {json}")
     if out is not None:
         for note in predictions.write(data, out, read_as=formats):
             print_note(note)
-        console.print(f"Wrote {counted(len(predictions.answers), 'row')} to {out}. Added columns:", soft_wrap=True)
-        _print_meanings(predictions)
-    if json is None and out is None:
+        if out.suffix.lower() in ARRAY_SUFFIXES or not predictions.meanings:
+            console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {out}", soft_wrap=True)
+        else:
+            console.print(f"Wrote {counted(len(predictions.answers), 'row')} to {out}. Added columns:", soft_wrap=True)
+            _print_meanings(predictions)
+    if json is None and out is None and not predictions.columns:
+        rows = [(number, describe(answer)) for number, answer in enumerate(predictions.answers[:SHOWN_ROWS], 1)]
+        title = f"{len(rows)} of {len(predictions.answers)} examples (use --out FILE.npz to save all)"
+        print_table(title, ["example", "prediction"], rows)
+    elif json is None and out is None:
         _print_first_rows(predictions)
         _print_meanings(predictions)
 
@@ -158,6 +176,8 @@ def show(
         print_json(described)
         return
     rows = [("digest", info.digest), ("parameters", info.parameters)]
+    if privacy := describe_privacy(parse_recipe(canonical_json(info.preparation["recipe"]))):
+        rows.append(("differential privacy", privacy))
     print_table(
         str(info.path),
         ["", ""],
@@ -174,7 +194,9 @@ def show(
 @commands.command()
 def export(
     context: typer.Context,
-    out: Annotated[Path, typer.Option("--out", "-o", help="The .onnx file to write.")],
+    out: Annotated[
+        Path, typer.Option("--out", "-o", help="The file to write: .onnx, or .pt or .safetensors for a state dict.")
+    ],
     model: ModelFile = None,
     version: VersionArgument = "",
     data: Annotated[
@@ -185,7 +207,10 @@ def export(
         ),
     ] = None,
 ) -> None:
-    """Export a model and its preprocessing to ONNX.
+    """Export a model as a PyTorch state dict, or to ONNX with its preprocessing.
+
+    A .pt, .pth or .safetensors file holds the complete state dict, which the program's model accepts in
+    `load_state_dict`. It includes frozen layers, but not the preprocessing of a table's columns.
 
     The ONNX model has one input per column, of shape (rows, 1). Numbers are doubles, categories are strings, and
     booleans are the doubles 1 and 0. A missing value is NaN or an empty string.
@@ -196,6 +221,8 @@ def export(
     A program that defines `load_data` has a single input, `examples`, which takes the output of that function.
 
     Example: lepton model export --model model.safetensors --out model.onnx
+
+    Example: lepton model export 3f9a --out model.pt
     """
     call_member(context.obj, lambda member: member.models.export(_model_source(model, version), out, data=data))
     console.print(f"Exported the model to {out}", soft_wrap=True, markup=False)

@@ -5,19 +5,23 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from statistics import mean
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 from rich import box
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Column, Table
 
+from node.base.metrics import format_metric
+from node.base.selection import metric_title, selection_of
 from node.learning.evaluation.metrics import Evaluation
 from node.local.comparison import Comparison
 from node.operator.shapes import JobSummary, Status
 
 ROUND_LINES_MAX = 4
 """The number of training rounds to report when the output is not a terminal."""
+OTHER_METRICS_MAX = 3
+"""How many of a program's other metrics get a column."""
 
 
 class Screen:
@@ -93,10 +97,12 @@ def short_path(path: Path) -> Path:
     return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
 
 
-def show_comparison(console: Console, comparison: Comparison) -> None:
+def show_comparison(console: Console, comparison: Comparison, recipe: Any = None) -> None:
     """Print the test metrics per member, then those of all models on the combined test set."""
-    metric = "AUC" if comparison.pooled.mean_error is None else "R²"
-    print_line(console, f"\n{metric} on each member's own test set (higher is better)")
+    default = "AUC" if comparison.pooled.mean_error is None else "R²"
+    metric = default if comparison.pooled.selected is None else metric_title(recipe)
+    better = "higher" if selection_of(recipe).maximize else "lower"
+    print_line(console, f"\n{metric} on each member's own test set ({better} is better)")
     console.print(_member_table(comparison))
     print_line(console, f"\n{metric} on the combined test set ({counted(comparison.together.rows, 'row')})")
     console.print(_model_table(comparison, metric))
@@ -114,13 +120,20 @@ def _member_table(comparison: Comparison) -> Table:
 
 
 def _model_table(comparison: Comparison, metric: str) -> Table:
-    has_error = comparison.together.auc_error is not None
-    table = _table(("Model", "Trained on"), (f"{metric} ± std. error" if has_error else metric,))
+    federated = comparison.together
+    others = [name for name in federated.metrics if name != federated.selected][:OTHER_METRICS_MAX]
+
+    def cells(evaluation: Evaluation | None) -> list[str]:
+        values = {} if evaluation is None else evaluation.metrics
+        return [_metric_with_error(evaluation), *(format_metric(values[n]) if n in values else "-" for n in others)]
+
+    has_error = federated.auc_error is not None and federated.selected is None
+    table = _table(("Model", "Trained on"), (f"{metric} ± std. error" if has_error else metric, *others))
     for member in comparison.members:
-        table.add_row("Local-only", member.org, _metric_with_error(member.alone_everywhere))
+        table.add_row("Local-only", member.org, *cells(member.alone_everywhere))
     table.add_section()
-    table.add_row("Federated", "all members, data stays local", _metric_with_error(comparison.together), style="bold")
-    table.add_row("Centralized", "all data copied to one place", _metric_with_error(comparison.pooled))
+    table.add_row("Federated", "all members, data stays local", *cells(federated), style="bold")
+    table.add_row("Centralized", "all data copied to one place", *cells(comparison.pooled))
     return table
 
 
@@ -129,11 +142,11 @@ def _table(labels: Sequence[str], numbers: Sequence[str]) -> Table:
 
 
 def _metric(evaluation: Evaluation | None) -> str:
-    return "-" if evaluation is None or evaluation.headline is None else f"{evaluation.headline:.3f}"
+    return "-" if evaluation is None or evaluation.headline is None else format_metric(evaluation.headline)
 
 
 def _metric_with_error(evaluation: Evaluation | None) -> str:
     """The main metric with its standard error, if it has one: differences on small test sets are often noise."""
-    if evaluation is None or evaluation.auc_error is None:
+    if evaluation is None or evaluation.auc_error is None or evaluation.selected is not None:
         return _metric(evaluation)
     return f"{evaluation.auc:.3f} ± {evaluation.auc_error:.3f}"

@@ -2,17 +2,15 @@
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
 
 import numpy as np
 
 from node.learning.data import table
+from node.learning.data.datasets import concatenate
+from node.learning.data.loading import load_rows
 from node.learning.data.table import Rows
 from node.learning.program.instance import restart_program
-from node.learning.program.loader import ProgramError, read_examples
 from node.learning.spec.recipe import Recipe
-
-_BINARY_CLASSES: Final = 2
 
 
 def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> Rows:
@@ -21,9 +19,23 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
         return table.read_rows(recipe, path, labelled=labelled, read_as=read_as)
     # `load_data` may set globals that `build_model` reads, so discard any model that was built before this call.
     restart_program()
-    inputs, labels = read_examples(recipe, path)
-    if recipe.is_classification:
-        classes = len(recipe.classes) or _BINARY_CLASSES
-        if not np.isin(labels, np.arange(classes)).all():
-            raise ProgramError(f"load_data must return class indices from 0 to {classes - 1} as targets.")
-    return Rows(count=len(inputs), numeric={}, codes={}, labels=labels if labelled else None, notes=(), examples=inputs)
+    return load_rows(recipe, path, labelled=labelled)
+
+
+def read_all_rows(recipe: Recipe, paths: Sequence[Path]) -> Rows:
+    """Read the labelled rows of several files as one table. Raises `LearnerError`."""
+    tables = [read_rows(recipe, path, labelled=True) for path in paths]
+    if len(tables) == 1:
+        return tables[0]
+    labels = [rows.labels for rows in tables if rows.labels is not None]
+    weights = [rows.weights for rows in tables if rows.weights is not None]
+    examples = [rows.examples for rows in tables if rows.examples is not None]
+    return Rows(
+        sum(rows.count for rows in tables),
+        {name: np.concatenate([rows.numeric[name] for rows in tables]) for name in tables[0].numeric},
+        {name: np.concatenate([rows.codes[name] for rows in tables]) for name in tables[0].codes},
+        np.concatenate(labels) if labels else None,
+        (),
+        weights=np.concatenate(weights) if weights else None,
+        examples=concatenate(examples) if examples else None,
+    )

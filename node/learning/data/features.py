@@ -4,11 +4,13 @@ A missing value becomes 0 after standardization (mean imputation) and sets the c
 entirely empty column can therefore train without affecting the weights for that column's values.
 """
 
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 import numpy as np
 
 from node.base.ports import LearnerError
+from node.learning.data.datasets import Examples, Indices, TargetScaling
 from node.learning.data.table import MISSING, Floats, Rows
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Numeric, Recipe
@@ -20,15 +22,23 @@ _BOOLEAN_VALUES: Final = {"false": -1.0, "true": 1.0}
 
 Matrix = np.ndarray[tuple[int, ...], np.dtype[np.float32]]
 """Model inputs, with examples along the first axis."""
+Features = Matrix | Examples
 
 
-def features_of(preprocessing: Preprocessing, rows: Rows) -> Matrix:
+def features_of(preprocessing: Preprocessing, rows: Rows) -> Features:
     """Return float32 features of shape (rows, width), in recipe order, each column followed by its missing indicator.
 
-    Examples from `load_data` are returned unchanged.
+    Examples from `load_data` are not read. They only get the scaling for their regression targets.
     """
     if rows.examples is not None:
-        return rows.examples
+        if not isinstance(label := preprocessing.recipe.label, Numeric):
+            return rows.examples
+        target, limit = preprocessing.numeric[label.name], preprocessing.recipe.clip
+        return replace(rows.examples, scaling=TargetScaling(target.mean, target.scale, -limit, limit))
+    return _encode(preprocessing, rows)
+
+
+def _encode(preprocessing: Preprocessing, rows: Rows) -> Matrix:
     matrix: Matrix = np.zeros((rows.count, preprocessing.width), np.float32)
     index = 0
     for column in preprocessing.recipe.columns:
@@ -59,11 +69,29 @@ def features_of(preprocessing: Preprocessing, rows: Rows) -> Matrix:
     return matrix
 
 
-def labels_of(preprocessing: Preprocessing, rows: Rows) -> Floats:
+@dataclass(frozen=True, slots=True)
+class LazyFeatures:
+    """A table's features, encoded when they are indexed. One-hot encoding can make them far larger than the table."""
+
+    preprocessing: Preprocessing
+    rows: Rows
+
+    def __len__(self) -> int:
+        return self.rows.count
+
+    def __getitem__(self, indices: Indices) -> Matrix:
+        return _encode(self.preprocessing, self.rows.part(indices))
+
+
+def lazy_features_of(preprocessing: Preprocessing, rows: Rows) -> Features | LazyFeatures:
+    """Like `features_of`, for a single pass over the rows."""
+    return LazyFeatures(preprocessing, rows) if rows.examples is None else features_of(preprocessing, rows)
+
+
+def labels_of(preprocessing: Preprocessing, rows: Rows) -> Floats | None:
     """Return the training targets. Numeric labels are standardized and clipped like numeric inputs."""
-    assert rows.labels is not None, "labelled rows have labels"
     label = preprocessing.recipe.label
-    if not isinstance(label, Numeric):
+    if rows.labels is None or not isinstance(label, Numeric):
         return rows.labels
     scaling, clip = preprocessing.numeric[label.name], preprocessing.recipe.clip
     return np.clip((rows.labels - scaling.mean) / scaling.scale, -clip, clip)
@@ -71,11 +99,12 @@ def labels_of(preprocessing: Preprocessing, rows: Rows) -> Floats:
 
 def weights_of(recipe: Recipe, rows: Rows) -> Floats | None:
     """Return sample weights, normalized to mean 1 and capped at `WEIGHT_MAX`, or None if the job has no weights."""
-    assert rows.labels is not None, "labelled rows have labels"
     if rows.weights is None and not recipe.training.class_weights:
         return None
     weights = np.ones(rows.count) if rows.weights is None else rows.weights
-    if recipe.classes:
+    if recipe.training.class_weights:
+        if rows.labels is None:
+            raise LearnerError("class_weights needs one class per example. For masks, weight the classes in `loss`.")
         class_weights = np.array([recipe.training.class_weights.get(name, 1.0) for name in recipe.classes])
         weights = weights * class_weights[rows.labels.astype(np.int64)]
     if recipe.privacy is not None:
@@ -86,21 +115,35 @@ def weights_of(recipe: Recipe, rows: Rows) -> Floats | None:
     return normalized
 
 
-def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Matrix, Floats, Floats | None]:
+def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Features, Floats | None, Floats | None]:
     """Return features, labels and weights, with small groups suppressed for privacy. Raises `LearnerError`."""
     features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)
     weights = weights_of(preprocessing.recipe, rows)
     if preprocessing.recipe.privacy is not None:
         # Suppression would let one row change how the others count. The noise protects small groups instead.
         return features, labels, weights
+    if labels is None:
+        require_enough_examples(rows.count)
+        return features, None, weights
     if isinstance(preprocessing.recipe.label, Numeric):
         # A rare label value would show in the update, just like a rare feature value.
         labels = suppress_rare_values(labels.astype(np.float32).reshape(-1, 1)).astype(np.float64).reshape(-1)
+        if isinstance(features, Examples) and labels.min() == labels.max():
+            features = replace(features, scaling=TargetScaling(0.0, 1.0, labels[0], labels[0]))
     is_trainable = rows_to_train_on(preprocessing.recipe, labels)
     if not is_trainable.all():
         features, labels = features[is_trainable], labels[is_trainable]
         weights = None if weights is None else weights[is_trainable]
-    return (features if rows.examples is not None else suppress_rare_values(features)), labels, weights
+    return (features if isinstance(features, Examples) else suppress_rare_values(features)), labels, weights
+
+
+def require_enough_examples(count: int) -> None:
+    """Raise `LearnerError` if a member has too few examples to train on."""
+    if count < CATEGORY_ROWS_MIN:
+        raise LearnerError(
+            f"Too few examples to train on ({count}): at least {CATEGORY_ROWS_MIN} are needed, "
+            "or an update could reveal them."
+        )
 
 
 def rows_to_train_on(recipe: Recipe, labels: Floats) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:

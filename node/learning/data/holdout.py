@@ -40,9 +40,12 @@ def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> t
         else:
             is_held_out = _hashed_rows(data, split_key, setting if isinstance(setting, str) else None)
     elif setting is not True:
-        raise LearnerError("held_out cannot name a column when the program uses load_data. Set held_out = true.")
+        raise LearnerError(
+            "held_out cannot name a column when the program uses load_data. Set held_out = true, and define "
+            "group_ids(data, config) to keep related examples together."
+        )
     else:
-        is_held_out = np.array([_is_held_out(example.tobytes(), split_key) for example in rows.examples])
+        is_held_out = np.array([_is_held_out(group, split_key) for group in rows.examples.group_ids()])
     assert len(is_held_out) == rows.count, "both passes read the same rows"
     if recipe.privacy is not None:
         weights = np.where(is_held_out, 0.0, 1.0 if rows.weights is None else rows.weights)

@@ -6,12 +6,12 @@ from typing import Any
 import numpy as np
 
 from node.learning.data.examples import read_rows
-from node.learning.data.features import rows_to_train_on, statistics_of
+from node.learning.data.features import require_enough_examples, rows_to_train_on, statistics_of
 from node.learning.data.holdout import split_holdout
 from node.learning.data.ranges import outside_recipe
 from node.learning.data.table import Floats, Rows
 from node.learning.spec.recipe import Recipe, parse_recipe
-from node.learning.spec.statistics import CATEGORY_ROWS_MIN
+from node.learning.spec.statistics import CATEGORY_ROWS_MIN, waived_protections
 
 
 def summarize(
@@ -23,15 +23,24 @@ def summarize(
     """
     recipe = parse_recipe(recipe_json)
     all_rows = read_rows(recipe, data, labelled=True) if loaded is None else loaded
-    rows, _ = split_holdout(recipe, all_rows, data, split_key)
-    assert rows.labels is not None, "labelled rows have labels"
-    notes = list(all_rows.notes)
-    if recipe.is_classification:
+    rows, held_out = split_holdout(recipe, all_rows, data, split_key)
+    notes = [*all_rows.notes, *waived_protections(recipe)]
+    if recipe.uses_load_data and held_out is not None and not held_out.count:
+        notes.append("no examples are held out, so you cannot evaluate the job's models: add examples or groups")
+    if rows.labels is None:
+        if recipe.privacy is None:
+            require_enough_examples(rows.count)
+        if recipe.label is not None and recipe.privacy is None:
+            notes.append(
+                f"the targets are tensors, so classes with fewer than {CATEGORY_ROWS_MIN} examples are not excluded "
+                "from training: an update can reveal that you have such examples"
+            )
+    elif recipe.is_classification:
         notes += _notes_on_classes(recipe, rows.labels)
-    if _are_identical(rows):
+    if not recipe.uses_load_data and _are_identical(rows):
         notes.append(
             f"all {rows.count} examples have identical inputs, so the model cannot learn to tell them apart: check "
-            + ("what load_data returns" if recipe.uses_load_data else "the job's columns")
+            "the job's columns"
         )
     return (
         {
@@ -48,12 +57,11 @@ def summarize(
 def _are_identical(rows: Rows) -> bool:
     """Whether there are several rows, and all have the same inputs."""
     columns: list[np.ndarray[Any, Any]] = [*rows.numeric.values(), *rows.codes.values()]
-    inputs = columns if rows.examples is None else [rows.examples]
     # Comparing row by row avoids a copy, and usually stops at the second row.
     return rows.count > 1 and all(
         np.array_equal(values[0], values[index], equal_nan=values.dtype.kind == "f")
         for index in range(1, rows.count)
-        for values in inputs
+        for values in columns
     )
 
 

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, assert_never
+from typing import TYPE_CHECKING, Any, Final, assert_never
 
 import numpy as np
 import pyarrow as pa
@@ -19,6 +19,10 @@ from node.base.ports import LearnerError
 from node.learning.spec.recipe import VALUE_MAX, Categorical, Numeric, Recipe
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES
 from node.tables import TableError, cause_of, file_source, open_rows, parse_read_as, plain, typed, with_categories
+
+if TYPE_CHECKING:
+    # For annotations only: this module must not load torch.
+    from node.learning.data.datasets import Examples
 
 _EXACT_INTEGER_MAX: Final = float(1 << 53)
 """Above this, float64 cannot represent every integer."""
@@ -41,21 +45,21 @@ class Rows:
     codes: Mapping[str, Codes]
     """Category indices of each categorical or boolean column, or `MISSING` or `UNKNOWN`."""
     labels: Floats | None
-    """0 or 1, a class index, or a regression target."""
+    """0 or 1, a class index, or a regression target. None without a label, or if the targets are tensors."""
     notes: tuple[str, ...]
     """Warnings for the data's owner, such as unknown categories and empty columns."""
     reading: tuple[str, ...] = ()
     """Notes for the data's owner on how the file was parsed."""
     weights: Floats | None = None
     """Sample weights, if the recipe has a weight column."""
-    examples: np.ndarray[Any, Any] | None = None
-    """The inputs from a program's `load_data`, which replace the columns."""
+    examples: "Examples | None" = None
+    """The examples from a program's `load_data`, which replace the columns."""
 
-    def part(self, selection: slice | Sequence[int]) -> "Rows":
-        """Return a subset of the rows, without the notes."""
-        indices = np.arange(self.count)[selection]
+    def part(self, selection: Sequence[int] | np.ndarray[Any, Any]) -> "Rows":
+        """Return the rows at these indices, without the notes."""
+        selection = np.asarray(selection, np.int64)
         return Rows(
-            len(indices),
+            len(selection),
             {name: values[selection] for name, values in self.numeric.items()},
             {name: codes[selection] for name, codes in self.codes.items()},
             None if self.labels is None else self.labels[selection],
@@ -261,6 +265,8 @@ def _labels(recipe: Recipe, column: _Column) -> Floats:
         case str():
             values = _floats(column, [], "the label must be 0 or 1, or the recipe must list its classes")
             column.reject_where((values != 0) & (values != 1), "the label must be 0 or 1")
+        case None:
+            raise AssertionError("a recipe with columns has a label")
         case other:
             assert_never(other)
     return values

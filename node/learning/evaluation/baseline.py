@@ -3,12 +3,10 @@
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-import numpy as np
-
 from node.base.types import OrgId
-from node.learning.data.examples import read_rows
-from node.learning.data.features import Matrix, features_of, labels_of, statistics_of, weights_of
-from node.learning.data.table import Floats, Rows
+from node.learning.data.examples import read_all_rows
+from node.learning.data.features import Features, features_of, labels_of, statistics_of, weights_of
+from node.learning.data.table import Floats
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import Preprocessing, write_preprocessing
 from node.learning.spec.recipe import parse_recipe
@@ -24,7 +22,7 @@ def train_baseline(recipe_json: bytes, data: Sequence[Path], rounds: int) -> byt
     are not suppressed and no noise is added, because nothing is shared. Empty columns are ignored.
     """
     recipe, start = with_start_file(parse_recipe(recipe_json).model_copy(update={"privacy": None}))
-    rows = _concatenate([read_rows(recipe, path, labelled=True) for path in data])
+    rows = read_all_rows(recipe, data)
     blobs = {OrgId("alone"): statistics_of(recipe, rows, withhold=False)}
     preprocessing, parameters = prepare_from(recipe, combine(recipe, blobs, withheld=False), start)
     features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)
@@ -35,8 +33,8 @@ def train_baseline(recipe_json: bytes, data: Sequence[Path], rounds: int) -> byt
 def train_rounds(
     preprocessing: Preprocessing,
     parameters: bytes,
-    features: Matrix,
-    labels: Floats,
+    features: Features,
+    labels: Floats | None,
     rounds: int,
     weights: Floats | None = None,
     *,
@@ -56,16 +54,3 @@ def train_rounds(
             add_noise=add_noise,
         )
         yield parameters
-
-
-def _concatenate(tables: Sequence[Rows]) -> Rows:
-    """Concatenate tables in order."""
-    return Rows(
-        sum(rows.count for rows in tables),
-        {name: np.concatenate([rows.numeric[name] for rows in tables]) for name in tables[0].numeric},
-        {name: np.concatenate([rows.codes[name] for rows in tables]) for name in tables[0].codes},
-        np.concatenate([rows.labels for rows in tables if rows.labels is not None]),
-        (),
-        weights=None if tables[0].weights is None else np.concatenate([np.asarray(rows.weights) for rows in tables]),
-        examples=None if tables[0].examples is None else np.concatenate([np.asarray(rows.examples) for rows in tables]),
-    )

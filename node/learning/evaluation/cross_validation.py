@@ -12,7 +12,7 @@ from node.learning.data.examples import read_rows
 from node.learning.data.features import statistics_of, training_data
 from node.learning.data.table import Floats
 from node.learning.evaluation.baseline import train_rounds
-from node.learning.evaluation.predict import evaluate_rows
+from node.learning.evaluation.validation import evaluate_rows
 from node.learning.spec.recipe import Numeric, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.start_model import prepare_from, with_start_file
@@ -33,7 +33,7 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
     preprocessing, parameters = prepare_from(recipe, scaling, start)
     features, labels, weights = training_data(preprocessing, train_rows)
     *_, parameters = train_rounds(preprocessing, parameters, features, labels, rounds, weights)
-    return evaluate_rows(preprocessing, parameters, [test_rows])
+    return evaluate_rows(preprocessing, parameters, test_rows)
 
 
 def _folds(labels: Floats, folds: int, *, is_number: bool) -> np.ndarray[Any, np.dtype[np.int64]]:

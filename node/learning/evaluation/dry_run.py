@@ -14,19 +14,22 @@ import numpy as np
 import torch
 from pydantic import TypeAdapter
 
+from node.base.ports import LearnerError
 from node.base.precision import TensorPrecision, precision_notes, precision_report
 from node.base.types import OrgId
 from node.learning.data.examples import read_rows
-from node.learning.data.features import statistics_of, training_data
+from node.learning.data.features import lazy_features_of, statistics_of, training_data
 from node.learning.data.split import split_rows
 from node.learning.data.summary import summarize
+from node.learning.data.table import Rows
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.metrics import Evaluation
-from node.learning.evaluation.predict import evaluate_rows
+from node.learning.evaluation.predict import probability_warnings
+from node.learning.evaluation.validation import evaluate_rows
 from node.learning.spec.preprocessing import pooled_layers, prepare, write_preprocessing
-from node.learning.spec.recipe import Numeric, Recipe, parse_recipe
+from node.learning.spec.recipe import Program, Recipe, parse_recipe
 from node.learning.spec.statistics import Blob, Scaling, categories_of, combine, read_blob
-from node.learning.training.model import check_private_program
+from node.learning.training.model import check_private_program, predict_each
 from node.learning.training.start_model import prepare_from, with_start_file
 
 
@@ -76,13 +79,10 @@ def try_job(
     # Match the worker's thread count, so that the timing is representative.
     torch.set_num_threads(1)
     recipe, start = with_start_file(parse_recipe(recipe_json))
-    summary, (blob,) = summarize(recipe_json, data)
     rows = read_rows(recipe, data, labelled=True)
-    assert rows.labels is not None, "labelled rows have labels"
+    summary, (blob,) = summarize(recipe_json, data, loaded=rows)
     check_private_program(recipe, rows)
-    # Stratify by class. Regression labels form a single stratum.
-    strata = [0] * rows.count if isinstance(recipe.label, Numeric) else rows.labels.tolist()
-    train_rows, test_rows = (rows.part(indices) for indices in split_rows(strata))
+    train_rows, test_rows = _split(recipe, rows)
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
     preprocessing, initial = prepare_from(recipe, scaling, start)
     features, labels, weights = training_data(preprocessing, train_rows)
@@ -104,20 +104,39 @@ def try_job(
         (noiseless,) = deque(
             train_rounds(preprocessing, initial, features, labels, rounds, weights, add_noise=False), 1
         )
-        without_noise = evaluate_rows(preprocessing, noiseless, [test_rows])
+        without_noise = evaluate_rows(preprocessing, noiseless, test_rows)
+    notes = [*summary["reading"], *summary["notes"], *(precision_notes(precision, max_update) if max_update else ())]
+    if isinstance(recipe.model, Program) and rows.labels is not None:
+        outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, test_rows)))
+        notes += probability_warnings(recipe, outputs)
     return Trial(
         rows=summary["rows"],
-        trained_on=len(labels),
-        held_out=evaluate_rows(preprocessing, parameters, [test_rows]),
+        trained_on=len(features),
+        held_out=evaluate_rows(preprocessing, parameters, test_rows),
         round_s=round_s,
         told=read_blob(recipe, blob),
         update_values=preprocessing.length if recipe.start else _max_parameter_count(recipe, scaling),
         update_norm=norm,
-        notes=(*summary["reading"], *summary["notes"], *(precision_notes(precision, max_update) if max_update else ())),
+        notes=tuple(notes),
         outside=summary["outside"],
         without_noise=without_noise,
         precision=precision,
     )
+
+
+def _split(recipe: Recipe, rows: Rows) -> tuple[Rows, Rows]:
+    """Hold out a quarter of the program's groups, or else of each class."""
+    if rows.examples is not None and rows.examples.groups is not None:
+        groups = list(rows.examples.group_ids())
+        distinct = sorted(set(groups))
+        held = {distinct[index] for index in split_rows([0] * len(distinct))[1]}
+        train, test = ([row for row, group in enumerate(groups) if (group in held) == side] for side in (False, True))
+    else:
+        has_classes = rows.labels is not None and recipe.is_classification
+        train, test = split_rows(rows.labels.tolist() if rows.labels is not None and has_classes else [0] * rows.count)
+    if not test:
+        raise LearnerError("Too few rows or groups to hold any out for evaluation.")
+    return rows.part(train), rows.part(test)
 
 
 def _max_parameter_count(recipe: Recipe, scaling: Scaling) -> int:

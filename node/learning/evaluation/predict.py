@@ -4,26 +4,28 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from operator import itemgetter
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import pyarrow
 
-from node.learning.data.examples import read_rows
-from node.learning.data.features import features_of
+from node.learning.data.examples import read_all_rows, read_rows
+from node.learning.data.features import lazy_features_of
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
-from node.learning.data.table import Floats, Rows, untransformed
-from node.learning.evaluation.metrics import Evaluation, evaluate, evaluate_classes, evaluate_numbers
+from node.learning.evaluation.metrics import Evaluation
+from node.learning.evaluation.outputs import flat_columns
+from node.learning.evaluation.validation import evaluate_rows
+from node.learning.program.loader import program_function
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
-from node.learning.spec.recipe import Numeric, Program
-from node.learning.training.model import Predictions, predictions
+from node.learning.spec.recipe import Numeric, Program, Recipe
+from node.learning.training.model import predict_each, predictions
 from node.tables import TableError, file_source, open_rows, open_writer, parse_read_as, with_output_types
 
-CHUNK_ROWS_MAX = 65_536
-CHUNK_VALUES_MAX = 1 << 26
-"""Limit on one layer's float32 activations for a chunk of rows (256 MiB)."""
+_SUSPECT_ROWS_MIN: Final = 10
+_SUSPECT_SPAN_MIN: Final = 0.25
+"""The logits of a barely trained model can lie between 0 and 1 too, but they are all alike."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +59,7 @@ def predict(
 
     Returns:
         For each row in order: the probability of label 1, a dict of probabilities by class, or a regression value.
+        For tensor targets, arrays replace the numbers. Without a label, it is the program's output for the example.
 
     Raises:
         LearnerError: The model or the data is invalid, or a column that is not in `accepted` is out of range.
@@ -66,18 +69,51 @@ def predict(
     for line in (*rows.reading, *rows.notes):
         note(line)
     require_ranges(outside_model(preprocessing, rows), accepted)
-    outputs: list[Any] = _predictions(preprocessing, parameters, rows).tolist()
-    classes = preprocessing.recipe.classes
-    return [dict(zip(classes, output, strict=True)) for output in outputs] if classes else outputs
+    recipe = preprocessing.recipe
+    outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)))
+    if recipe.label is None:
+        return outputs
+    for line in probability_warnings(recipe, outputs):
+        note(line)
+    # Only maps of probabilities, such as masks, stay arrays.
+    outputs = [output.tolist() if output.ndim == bool(recipe.classes) else output for output in outputs]
+    return [dict(zip(recipe.classes, output, strict=True)) for output in outputs] if recipe.classes else outputs
+
+
+def probability_warnings(recipe: Recipe, outputs: Sequence[Any]) -> list[str]:
+    """Warn if a program's logits look like probabilities, to which Lepton applies a second sigmoid or softmax."""
+    if not isinstance(recipe.model, Program) or not recipe.is_classification or len(outputs) < _SUSPECT_ROWS_MIN:
+        return []
+    if any(output.ndim != bool(recipe.classes) for output in outputs):
+        return []
+    probabilities = np.clip(np.array(outputs), 1e-12, 1 - 1e-12)
+    if recipe.classes:
+        # Softmax ignores a constant, so restore the one with which each row sums to 1.
+        logits = np.log(probabilities)
+        logits += (1 - logits.sum(1, keepdims=True)) / len(recipe.classes)
+    else:
+        logits = np.log(probabilities / (1 - probabilities))
+    if logits.min() < -1e-4 or logits.max() > 1 + 1e-4 or np.ptp(logits) < _SUSPECT_SPAN_MIN:
+        return []
+    source = "the model" if program_function(recipe, "predict") is None else "predict"
+    return [
+        f"all outputs of {source} lie between 0 and 1. If they are probabilities, Lepton's are wrong, because it "
+        "expects logits: remove the final sigmoid or softmax, or define predict(model, batch) to return logits"
+    ]
 
 
 def columns_of(outputs: Sequence[Any], file: bytes) -> dict[str, list[Any]]:
-    """Convert the result of `predict` to output columns, which `column_descriptions` describes."""
+    """Convert the result of `predict` to output columns. There are none for outputs such as images."""
+    recipe = _open(file)[0].recipe
+    if recipe.label is None:
+        return flat_columns("prediction", outputs) or {}
+    if _are_arrays(outputs):
+        return flat_columns(f"{recipe.label_name}_probability", outputs) or {}
     return {column.name: list(map(column.value, outputs)) for column in _output_columns(file)}
 
 
 def column_descriptions(file: bytes) -> dict[str, str]:
-    """Return a description of each output column, by name."""
+    """Return a description of each output column of a model that predicts one label per row, by name."""
     return {column.name: column.meaning for column in _output_columns(file)}
 
 
@@ -97,41 +133,44 @@ def write_with_predictions(
     for name, cells in columns.items():
         if name in rows.names:
             raise TableError(f"{data} already has a column {name}, which conflicts with a prediction column: rename it")
+        if len(cells) != table.num_rows:
+            note = f"wrote only the predictions: load_data returned {len(cells)} examples for {table.num_rows} rows"
+            return note, *write_columns(columns, out)
         table = table.append_column(name, pyarrow.array(cells))
+    return _write(table, out)
+
+
+def write_columns(columns: Mapping[str, Sequence[Any]], out: Path) -> tuple[str, ...]:
+    """Write only the predictions, after each example's index. Raises `TableError` or `OSError`."""
+    count = len(next(iter(columns.values())))
+    return _write(pyarrow.table({"example": list(range(count)), **columns}), out)
+
+
+def _write(table: pyarrow.Table, out: Path) -> tuple[str, ...]:
     with open_writer(out) as writer:
         for batch in table.to_batches():
             writer.write(batch)
     return writer.notes
 
 
+def _are_arrays(outputs: Sequence[Any]) -> bool:
+    values = (value for output in outputs for value in (output.values() if isinstance(output, dict) else [output]))
+    return any(isinstance(value, np.ndarray) for value in values)
+
+
 def score(file: bytes, data: Path) -> tuple[list[int], list[float]]:
     """Return (labels, probabilities) in row order, for a model with a 0/1 label. Raises `LearnerError`."""
     preprocessing, parameters = _open(file)
-    targets, outputs = _targets_and_predictions(
-        preprocessing, parameters, read_rows(preprocessing.recipe, data, labelled=True)
-    )
-    return [int(label) for label in targets], outputs.tolist()
+    rows = read_rows(preprocessing.recipe, data, labelled=True)
+    assert rows.labels is not None, "the model has a 0/1 label"
+    outputs = predictions(preprocessing, parameters, lazy_features_of(preprocessing, rows))
+    return [int(label) for label in rows.labels], outputs.tolist()
 
 
 def judge(file: bytes, data: Sequence[Path]) -> Evaluation:
     """Evaluate a model file on the rows of these files. Raises `LearnerError`."""
     preprocessing, parameters = _open(file)
-    return evaluate_rows(
-        preprocessing, parameters, [read_rows(preprocessing.recipe, path, labelled=True) for path in data]
-    )
-
-
-def evaluate_rows(preprocessing: Preprocessing, parameters: bytes, tables: Sequence[Rows]) -> Evaluation:
-    """Evaluate parameters on labelled rows, with the metrics that suit the label type."""
-    parts = [_targets_and_predictions(preprocessing, parameters, rows) for rows in tables]
-    targets, outputs = (np.concatenate(arrays) for arrays in zip(*parts, strict=True))
-    if preprocessing.recipe.classes:
-        return evaluate_classes(targets, outputs)
-    return (
-        evaluate_numbers(targets, outputs)
-        if isinstance(preprocessing.recipe.label, Numeric)
-        else evaluate(targets, outputs)
-    )
+    return evaluate_rows(preprocessing, parameters, read_all_rows(preprocessing.recipe, data))
 
 
 def _open(file: bytes) -> tuple[Preprocessing, bytes]:
@@ -146,6 +185,8 @@ def _output_columns(file: bytes) -> list[_OutputColumn]:
     def of_class(name: str, value: Callable[[Any], float]) -> _OutputColumn:
         return _OutputColumn(f"{label}_probability_{name}", f"the probability that {label} is {name}", value)
 
+    if recipe.label is None:
+        return []
     if isinstance(recipe.label, Numeric):
         return [_OutputColumn(f"{label}_predicted", f"the predicted value of {label}", float)]
     if not recipe.classes:
@@ -163,24 +204,3 @@ def _output_columns(file: bytes) -> list[_OutputColumn]:
         ),
         *(of_class(name, itemgetter(name)) for name in recipe.classes),
     ]
-
-
-def _targets_and_predictions(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> tuple[Floats, Predictions]:
-    assert rows.labels is not None, "labelled rows have labels"
-    label = preprocessing.recipe.label
-    targets = untransformed(label, rows.labels) if isinstance(label, Numeric) else rows.labels
-    return targets, _predictions(preprocessing, parameters, rows)
-
-
-def _predictions(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> Predictions:
-    """Predict in chunks to bound memory: even a small model can have thousands of activations per row."""
-    widest = max(size for tensor in preprocessing.layout for size in tensor.shape)
-    step = min(CHUNK_ROWS_MAX, max(1, CHUNK_VALUES_MAX // widest))
-    if isinstance(preprocessing.recipe.model, Program):
-        # A program's activation sizes are unknown, but a training batch is known to fit in memory.
-        step = min(step, preprocessing.recipe.training.batch_rows or step)
-    outputs = []
-    for start in range(0, rows.count, step):
-        chunk = rows.part(slice(start, start + step))
-        outputs.append(predictions(preprocessing, parameters, features_of(preprocessing, chunk)))
-    return np.concatenate(outputs)

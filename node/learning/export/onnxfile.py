@@ -19,6 +19,7 @@ from onnx import TensorProto, compose, helper, numpy_helper
 from node.learning.export.tracing import trace
 from node.learning.spec.modelfile import finite_parameters, open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
+from node.learning.spec.privacy import describe_privacy
 from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Program
 from node.tables import DATABASE_NULLS, MISSING_MARKERS, category_patterns, literal, padded
 
@@ -53,8 +54,8 @@ def write_onnx(file: bytes, data: Path | None = None) -> bytes:
         ir_version=IR_VERSION,
         producer_name="lepton",
     )
-    if preprocessing.recipe.classes:
-        helper.set_model_props(model, {"classes": "\n".join(preprocessing.recipe.classes)})
+    properties = {"classes": "\n".join(preprocessing.recipe.classes), "privacy": describe_privacy(preprocessing.recipe)}
+    helper.set_model_props(model, {name: text for name, text in properties.items() if text})
     onnx.checker.check_model(model)
     content: bytes = model.SerializeToString()
     return content

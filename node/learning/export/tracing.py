@@ -8,12 +8,18 @@ import torch
 from torch import nn
 
 from node.base.ports import LearnerError
+from node.learning.data.batches import inputs_in_order
 from node.learning.data.examples import read_rows
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
-from node.learning.training.model import load, scores_of
+from node.learning.training.forward import scores_of
+from node.learning.training.model import load
 
 REASON_CHARACTERS_MAX = 300
+_UNSUPPORTED = (
+    "ONNX export needs a job with a label, one input tensor and one prediction per example. Export a state dict "
+    "instead (--out model.pt), and call torch.onnx.export on the model yourself."
+)
 
 
 class _Scores(nn.Module):
@@ -25,13 +31,16 @@ class _Scores(nn.Module):
         self._recipe = recipe
 
     def forward(self, inputs: torch.Tensor) -> torch.Tensor:
-        return scores_of(self.network, inputs, self._recipe).reshape(inputs.shape[0], -1)
+        return scores_of(self.network, inputs, inputs.shape[0], self._recipe).reshape(inputs.shape[0], -1)
 
 
 def trace(preprocessing: Preprocessing, parameters: bytes, data: Path | None, opset: int) -> Any:
     """Return the program's network as an ONNX model with a dynamic batch size. Raises `LearnerError`."""
     example = _example(preprocessing, data)
     scores = _Scores(load(preprocessing, parameters), preprocessing.recipe).cpu().eval()
+    with torch.no_grad():
+        if scores(example).shape[1] != max(1, len(preprocessing.recipe.classes)):
+            raise LearnerError(_UNSUPPORTED)
     try:
         # The exporter warns about PyTorch internals, which users cannot act on.
         with warnings.catch_warnings(action="ignore"):
@@ -51,10 +60,15 @@ def _example(preprocessing: Preprocessing, data: Path | None) -> torch.Tensor:
     """Return a tracing input: two rows, since a size of 1 is treated as static, and zeros, so that no data leaks."""
     if not preprocessing.recipe.uses_load_data:
         return torch.zeros(2, preprocessing.width)
+    if preprocessing.recipe.label is None:
+        raise LearnerError(_UNSUPPORTED)
     if data is None:
         raise LearnerError(
             "This program uses load_data, so its input shape depends on the data. To export it, add --data FILE."
         )
     examples = read_rows(preprocessing.recipe, data, labelled=False).examples
     assert examples is not None, "the program read them"
-    return torch.zeros_like(torch.from_numpy(examples[[0, 0]]))
+    ((_, inputs),) = inputs_in_order(preprocessing.recipe, examples[[0, 0]], torch.device("cpu"), 2)
+    if not isinstance(inputs, torch.Tensor):
+        raise LearnerError(_UNSUPPORTED)
+    return torch.zeros(inputs.shape, dtype=inputs.dtype)

@@ -17,7 +17,6 @@ import numpy as np
 import torch
 from torch import nn
 from torch.nn.parameter import is_lazy
-from torch.utils.data import Dataset, IterableDataset
 
 from node.base.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SUFFIX
 from node.base.ports import LearnerError
@@ -215,36 +214,6 @@ def load_tensors(module: nn.Module, tensors: Mapping[str, torch.Tensor]) -> None
                 buffers[name.removesuffix(BUFFER_SUFFIX)].copy_(value * STATISTICS_SCALE)
             else:
                 parameters[name].copy_(value)
-
-
-def read_examples(recipe: Recipe, data: Path) -> tuple[np.ndarray[Any, Any], Any]:
-    """Call `load_data` and return (inputs, targets) as arrays of equal length. Raises `ProgramError`."""
-    function = program_function(recipe, "load_data")
-    if function is None:
-        raise ProgramError("The recipe has no columns, so the program must define load_data(path, config).")
-    with wrap_program_errors("load_data"):
-        loaded = function(str(data), config_of(recipe))
-        inputs, targets = (
-            _stack_dataset(loaded) if isinstance(loaded, Dataset) else (_to_array(part) for part in loaded)
-        )
-    if len(inputs) != len(targets):
-        raise ProgramError(f"load_data returned {len(inputs)} inputs and {len(targets)} targets.")
-    if not len(inputs):
-        raise ProgramError("load_data returned no examples.")
-    if targets.ndim != 1 or not np.isfinite(targets.astype(np.float64)).all():
-        raise ProgramError("load_data must return one finite number per target: a class index or a regression value.")
-    return inputs, targets.astype(np.float64)
-
-
-def _stack_dataset(dataset: Any) -> tuple[np.ndarray[Any, Any], np.ndarray[Any, Any]]:
-    """Stack a `Dataset` of (input, target) pairs into two arrays."""
-    examples = dataset if isinstance(dataset, IterableDataset) else (dataset[index] for index in range(len(dataset)))
-    pairs = [(_to_array(example), float(target)) for example, target in examples]
-    return np.array([example for example, _ in pairs]), np.array([target for _, target in pairs])
-
-
-def _to_array(part: Any) -> np.ndarray[Any, Any]:
-    return part.numpy() if isinstance(part, torch.Tensor) else np.asarray(part)
 
 
 def bytes_of(value: torch.Tensor) -> memoryview:

@@ -23,7 +23,9 @@ from pydantic import (
 
 from node.base.accounting import DEFAULT_DELTA, cost_of
 from node.base.errors import describe_errors
+from node.base.metrics import BUILT_IN_METRICS
 from node.base.ports import LearnerError
+from node.base.selection import LOSS, METRIC_NAME
 from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
 
 RECIPE_BYTES_MAX: Final = 48 * 1024
@@ -45,6 +47,8 @@ PARAMETERS_MAX: Final = 2**26
 """Limit on a model's float32 values (256 MiB)."""
 VALUE_MAX: Final = 1e30
 """Largest magnitude in a numeric column. Sums of squares of such values don't overflow float64."""
+WITHOUT_LABEL: Final = "remove `label` from the job and define loss(model, batch)"
+"""The advice for a program whose examples or outputs do not fit the job's label."""
 
 
 def _require_printable(text: str) -> str:
@@ -206,8 +210,9 @@ class Start(StrictModel):
     version: Literal[1, 2] = 1
     """How a program's state is handled.
 
-    Version 1 averages BatchNorm statistics and discards unsaved state. Version 2 pools the statistics and rejects
-    programs that depend on unsaved state. Members that don't support version 2 cannot approve such a job.
+    Version 1 averages BatchNorm statistics, discards unsaved state and reads all examples into memory. Version 2 pools
+    the statistics, rejects programs that depend on unsaved state, and reads examples lazily. Members that don't support
+    version 2 cannot approve such a job.
     """
     rounds: int = Field(default=0, ge=0, lt=2**31)
     """Rounds completed in earlier jobs. Learning rate schedules resume from this round."""
@@ -221,7 +226,7 @@ class Training(StrictModel):
     epochs: int = Field(ge=1, le=1000)
     """Passes over the member's rows per training round."""
     batch_rows: int | None = Field(ge=1, le=1_000_000)
-    """Batch size; values below 5 are raised to 5. None means full-batch training."""
+    """Batch size. Values below 5 are raised to 5, except with `load_data`. None means full-batch training."""
     optimiser: Literal["sgd", "adam"]
     learning_rate: float = Field(gt=0, le=100)
     learning_rate_decay: float = Field(default=1.0, gt=0, le=1)
@@ -275,18 +280,36 @@ class Latest(StrictModel):
     """The date, time or numeric column that orders the rows."""
 
 
+class Metric(StrictModel):
+    """The metric that selects the best model, and the only one that members publish."""
+
+    name: Annotated[str, StringConstraints(pattern=METRIC_NAME)]
+    """`loss`, a built-in metric of the label, or a name that the program's `evaluate` returns."""
+    direction: Literal["maximize", "minimize"]
+    range: tuple[Number, Number] | None = None
+    """With a range, the metric is published in 50 equal steps. Without one, it is published in steps of 2%."""
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.range is not None and self.range[0] >= self.range[1]:
+            raise ValueError("range: the minimum must come first and be less than the maximum")
+        return self
+
+
 Label = Annotated[Numeric | Categorical, Field(discriminator="kind")]
 
 
 class Recipe(StrictModel):
     """A job's data schema, model and training settings."""
 
-    added = ("held_out", "start", "weight", "privacy")
+    added = ("held_out", "start", "weight", "privacy", "label", "metric")
 
-    label: Text | Label
+    label: Text | Label | None = None
     """The target: the name of a 0/1 column, a categorical column for classification, or a numeric one for regression.
+
+    Optional with `load_data`: the program then defines its own targets and loss.
     """
-    columns: tuple[Column, ...] = Field(max_length=COLUMNS_MAX)
+    columns: tuple[Column, ...] = Field(default=(), max_length=COLUMNS_MAX)
     """Input columns. Empty if the program loads the data with `load_data`."""
     clip: float = Field(default=10.0, gt=0, le=1000)
     """Standardized values are clipped to [-clip, clip]."""
@@ -302,6 +325,8 @@ class Recipe(StrictModel):
 
     A column name, such as a patient id, keeps rows with the same value on the same side of the split.
     """
+    metric: Metric | None = None
+    """Defaults to AUC for classification, R² for regression, and the validation loss without a label."""
     privacy: Privacy | None = None
     """Set from the job file's `[privacy]` table."""
 
@@ -309,6 +334,8 @@ class Recipe(StrictModel):
     def _check(self) -> Self:
         if not self.columns and not isinstance(self.model, Program):
             raise ValueError("columns: at least one is required, unless the model is a program with load_data")
+        if self.columns and self.label is None:
+            raise ValueError("label: required, unless the model is a program with load_data")
         names = [column.name for column in self.columns]
         repeated = sorted({name for name in names if names.count(name) > 1})
         if repeated:
@@ -323,6 +350,18 @@ class Recipe(StrictModel):
             raise ValueError(f"label: needs at least {CLASSES_MIN} classes; for a 0/1 label, give only the column name")
         if not isinstance(self.label, str) and self.training.positive_weight != 1:
             raise ValueError("training: positive_weight requires a 0/1 label")
+        return self
+
+    @model_validator(mode="after")
+    def _check_metric(self) -> Self:
+        if self.metric is None:
+            return self
+        if not self.held_out:
+            raise ValueError("metric: requires held_out, because models are evaluated on held-out rows")
+        regression = ("r_squared", "mean_error")
+        known = [LOSS, *(name for name in BUILT_IN_METRICS if (name not in regression) == self.is_classification)]
+        if not isinstance(self.model, Program) and self.metric.name not in known:
+            raise ValueError(f"metric: name must be one of {', '.join(known)}, unless a program's evaluate returns it")
         return self
 
     @model_validator(mode="after")
@@ -343,7 +382,9 @@ class Recipe(StrictModel):
 
     @property
     def label_name(self) -> str:
-        """Name of the label column."""
+        """Name of the label column; empty without a label."""
+        if self.label is None:
+            return ""
         return self.label if isinstance(self.label, str) else self.label.name
 
     @property
@@ -354,7 +395,17 @@ class Recipe(StrictModel):
     @property
     def is_classification(self) -> bool:
         """Whether the label is 0/1 or categorical."""
-        return not isinstance(self.label, Numeric)
+        return isinstance(self.label, str | Categorical)
+
+    @property
+    def selected_metric(self) -> str | None:
+        """The name of the selection metric, or None if it is the label's default."""
+        return self.metric.name if self.metric is not None else LOSS if self.label is None else None
+
+    @property
+    def is_version_1(self) -> bool:
+        """Whether the job began with `Start` version 1, whose handling of programs it keeps."""
+        return self.start is not None and self.start.version == 1
 
     @property
     def pools_statistics(self) -> bool:

@@ -193,3 +193,26 @@ def mean_and_scale(parts: Sequence[Moments]) -> tuple[float, float]:
     # Multiply instead of using `**`: the C library's pow() rounds differently across CPUs.
     squares = sorted(part.spread * part.spread + (part.mean - mean) * (part.mean - mean) for part in parts)
     return mean, max(math.sqrt(squares[len(squares) // 2]), SPREAD_MIN)
+
+
+def has_small_batches(recipe: Recipe) -> bool:
+    """Whether the job trains on batches below the usual minimum, as large examples such as 3D scans require."""
+    is_small = (recipe.training.batch_rows or CATEGORY_ROWS_MIN) < CATEGORY_ROWS_MIN
+    # In a private job, batches only limit memory, and the noise protects every row.
+    return is_small and recipe.uses_load_data and not recipe.is_version_1 and recipe.privacy is None
+
+
+def waived_protections(recipe: Recipe) -> list[str]:
+    """Describe the small-group protections that do not apply, for a member that is asked to approve the job."""
+    lines = []
+    if has_small_batches(recipe):
+        lines.append(
+            f"the job trains on batches of {recipe.training.batch_rows}, so the minimum of {CATEGORY_ROWS_MIN} "
+            "examples per step does not apply: an update can be dominated by a single example, and reveal it"
+        )
+    if recipe.label is None and recipe.privacy is None:
+        lines.append(
+            f"the job has no label, so classes with fewer than {CATEGORY_ROWS_MIN} examples are not excluded from "
+            "training: an update can reveal that you have such examples"
+        )
+    return lines

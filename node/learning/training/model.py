@@ -5,8 +5,8 @@ Parameters are passed as a flat little-endian float32 vector in the preprocessin
 
 import hashlib
 import math
-from collections.abc import Callable
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import nullcontext, suppress
 from numbers import Real
 from typing import Any, Final, assert_never
 
@@ -15,10 +15,12 @@ import torch
 from torch import nn
 
 from node.base.ports import LearnerError
-from node.learning.data.batches import Batches
-from node.learning.data.features import Matrix
+from node.learning.data.batches import Batches, inputs_in_order
+from node.learning.data.collation import tensors_in
+from node.learning.data.datasets import Examples
+from node.learning.data.features import Features, LazyFeatures
 from node.learning.data.table import Floats, Rows, untransformed
-from node.learning.program.devices import select_device
+from node.learning.program.devices import place
 from node.learning.program.instance import instance_of
 from node.learning.program.loader import (
     ProgramError,
@@ -26,6 +28,7 @@ from node.learning.program.loader import (
     config_of,
     load_tensors,
     program_function,
+    seed_everything,
     shared_tensors,
     training_mode,
     wrap_program_errors,
@@ -33,12 +36,18 @@ from node.learning.program.loader import (
 from node.learning.spec.modelfile import finite_parameters
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Numeric, Program, Recipe
+from node.learning.spec.statistics import CATEGORY_ROWS_MIN, has_small_batches
 from node.learning.training.batchnorm import adjusted_for_pooling
-from node.learning.training.optimizers import Adam, Optimizer, Sgd
+from node.learning.training.forward import free_outputs, scores_of
+from node.learning.training.losses import loss_function
+from node.learning.training.optimizers import Adam, MasterWeights, Optimizer, Sgd
 from node.learning.training.proximal import ProximalTerm
 
 PROBE_ROWS_MAX: Final = 32
 """Number of rows used to test whether a program's predictions depend on unsaved state."""
+CHUNK_ROWS_MAX: Final = 65_536
+CHUNK_VALUES_MAX: Final = 1 << 26
+"""Limit on one layer's float32 activations for a chunk of rows (256 MiB)."""
 
 Predictions = np.ndarray[Any, np.dtype[np.float64]]
 
@@ -76,8 +85,7 @@ def load(preprocessing: Preprocessing, parameters: bytes) -> nn.Module:
     for tensor in preprocessing.layout:
         tensors[tensor.name] = flat[start : start + tensor.length].view(tensor.shape)
         start += tensor.length
-    network.to(select_device(preprocessing.length))
-    load_tensors(network, tensors)
+    load_tensors(place(network), tensors)
     return network
 
 
@@ -96,8 +104,8 @@ def dump(preprocessing: Preprocessing, network: nn.Module) -> bytes:
 def train(
     preprocessing: Preprocessing,
     base: bytes,
-    features: Matrix,
-    labels: Floats,
+    features: Features,
+    labels: Floats | None,
     weights: Floats | None = None,
     *,
     training_round: int,
@@ -110,8 +118,8 @@ def train(
     Args:
         preprocessing: The job's recipe and tensor layout.
         base: The parameters to start from.
-        features: Model inputs, one per row.
-        labels: Training targets, one per row.
+        features: Model inputs, one per row, or a program's examples.
+        labels: Training targets, one per row. A program's examples bring their own.
         weights: Sample weights, or None for uniform weights.
         training_round: The round number, starting at 1.
         stream: The member's name. It seeds the shuffle, along with the data, the recipe's seed and the round.
@@ -133,10 +141,11 @@ def train(
     instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
     with nullcontext() if instance is None else instance.training():
         network = load(preprocessing, base)
-        # Seed dropout and any other randomness in the program.
-        torch.manual_seed(int.from_bytes(hashlib.sha256(seed.encode()).digest()[:8], "big", signed=True))
-        batches = Batches(recipe, features, labels, weights, seed, next(network.parameters()).device, progress)
+        # Seed dropout, augmentation and any other randomness in the program.
+        seed_everything(int.from_bytes(hashlib.sha256(seed.encode()).digest()[:8], "big"))
         with training_mode(network), adjusted_for_pooling(network) if recipe.pools_statistics else nullcontext():
+            device, rows_min = next(network.parameters()).device, _batch_rows_min(recipe, network)
+            batches = Batches(recipe, features, labels, weights, seed, device, progress, rows_min=rows_min)
             if (custom := program_function(recipe, "train")) is not None:
                 loss = _custom_loop(custom, recipe, network, batches, training_round)
             else:
@@ -162,7 +171,7 @@ def _train_private(
     recipe = preprocessing.recipe
     instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
     with nullcontext() if instance is None else instance.training(), training_mode(network):
-        loss_of, step = _loss(recipe), _stepper(recipe, network, training_round)
+        loss_of, step = loss_function(recipe), _stepper(recipe, network, training_round)
         loss = train_privately(
             recipe, network, batches, loss_of, step, training_round=training_round, add_noise=add_noise
         )
@@ -178,31 +187,49 @@ def check_private_program(recipe: Recipe, rows: Rows | None = None) -> None:
     if recipe.privacy is not None and isinstance(recipe.model, Program):
         from node.learning.training.private_checks import require_private
 
-        require_private(recipe, build(recipe), _loss(recipe), rows)
+        require_private(recipe, build(recipe), loss_function(recipe), rows)
 
 
-def _probe(preprocessing: Preprocessing, parameters: bytes, features: Matrix) -> torch.Tensor:
-    """Score a few rows, with torch's generator seeded so that the result is repeatable."""
-    network = load(preprocessing, parameters).eval()
-    rows = features[: min(PROBE_ROWS_MAX, preprocessing.recipe.training.batch_rows or PROBE_ROWS_MAX)]
-    inputs = torch.tensor(rows, device=next(network.parameters()).device)
-    torch.manual_seed(0)
+def _probe(preprocessing: Preprocessing, parameters: bytes, features: Features) -> torch.Tensor:
+    """Compute the outputs for a few rows, with the generators seeded so that the result is repeatable."""
+    recipe, network = preprocessing.recipe, load(preprocessing, parameters).eval()
+    count = min(PROBE_ROWS_MAX, recipe.training.batch_rows or PROBE_ROWS_MAX)
+    seed_everything(0)
+    ((rows, inputs),) = inputs_in_order(recipe, features[:count], next(network.parameters()).device, count)
     with torch.no_grad():
-        return scores_of(network, inputs, preprocessing.recipe).clone()
+        if recipe.label is not None:
+            return scores_of(network, inputs, rows, recipe).clone()
+        # Only the program knows how to call its model, and it may do so only in `train` and `evaluate`.
+        outputs = [torch.zeros(0)]
+        with suppress(ProgramError):
+            outputs += tensors_in(loss_function(recipe)(network, inputs, None, None))
+        with suppress(ProgramError):
+            outputs += tensors_in(free_outputs(network, inputs, recipe))
+        return torch.cat([value.cpu().double().reshape(-1) for value in outputs])
+
+
+def _batch_rows_min(recipe: Recipe, network: nn.Module) -> int:
+    if not has_small_batches(recipe):
+        return CATEGORY_ROWS_MIN
+    # BatchNorm1d fails on one example, which may be all that remains for the last batch.
+    return 2 if any(isinstance(layer, nn.BatchNorm1d) and layer.training for layer in network.modules()) else 1
 
 
 def _default_loop(recipe: Recipe, network: nn.Module, batches: Batches, training_round: int) -> float:
     """Run the default training loop, and return the mean loss of the last epoch."""
-    step, loss_of = _stepper(recipe, network, training_round), _loss(recipe)
+    step, loss_of = _stepper(recipe, network, training_round), loss_function(recipe)
     total = math.nan
     for epoch in range(1, recipe.training.epochs + 1):
         total = 0.0
-        for inputs, targets, weights in batches.epoch(epoch):
-            loss = loss_of(network, inputs, targets, weights)
-            loss.backward()  # type: ignore[no-untyped-call]
+        for indices, batch in batches.epoch(epoch):
+            loss = loss_of(network, *batch)
+            with wrap_program_errors("the backward pass"):
+                loss.backward()  # type: ignore[no-untyped-call]
             step()
-            total += loss.item() * len(targets)
-        _require_finite(total, f"epoch {epoch} of round {training_round}")
+            total += loss.item() * len(indices)
+            if not math.isfinite(total):
+                cause = batches.describe_not_finite(indices, batch.inputs)
+                raise _not_finite(f"epoch {epoch} of round {training_round}", cause)
     return total / batches.rows
 
 
@@ -219,104 +246,94 @@ def _custom_loop(
         loss = custom(network, batches, config)
     network.zero_grad()
     if loss is None:
-        loss = _loss(recipe)(network.eval(), *next(batches.epoch(recipe.training.epochs)))
+        _, batch = next(batches.epoch(recipe.training.epochs))
+        loss = loss_function(recipe)(network.eval(), *batch)
     if isinstance(loss, torch.Tensor) and loss.numel() == 1:
         loss = loss.item()
     if not isinstance(loss, Real):
         raise ProgramError(f"train must return a scalar loss or None, got {type(loss).__name__}.")
-    _require_finite(float(loss), f"round {training_round}")
+    if not math.isfinite(loss):
+        raise _not_finite(f"round {training_round}")
     return float(loss)
 
 
-def _require_finite(loss: float, where: str) -> None:
-    if not math.isfinite(loss):
-        raise LearnerError(f"The loss became NaN or infinite in {where}. Lower the learning rate.")
+def _not_finite(where: str, cause: str | None = None) -> LearnerError:
+    advice = ". Lower the learning rate." if cause is None else f": {cause}. Fix the data or load_data."
+    return LearnerError(f"The loss became NaN or infinite in {where}{advice}")
 
 
-def predictions(preprocessing: Preprocessing, parameters: bytes, features: Matrix) -> Predictions:
+def chunk_rows(preprocessing: Preprocessing) -> int:
+    """How many rows to predict at once. Even a small model can have thousands of activations per row."""
+    widest = max((size for tensor in preprocessing.layout for size in tensor.shape), default=1)
+    step = min(CHUNK_ROWS_MAX, max(1, CHUNK_VALUES_MAX // widest))
+    if isinstance(preprocessing.recipe.model, Program):
+        # A program's activation sizes are unknown, but a training batch is known to fit in memory.
+        return min(step, preprocessing.recipe.training.batch_rows or step)
+    return step
+
+
+def predictions(preprocessing: Preprocessing, parameters: bytes, features: Features | LazyFeatures) -> Predictions:
     """Return each row's probability of label 1, its class probabilities, or its value in the label's units."""
-    network = load(preprocessing, parameters).eval()
-    recipe = preprocessing.recipe
-    with torch.inference_mode():
-        inputs = torch.from_numpy(features).to(next(network.parameters()).device)
-        outputs = scores_of(network, inputs, recipe).cpu().double()
-        if isinstance(recipe.label, Numeric):
-            scaling = preprocessing.numeric[recipe.label.name]
-            return untransformed(recipe.label, outputs.numpy() * scaling.scale + scaling.mean)
-        probabilities: Predictions = (torch.softmax(outputs, 1) if recipe.classes else torch.sigmoid(outputs)).numpy()
+    return np.array(list(predict_each(preprocessing, parameters, features)))
+
+
+def predict_each(preprocessing: Preprocessing, parameters: bytes, features: Features | LazyFeatures) -> Iterator[Any]:
+    """Yield each row's prediction. Without a label, it is the row's part of whatever the program returns."""
+    recipe, network = preprocessing.recipe, load(preprocessing, parameters).eval()
+    if isinstance(recipe.model, Program):
+        seed_everything(recipe.seed)
+    device = next(network.parameters()).device
+    for rows, inputs in inputs_in_order(recipe, features, device, chunk_rows(preprocessing)):
+        # Not `inference_mode`: a tensor that the model caches under it could not be used in training afterwards.
+        with torch.no_grad():
+            if recipe.label is None:
+                outputs: Any = _unbatch(free_outputs(network, inputs, recipe), rows)
+            else:
+                outputs = predictions_from(preprocessing, scores_of(network, inputs, rows, recipe))
+        # Free this chunk's inputs before the next one is read.
+        del inputs
+        yield from outputs
+
+
+def predictions_from(preprocessing: Preprocessing, scores: torch.Tensor) -> Predictions:
+    """Convert logits to probabilities, or standardized values to the label's units."""
+    recipe, outputs = preprocessing.recipe, scores.cpu().double()
+    if isinstance(recipe.label, Numeric):
+        scaling = preprocessing.numeric[recipe.label.name]
+        return untransformed(recipe.label, outputs.numpy() * scaling.scale + scaling.mean)
+    probabilities: Predictions = (torch.softmax(outputs, 1) if recipe.classes else torch.sigmoid(outputs)).numpy()
     return probabilities
 
 
-def scores_of(network: nn.Module, inputs: torch.Tensor, recipe: Recipe) -> torch.Tensor:
-    """Compute outputs for evaluation or prediction, using the program's `predict` if it has one."""
-    if (custom := program_function(recipe, "predict")) is None:
-        return outputs_of(network, inputs, recipe)
-    with wrap_program_errors("predict"):
-        # Withhold the targets, so that metrics reflect performance on unlabelled rows.
-        outputs = custom(network, (inputs, None))
-        scores = outputs[0] if isinstance(outputs, tuple) else outputs
-    return _check_shape("predict", scores, inputs.shape[0], recipe)
+def _unbatch(outputs: Any, rows: int) -> list[Any]:
+    """Split a batch's outputs by example. Dicts and tuples hold fields, while tensors and lists hold examples."""
+    if isinstance(outputs, Mapping):
+        fields = {str(key): _unbatch(value, rows) for key, value in outputs.items() if value is not None}
+        return [{key: values[row] for key, values in fields.items()} for row in range(rows)]
+    if isinstance(outputs, tuple):
+        return [list(parts) for parts in zip(*(_unbatch(field, rows) for field in outputs), strict=True)]
+    outputs = _plain(outputs)
+    if isinstance(outputs, np.ndarray) and outputs.ndim == 0 and rows == 1:
+        # `squeeze()` also removes a batch dimension of one.
+        return [outputs]
+    count = len(outputs) if isinstance(outputs, list) or getattr(outputs, "ndim", 0) else None
+    if count != rows:
+        actual = f"shape {outputs.shape}" if isinstance(outputs, np.ndarray) else type(outputs).__name__
+        raise ProgramError(
+            f"Expected one prediction for each of the batch's {rows} examples, got {actual}. Define predict(model, "
+            "batch) to return a tensor or list with one entry per example, or a dict or tuple of those."
+        )
+    return list(outputs)
 
 
-def outputs_of(network: nn.Module, inputs: torch.Tensor, recipe: Recipe) -> torch.Tensor:
-    """Run the forward pass. Returns one logit per class, or one logit or value per row."""
-    if not isinstance(recipe.model, Program):
-        outputs: torch.Tensor = network(inputs)
-        return outputs
-    with wrap_program_errors("the model"):
-        outputs = network(inputs)
-    # Hugging Face models return an object with a `logits` attribute.
-    return _check_shape("The model", getattr(outputs, "logits", outputs), inputs.shape[0], recipe)
-
-
-def _check_shape(source: str, outputs: Any, rows: int, recipe: Recipe) -> torch.Tensor:
-    shape = (rows, len(recipe.classes)) if recipe.classes else (rows,)
-    if (
-        not isinstance(outputs, torch.Tensor)
-        or outputs.numel() != math.prod(shape)
-        or outputs.shape[:1] not in ((rows,), ())
-    ):
-        actual = tuple(outputs.shape) if isinstance(outputs, torch.Tensor) else type(outputs).__name__
-        raise ProgramError(f"{source} must return a tensor of shape {shape} for a batch of {rows}, got {actual}.")
-    return outputs.reshape(shape)
-
-
-Loss = Callable[[nn.Module, torch.Tensor, torch.Tensor, torch.Tensor | None], torch.Tensor]
-
-
-def _loss(recipe: Recipe) -> Loss:
-    """Return a function that computes a batch's mean loss from (network, inputs, targets, weights)."""
-    if (custom := program_function(recipe, "loss")) is not None:
-        return lambda network, inputs, targets, _weights: _custom_loss(custom, network, inputs, targets)
-
-    def mean(
-        network: nn.Module, inputs: torch.Tensor, targets: torch.Tensor, weights: torch.Tensor | None
-    ) -> torch.Tensor:
-        outputs = outputs_of(network, inputs, recipe)
-        if weights is None:
-            return _default_loss(recipe, outputs, targets, "mean")
-        return (_default_loss(recipe, outputs, targets, "none") * weights).mean()
-
-    return mean
-
-
-def _custom_loss(
-    custom: Callable[..., Any], network: nn.Module, inputs: torch.Tensor, targets: torch.Tensor
-) -> torch.Tensor:
-    with wrap_program_errors("loss"):
-        loss = custom(network, (inputs, targets))
-    if not isinstance(loss, torch.Tensor) or loss.numel() != 1 or not loss.requires_grad:
-        raise ProgramError("loss(model, batch) must return a scalar tensor that depends on the model's parameters.")
-    return loss.reshape(())
-
-
-def _default_loss(recipe: Recipe, outputs: torch.Tensor, targets: torch.Tensor, reduction: str) -> torch.Tensor:
-    if isinstance(recipe.label, Numeric):
-        return nn.functional.mse_loss(outputs, targets, reduction=reduction)
-    if recipe.classes:
-        return nn.functional.cross_entropy(outputs, targets, reduction=reduction)
-    positive = torch.tensor(recipe.training.positive_weight, device=outputs.device)
-    return nn.functional.binary_cross_entropy_with_logits(outputs, targets, pos_weight=positive, reduction=reduction)
+def _plain(value: Any) -> Any:
+    """Replace tensors with arrays."""
+    if isinstance(value, torch.Tensor):
+        value = value.detach().as_subclass(torch.Tensor).cpu()
+        return (value.float() if value.dtype == torch.bfloat16 else value).numpy().copy()
+    if isinstance(value, Mapping):
+        return {str(key): _plain(part) for key, part in value.items()}
+    return [_plain(part) for part in value] if isinstance(value, list | tuple) else value
 
 
 def _scheduled_round(recipe: Recipe, training_round: int) -> int:
@@ -333,8 +350,12 @@ def _stepper(recipe: Recipe, network: nn.Module, training_round: int) -> Callabl
     """Return a function that applies and clears the gradients. Call this while the network holds the base model."""
     optimizer = _optimizer(recipe, network, training_round)
     proximal = ProximalTerm(network, recipe.training.proximal_mu)
+    trainable = [value for value in network.parameters() if value.requires_grad]
 
     def step() -> None:
+        for value in trainable:
+            if value.grad is not None and value.grad.is_sparse:
+                value.grad = value.grad.to_dense()
         proximal.add_gradient()
         optimizer.step()
 
@@ -350,15 +371,18 @@ def _optimizer(recipe: Recipe, network: nn.Module, training_round: int) -> Optim
     ]
     match training.optimiser:
         case "sgd":
-            return Sgd(parameters, rate, training.momentum)
+            return MasterWeights(parameters, lambda masters: Sgd(masters, rate, training.momentum))
         case "adam":
-            return Adam(parameters, rate)
+            return MasterWeights(parameters, lambda masters: Adam(masters, rate))
         case other:
             assert_never(other)
 
 
-def _digest(features: Matrix, labels: Floats) -> str:
+def _digest(features: Features, labels: Floats | None) -> str:
     """Hash the data for the shuffle seed. Members that could predict the batches could solve for individual rows."""
+    if isinstance(features, Examples):
+        return features.digest.hex()
+    assert labels is not None, "a table has a label"
     # Hash without copying, because the data may fill most of the available memory.
     digest = hashlib.sha256(features.reshape(-1).data)
     digest.update(labels.data)

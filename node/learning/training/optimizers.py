@@ -5,7 +5,7 @@ checks these classes against `torch.optim.SGD` and `torch.optim.AdamW`.
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 import torch
@@ -21,6 +21,29 @@ class Optimizer(Protocol):
     def step(self) -> None:
         """Apply one update and clear the gradients."""
         ...
+
+
+class MasterWeights:
+    """Runs an optimizer on float32 copies of 16-bit parameters (Micikevicius et al. 2018, "Mixed Precision Training").
+
+    In 16 bits, small steps would round to nothing, and Adam's epsilon would underflow.
+    """
+
+    def __init__(
+        self,
+        parameters: Sequence[tuple[torch.Tensor, float]],
+        create: Callable[[Sequence[tuple[torch.Tensor, float]]], Optimizer],
+    ) -> None:
+        """`parameters` are pairs of tensor and weight decay."""
+        self._masters = {value: value.detach().float() for value, _ in parameters if value.element_size() == 2}
+        self._optimizer = create([(self._masters.get(value, value), decay) for value, decay in parameters])
+
+    def step(self) -> None:
+        for value, master in self._masters.items():
+            master.grad, value.grad = None if value.grad is None else value.grad.float(), None
+        self._optimizer.step()
+        for value, master in self._masters.items():
+            value.detach().copy_(master)
 
 
 class Sgd:

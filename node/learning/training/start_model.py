@@ -10,7 +10,7 @@ from pydantic import ValidationError
 from node.base.errors import describe_errors
 from node.base.ports import LearnerError
 from node.learning.program.instance import build_reproducibly
-from node.learning.program.loader import frozen_digests, shared_tensors
+from node.learning.program.loader import format_names, frozen_digests, shared_tensors
 from node.learning.spec.modelfile import is_model, open_model, open_start, require_start, start_of, write_start
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
@@ -23,8 +23,11 @@ def build_start_file(recipe: Recipe) -> bytes:
     """Build the program's model and return its start file. Raises `LearnerError`."""
     module = build_reproducibly(recipe)
     tensors = {name: value.cpu().numpy().astype("<f4") for name, value in shared_tensors(module).items()}
-    if not all(np.isfinite(value).all() for value in tensors.values()):
-        raise LearnerError("build_model returned a model with NaN or infinite parameters.")
+    if names := [name for name, value in tensors.items() if not np.isfinite(value).all()]:
+        raise LearnerError(
+            f"build_model returned a model with NaN or infinite parameters: {format_names(names)}. "
+            "Make constants such as masks buffers, with register_buffer."
+        )
     _, frozen = frozen_digests(module)
     del module
     if recipe.privacy is not None:

@@ -7,10 +7,11 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Annotated, Any, Final, Literal, Self, TypeVar
 
-from pydantic import Field, TypeAdapter, ValidationError, model_validator
+from pydantic import Field, StringConstraints, TypeAdapter, ValidationError, model_validator
 
 from node.base.errors import describe_errors
-from node.base.metrics import Evaluation
+from node.base.metrics import METRICS_MAX, Evaluation
+from node.base.selection import METRIC_NAME
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX
 from node.learning.spec.recipe import PARAMETERS_MAX, StrictModel
 from node.learning.spec.statistics import BLOB_BYTES_MAX
@@ -72,6 +73,7 @@ class PrepareReply(StrictModel):
 
 
 Proportion = Annotated[float, Field(ge=0, le=1)]
+MetricName = Annotated[str, StringConstraints(pattern=METRIC_NAME)]
 Count = Annotated[int, Field(ge=0, le=ROWS_MAX)]
 
 
@@ -88,6 +90,8 @@ class EvaluationMessage(StrictModel):
     log_loss: Annotated[float, Field(ge=0)] | None
     calibration_error: Proportion | None
     fewest: Count | None
+    metrics: dict[MetricName, float] = Field(default={}, max_length=METRICS_MAX)
+    selected: MetricName | None = None
 
     @property
     def evaluation(self) -> Evaluation:
@@ -128,7 +132,7 @@ class JsonReply(StrictModel):
 
 
 class ExportReply(StrictModel):
-    """Reply to `export`. The body is an ONNX file."""
+    """Reply to `export` or `state-dict`. The body is an ONNX or safetensors file."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=BODY_BYTES_MAX)]]

@@ -5,17 +5,24 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from pydantic import TypeAdapter, ValidationError
+import numpy as np
+from pydantic import ConfigDict, TypeAdapter, ValidationError
 
 from node.base.errors import describe_errors
 from node.base.ports import LearnerError
 from node.base.types import Digest
+from node.learning.evaluation import outputs
 from node.learning.evaluation.dry_run import TRIAL, Trial
 from node.learning.spec.modelfile import open_model
+from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import ExportReply, JsonReply
 
-_PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(list[float] | list[dict[str, float]])
+_PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(
+    list[float] | list[dict[str, float]] | list[np.ndarray] | list[dict[str, np.ndarray]],  # type: ignore[type-arg]
+    config=ConfigDict(arbitrary_types_allowed=True, strict=True),
+)
+"""The predictions of a model with a label."""
 _JOB: Final = Digest(bytes(32))
 """A placeholder job id. Each call has its own worker."""
 
@@ -57,13 +64,26 @@ def predict(
     reply, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data))
     for line in reply.notes:
         note(line)
-    return _validate(_PREDICTIONS, body)
+    predictions = outputs.decode(body)
+    if read_preprocessing(preprocessing).recipe.label is None:
+        return predictions
+    try:
+        return _PREDICTIONS.validate_python(predictions)
+    except ValidationError as error:
+        raise LearnerError("The model's predictions are not all finite numbers. Check the data for NaN.") from error
 
 
 def export(learner: ProcessLearner, file: bytes, data: Path | None) -> bytes:
     """Run `onnxfile.write_onnx` in a worker."""
     preprocessing, _ = open_model(file)
     _, (body,) = _run(learner, learner.call(_JOB, {"do": "export"}, [preprocessing, file], ExportReply, data=data))
+    return body
+
+
+def export_state_dict(learner: ProcessLearner, file: bytes) -> bytes:
+    """Run `state_dict.write_state_dict` in a worker."""
+    preprocessing, _ = open_model(file)
+    _, (body,) = _run(learner, learner.call(_JOB, {"do": "state-dict"}, [preprocessing, file], ExportReply))
     return body
 
 

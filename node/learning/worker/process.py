@@ -14,19 +14,23 @@ import torch
 
 from node.base.ports import LearnerError
 from node.learning.data.examples import read_rows
-from node.learning.data.features import Matrix, training_data
+from node.learning.data.features import Features, training_data
 from node.learning.data.holdout import split_holdout
 from node.learning.data.ranges import distribution_warnings
 from node.learning.data.summary import summarize
 from node.learning.data.table import Floats, Rows
+from node.learning.evaluation import outputs
 from node.learning.evaluation.dry_run import TRIAL, try_job
-from node.learning.evaluation.predict import evaluate_rows, predict
+from node.learning.evaluation.predict import predict
+from node.learning.evaluation.validation import evaluate_rows
+from node.learning.export.state_dict import write_state_dict
 from node.learning.program.loader import ProgramError
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing, write_preprocessing
-from node.learning.spec.recipe import Recipe, canonical_json, parse_recipe
+from node.learning.spec.recipe import Recipe, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import check_private_program, train
 from node.learning.training.start_model import build_start_file, prepare_from
+from node.learning.worker.messages import JSON_BYTES_MAX
 from node.programs.framing import FrameError
 from node.programs.serving import Answer, connect, limit_memory
 
@@ -42,8 +46,8 @@ class _Dataset:
 
     key: tuple[bytes, _FileVersion]
     preprocessing: Preprocessing
-    features: Matrix
-    labels: Floats
+    features: Features
+    labels: Floats | None
     weights: Floats | None
     held_out: Rows | None
     """The evaluation rows, or None if the recipe holds out none."""
@@ -85,6 +89,8 @@ class Worker:
                     self._predict(header, parts[1])
                 case "export":
                     self._export(header, parts[1])
+                case "state-dict":
+                    self._reply({"kind": "done"}, [write_state_dict(parts[1])])
                 case other:
                     raise FrameError(f"unknown request {other}")
         except LearnerError as error:
@@ -136,7 +142,13 @@ class Worker:
         predictions = predict(
             model, Path(header["data"]), notes.append, accepted=header["accepted"], read_as=header["read_as"]
         )
-        self._reply({"kind": "done", "notes": notes}, [canonical_json(predictions)])
+        body = outputs.encode(predictions)
+        if len(body) > JSON_BYTES_MAX:
+            raise LearnerError(
+                f"The predictions take {len(body) >> 20} MiB, but at most {JSON_BYTES_MAX >> 20} MiB are allowed. "
+                "Predict fewer examples at a time, or return a smaller type from predict, such as uint8 for masks."
+            )
+        self._reply({"kind": "done", "notes": notes}, [body])
 
     def _export(self, header: dict[str, Any], model: bytes) -> None:
         # Imported here, because onnx is an optional dependency.
@@ -182,7 +194,7 @@ def _evaluate(dataset: _Dataset, parameters: bytes) -> dict[str, Any] | None:
     if dataset.held_out is None or not dataset.held_out.count:
         return None
     try:
-        return asdict(evaluate_rows(dataset.preprocessing, parameters, [dataset.held_out]))
+        return asdict(evaluate_rows(dataset.preprocessing, parameters, dataset.held_out))
     except LearnerError:
         if dataset.preprocessing.recipe.privacy is None:
             raise

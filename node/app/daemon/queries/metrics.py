@@ -5,7 +5,9 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from node.base.metrics import STEPS, Evaluation
+from node.app.formats.jobfile import recipe_for_display
+from node.base.metrics import Evaluation
+from node.base.selection import selection_of
 from node.base.types import OrgId
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobView, Phase, metrics_of, training_round
@@ -21,14 +23,14 @@ def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) ->
     `own` holds this member's private, detailed metrics by round.
     """
     rows = {approval.org: approval.rows for approval in job.approvals}
+    selection = selection_of(recipe_for_display(job.terms.recipe))
     entries: list[shapes.Figures] = []
     for number in sorted({*_recent_rounds(job), *(() if job.best is None else (job.best.training_round,))}):
         reported, here = metrics_of(training, job.id, number), own.get(number)
         if reported is None and here is None:
             continue
-        members: dict[str, float] = (
-            {} if reported is None else {report.org: report.steps / STEPS for report in reported.reported}
-        )
+        reports = () if reported is None else reported.reported
+        members: dict[str, float] = {report.org: selection.value_of(report.steps) for report in reports}
         entries.append(
             {
                 "training_round": number,

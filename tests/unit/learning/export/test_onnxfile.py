@@ -15,7 +15,7 @@ from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.export.onnxfile import write_onnx
 from node.learning.program.catalog import builtin_programs
-from node.learning.program.loader import read_examples
+from node.learning.program.loader import program_function
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.local.plan import read_scenario
 
@@ -95,7 +95,7 @@ async def test_the_graph_of_a_program_that_reads_images_takes_them(tmp_path):
         tmp_path / "model.onnx",
     )
     model.write_bytes(file)
-    images, _ = read_examples(parse_recipe(recipe.encode()), data)
+    images, _ = program_function(parse_recipe(recipe.encode()), "load_data")(str(data), {})
 
     await Member(tmp_path).models.export(model, out, data=data)
 

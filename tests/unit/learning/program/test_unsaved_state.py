@@ -27,6 +27,7 @@ import numpy as np
 import torch
 from torch import nn
 
+OS = np.random.default_rng(int.from_bytes(os.urandom(8)))
 BUILDS = []
 KEPT = None
 {top}
@@ -219,10 +220,10 @@ def test_a_buffer_too_large_to_copy_is_checked_by_its_digest(data, monkeypatch):
 @pytest.mark.parametrize(
     "parts",
     [
-        {"init": "self.register_buffer('order', torch.from_numpy(np.random.permutation(99)))"},
-        {"init": "self.order = random.sample(range(99), 99)"},
-        {"init": "self.order = nn.Parameter(torch.tensor(np.random.rand(4)), requires_grad=False)"},
-        {"top": "order = np.random.permutation(99)"},
+        {"init": "self.register_buffer('order', torch.from_numpy(OS.permutation(99)))"},
+        {"init": "self.order = random.SystemRandom().sample(range(99), 99)"},
+        {"init": "self.order = nn.Parameter(torch.tensor(OS.random(4)), requires_grad=False)"},
+        {"top": "order = OS.permutation(99)"},
     ],
 )
 def test_a_constant_that_differs_between_runs_is_rejected_before_the_job_is_proposed(parts):

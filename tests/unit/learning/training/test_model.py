@@ -209,7 +209,7 @@ def test_nobody_else_knows_which_rows_the_last_step_was_of(data):
     forgetful = {"epochs": 1, "batch_rows": 5, "learning_rate": 0.01, "weight_decay": 100.0}
     plan, features, labels = planned(data, training=forgetful)
     options: Any = {"training_round": 1, "stream": "a", "progress": lambda _line: None}
-    last = next(batches_of("7 a 1", len(labels), 5))[-1].numpy()
+    last = next(batches_of("7 a 1", len(labels), 5))[-1]
 
     made, _ = train(plan, initial_parameters(plan), features, labels, **options)
     guessed, _ = train(plan, initial_parameters(plan), features[last], labels[last], **options)

@@ -1,0 +1,145 @@
+"""Evaluates a model on labelled rows: the label's built-in metrics, the loss, and a program's `evaluate`."""
+
+import inspect
+import math
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from numbers import Real
+from typing import Any, Final
+
+import numpy as np
+import torch
+from torch import nn
+
+from node.base.metrics import BUILT_IN_METRICS, METRICS_MAX
+from node.base.selection import LOSS, METRIC_NAME
+from node.learning.data.batches import ValidationBatches
+from node.learning.data.features import labels_of, lazy_features_of
+from node.learning.data.table import Floats, Rows, untransformed
+from node.learning.evaluation.metrics import Evaluation, evaluate, evaluate_classes, evaluate_numbers
+from node.learning.program.loader import (
+    ProgramError,
+    config_of,
+    format_names,
+    program_function,
+    seed_everything,
+    wrap_program_errors,
+)
+from node.learning.spec.preprocessing import Preprocessing
+from node.learning.spec.recipe import Numeric, Program, Recipe
+from node.learning.training.forward import scores_of
+from node.learning.training.losses import class_indices, loss_function
+from node.learning.training.model import chunk_rows, load, predictions_from
+
+ELEMENTS_MAX: Final = 2**20
+"""The built-in metrics of masks and other tensor targets use a random sample of about this many elements."""
+
+
+def evaluate_rows(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> Evaluation:
+    """Evaluate parameters on rows that were read with their labels. Raises `LearnerError`."""
+    recipe = preprocessing.recipe
+    network = load(preprocessing, parameters).eval()
+    if isinstance(recipe.model, Program):
+        # Any randomness is the same for every model, so that it does not decide which one is best.
+        seed_everything(recipe.seed)
+    features, labels = lazy_features_of(preprocessing, rows), labels_of(preprocessing, rows)
+    device = next(network.parameters()).device
+    batches = ValidationBatches(recipe, features, labels, device, chunk_rows(preprocessing))
+    selected = recipe.selected_metric
+    with torch.no_grad():
+        if recipe.label is None:
+            evaluation = Evaluation(None, None, rows.count, None)
+        else:
+            evaluation = _label_metrics(preprocessing, network, batches, rows.labels)
+        metrics = _program_metrics(recipe, network, batches)
+        if selected == LOSS and LOSS not in metrics:
+            metrics[LOSS] = _mean_loss(recipe, network.eval(), batches)
+    available = [*metrics, *(() if recipe.label is None else BUILT_IN_METRICS)]
+    if selected is not None and selected not in available:
+        raise ProgramError(
+            f"The job selects its best model by `{selected}`, but the program's evaluate(model, batches, config) "
+            f"returned these metrics: {format_names(list(metrics))}."
+        )
+    finite = {name: value for name, value in metrics.items() if math.isfinite(value)}
+    return replace(evaluation, metrics=finite, selected=selected)
+
+
+def _label_metrics(
+    preprocessing: Preprocessing, network: nn.Module, batches: ValidationBatches, labels: Floats | None
+) -> Evaluation:
+    recipe, sampler = preprocessing.recipe, np.random.default_rng(0)
+    all_targets, all_outputs = [], []
+    for indices, inputs, targets in batches.unscaled():
+        scores = scores_of(network, inputs, len(targets), recipe, targets)
+        if scores.isnan().any() and (cause := batches.describe_not_finite(indices, inputs)):
+            raise ProgramError(f"The model's outputs are NaN: {cause}. Fix the data or load_data.")
+        if targets.ndim > 1:
+            count = max(1, ELEMENTS_MAX * len(indices) // batches.rows)
+            scores, targets = _sample_elements(recipe, scores, targets, count, sampler)
+        all_outputs.append(predictions_from(preprocessing, scores))
+        # A table's own labels are exact, while its batches hold them standardized.
+        is_table = labels is not None and not recipe.uses_load_data
+        all_targets.append(labels[indices] if labels is not None and is_table else targets.cpu().double().numpy())
+        del inputs
+    expected, outputs = np.concatenate(all_targets), np.concatenate(all_outputs)
+    if isinstance(recipe.label, Numeric):
+        return evaluate_numbers(untransformed(recipe.label, expected), outputs)
+    evaluation = (evaluate_classes if recipe.classes else evaluate)(expected, outputs)
+    # The row minimum for publishing a metric counts examples, not their elements.
+    return evaluation if labels is not None else replace(evaluation, positives=batches.rows, negatives=None)
+
+
+def _sample_elements(
+    recipe: Recipe, scores: torch.Tensor, targets: torch.Tensor, count: int, sampler: np.random.Generator
+) -> tuple[torch.Tensor, torch.Tensor]:
+    """Treat up to `count` elements of a batch as rows. Negative class indices mark elements to ignore."""
+    if recipe.classes:
+        scores, targets = scores.movedim(1, -1).reshape(-1, len(recipe.classes)), class_indices(scores, targets)
+    else:
+        scores, targets = scores.reshape(-1), (targets >= 0.5).long()
+    targets = targets.reshape(-1)
+    if len(targets) > count:
+        chosen = torch.from_numpy(sampler.integers(len(targets), size=count))
+        scores, targets = scores[chosen], targets[chosen]
+    return scores[targets >= 0], targets[targets >= 0]
+
+
+def _mean_loss(recipe: Recipe, network: nn.Module, batches: ValidationBatches) -> float:
+    loss_of = loss_function(recipe)
+    total = sum(len(indices) * loss_of(network, *batch).item() for indices, batch in batches.with_indices())
+    return total / batches.rows
+
+
+def _program_metrics(recipe: Recipe, network: nn.Module, batches: ValidationBatches) -> dict[str, float]:
+    function = program_function(recipe, "evaluate")
+    if function is None or not (recipe.selected_metric or _has_hook_signature(function)):
+        return {}
+    with wrap_program_errors("evaluate"):
+        results = function(network, batches, config_of(recipe) | {"device": str(next(network.parameters()).device)})
+    if not isinstance(results, Mapping) or len(results) >= METRICS_MAX:
+        raise ProgramError(
+            f"evaluate must return a dict of fewer than {METRICS_MAX} named numbers, such as {{'dice': 0.8}}."
+        )
+    return {_metric_name(name): _metric_value(name, value) for name, value in results.items()}
+
+
+def _has_hook_signature(function: Callable[..., Any]) -> bool:
+    """A program for a job that names no metric may have a helper function that happens to be called `evaluate`."""
+    return inspect.isfunction(function) and list(inspect.signature(function).parameters)[1:] == ["batches", "config"]
+
+
+def _metric_name(name: Any) -> str:
+    if not isinstance(name, str) or not re.fullmatch(METRIC_NAME, name):
+        raise ProgramError(
+            f"evaluate returned the metric name {name!r:.80}. Use up to 64 ASCII letters, digits, spaces and _.@/%+()-"
+        )
+    return name
+
+
+def _metric_value(name: str, value: Any) -> float:
+    if isinstance(value, torch.Tensor | np.ndarray) and math.prod(value.shape) == 1:
+        value = value.item()
+    if not isinstance(value, Real):
+        raise ProgramError(f"evaluate must return one number for `{name}`, got {type(value).__name__}.")
+    return float(value)
