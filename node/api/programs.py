@@ -17,11 +17,12 @@ from node.app.formats.program_table import source_fields
 from node.app.tasks.allowlist import Programs as Allowed
 from node.app.tasks.allowlist import local_learner
 from node.app.tasks.builtin import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
+from node.base.ports import LearnerError
 from node.base.types import Digest
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
-from node.learning.spec.recipe import Program, parse_recipe
+from node.learning.spec.recipe import WITHOUT_LABEL, Program, parse_recipe
 from node.operator import topics
 from node.programs.bundle import SOURCE_BYTES_MAX, BundleError, files_in, read_program
 
@@ -110,7 +111,8 @@ class Programs:
             file: The program's Python file or folder.
             data: The training data, a file or a folder.
             label: The column to predict. Required unless the program defines `load_data`.
-            classes: The class names, for a program that defines `load_data`. Defaults to 0 and 1.
+            classes: The class names, for a program that defines `load_data`. Without them, the label is 0 or 1 if
+                that fits the examples, and otherwise the job has no label.
             rounds: The number of training rounds.
             progress: Called with the rounds completed and the total.
 
@@ -125,20 +127,30 @@ class Programs:
 
         path, rows = Path(file), Path(data)
         source = _read(path)
-        if "load_data" in functions_in(path, source):
+        functions = functions_in(path, source)
+        is_label_optional = "load_data" in functions and not (classes or label)
+        if "load_data" in functions:
             target: Any = {"kind": "categorical", "name": "label", "categories": list(classes)} if classes else "label"
             recipe: dict[str, Any] = {"label": target, "columns": [], "training": TRAINING, "seed": 0}
         elif not label:
             raise InvalidArgument("specify the column to predict with --label COLUMN")
         else:
             recipe = await run_in_thread(lambda: _draft_recipe(rows, label))
-        content = json.dumps({**recipe, "model": {"kind": "program", **source_fields(source)}}).encode()
-        parse_recipe(content)
-        learner = local_learner(self._session.folder, path.parent, show_output=True)
-        trial = await run_in_thread(
-            lambda: one_shot.try_program(learner, content, rows, rounds, lambda done: progress(done, rounds))
-        )
-        return content, trial
+
+        def run(changes: dict[str, Any]) -> "tuple[bytes, Trial]":
+            content = json.dumps({**recipe, **changes, "model": {"kind": "program", **source_fields(source)}}).encode()
+            parse_recipe(content)
+            learner = local_learner(self._session.folder, path.parent, show_output=True)
+            return content, one_shot.try_program(learner, content, rows, rounds, lambda done: progress(done, rounds))
+
+        if not (is_label_optional and {"loss", "evaluate"} <= functions):
+            try:
+                return await run_in_thread(lambda: run({}))
+            except LearnerError as error:
+                if not (is_label_optional and WITHOUT_LABEL in str(error)):
+                    raise
+                self._session.say("The examples or outputs do not fit a 0/1 label. Trying a job without a label.")
+        return await run_in_thread(lambda: run({"label": None}))
 
     async def allow(self, which: Path | str) -> Program:
         """Add a program to the allowlist, so that any job may run it here. Review its source first."""

@@ -1,18 +1,31 @@
 """Prints a job's protections, and asks for confirmation before an approval."""
 
+import json
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
 
 import typer
 
 from node.api import Member
 from node.app.jobs.protections import TOPICS
-from node.cli.common import CommandError, interruptible, print_table
+from node.base.ports import LearnerError
+from node.cli.common import CommandError, interruptible, print_note, print_table
+from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.statistics import waived_protections
 
 
 def print_protections(protections: Mapping[str, str]) -> None:
     """Print the `protections` of a job."""
     print_table("protections", ["", ""], [(TOPICS[topic], text) for topic, text in protections.items()])
+
+
+def print_waived_protections(recipe: Any) -> None:
+    """Print the small-group protections that do not apply to a job. An invalid recipe cannot be approved anyway."""
+    with suppress(LearnerError):
+        for line in waived_protections(parse_recipe(json.dumps(recipe, separators=(",", ":")).encode())):
+            print_note(line)
 
 
 async def review_approval(member: Member, job: str, data_set: str, *, ask: bool) -> None:
@@ -26,6 +39,7 @@ async def review_approval(member: Member, job: str, data_set: str, *, ask: bool)
         return
     charge = await member.privacy.charge_summary(details["id"], data_set)
     print_protections({**details["protections"], **({"budget": charge} if charge else {})})
+    print_waived_protections(details["recipe"])
     # Without a terminal, running the command is the consent, as scripts expect.
     if ask and _is_interactive():
         with interruptible():

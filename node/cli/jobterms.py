@@ -6,7 +6,7 @@ from typing import Any
 from node.api.shapes import Aggregation, Job
 from node.app.common.units import counted
 from node.cli.common import print_table
-from node.cli.jobprotections import print_protections
+from node.cli.jobprotections import print_protections, print_waived_protections
 from node.cli.jobstatus import UPGRADE_ADVICE, false_sums, paused, unused_rows
 
 
@@ -14,6 +14,7 @@ def print_job(job: Job) -> None:
     """Print everything about a job except its metrics."""
     print_table(job["name"], ["", ""], [(name, value) for name, value in _terms(job) if value])
     print_protections(job["protections"])
+    print_waived_protections(job["recipe"])
     columns = ["member", "status", "training rows", "weight", "data sets"]
     print_table("participants", columns, [_participant(job, org) for org in job["participants"]])
     print_table("recipe", ["", ""], _recipe(job["recipe"]))

@@ -146,7 +146,7 @@ def _report(
     if not options.keep:
         print_line(console, "Next:    add --keep to leave the network running and try other commands")
     if comparison is not None:
-        show_comparison(console, comparison)
+        show_comparison(console, comparison, scenario.recipe)
     if options.json is not None:
         content = as_json(scenario, options.seed, rounds, cluster, ended, comparison, seconds)
         options.json.write_text(json.dumps(content, indent=2) + "\n")

@@ -10,6 +10,7 @@ from node.api import Member
 from node.api.job_files import format_bytes
 from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
+from node.base.selection import metric_title
 from node.learning.spec.recipe import custom_program_in
 from node.operator import DaemonRefused
 from node.web.pages import PageData
@@ -45,7 +46,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "protections": [(TOPICS[line.topic], line) for line in describe(job)],
             "charges": await _charges(member, job["id"], usable) if is_asked else [],
             "program": await _program_to_review(member, job, status["org"]),
-            "measure": _metric_name(job),
+            "measure": metric_title(job["recipe"]),
             "versions": versions[::-1],
             "result": next(
                 (version for version in versions if version["is_result"] and version["training_round"] > 0), None
@@ -87,12 +88,6 @@ async def _program_to_review(member: Member, job: dict[str, Any], org: str) -> s
     return "".join(
         char if char.isprintable() or char in "\n\t" else "\N{REPLACEMENT CHARACTER}" for char in program.source
     )
-
-
-def _metric_name(job: dict[str, Any]) -> str:
-    """The name of the job's main metric."""
-    label = job["recipe"].get("label") if isinstance(job["recipe"], dict) else None
-    return "R²" if isinstance(label, dict) and label.get("kind") == "numeric" else "AUC"
 
 
 def _curves(job: dict[str, Any]) -> dict[str, Any] | None:
