@@ -30,6 +30,7 @@ from node.local.run import propose_and_approve, settle
 from node.local.screen import Screen
 from tests.tools.bench import drill
 from tests.tools.bench.crew import Crew
+from tests.tools.bench.epoch import measure_epoch
 from tests.tools.bench.figures import Figure, ratio
 
 ROUNDS = 15
@@ -78,6 +79,11 @@ async def measure_training(
         "training_max_ms": max(drills) * 1000,
     }
     return [ratio(figure, wall, training, raw)]
+
+
+async def measure_round_and_epoch(root: Path) -> list[Figure]:
+    """The figures of the part `training`."""
+    return [*await measure_training(root), *await measure_epoch()]
 
 
 def perceptron() -> Scenario:
