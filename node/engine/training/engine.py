@@ -177,7 +177,7 @@ class TrainingEngine(Capability):
         self._jobs: dict[Digest, JobView] = {}
         """This member's active and recently finished jobs, as of the last block that changed them."""
         self._abandoned: dict[Digest, str] = {}
-        """Jobs abandoned after an unexpected error, each with its message."""
+        """Jobs abandoned after an unexpected error or because of the egress policy, each with its message."""
         self._self_reports: dict[Digest, Late] = {}
         """The last `late` that this member submitted about itself, by abandoned job."""
         self._unread: set[Digest] | None = None
@@ -359,6 +359,11 @@ class TrainingEngine(Capability):
             was_running = self._jobs.pop(job_view.id, None) is not None
             if job_view.active or job_view.state is JobState.DONE:
                 self._jobs[job_view.id] = job_view
+            if job_view.active and job_view.id not in self._abandoned and (why := self._egress.why_not(job_view)):
+                # Stay out entirely: a member that only withheld its data would stall reducers and report them late.
+                self._abandoned[job_view.id] = why
+                self._log(f"{job_view.name}: {why}")
+                self._notify_scheduler(JobAbandoned(job_view.id))
             if not job_view.active and (was_running or job_view.id in self._jobs or job_view.id in self._abandoned):
                 self._spawn(job_view.id, self._retire, job_view.id, job_view.terms.progress_deadline_ms)
             if unread is not None and job_view.state in (JobState.REFUSED, JobState.WITHDRAWN):

@@ -4,14 +4,31 @@ import asyncio
 
 import pytest
 
+from node.base.codec import encode
+from node.base.ports import BulkRefused
 from node.base.types import OrgId
+from node.engine.exchange.requests import ask_for
 from node.engine.training.egress import NOT_SERVED, EgressPolicy
-from node.ledger.contracts.training import Phase
+from node.engine.training.requests import LeavesRequest, StatisticsRequest
+from node.engine.training.secure.pieces import SharesRequest
+from node.ledger.contracts.training import Aggregation, Phase
 from tests.tools.training import TrainingWorld
 
 pytestmark = pytest.mark.virtual_time
 
 STRICT = OrgId("m0")
+SECURE = Aggregation(secure=True, max_update_billionths=4 * 10**9)
+
+
+def requests_in(world, number, aggregation):
+    """What other participants may normally fetch from the strict member in this round."""
+    if number == 0:
+        return [(world.orgs[1], StatisticsRequest(world.id, STRICT))]
+    part = world.record(number).ranges[1]
+    leaves = LeavesRequest(world.id, number, STRICT, part.start, part.stop, part.start)
+    return [
+        (part.reducer, request) for request in (leaves, *([SharesRequest(world.id, number)] if aggregation else []))
+    ]
 
 
 @pytest.mark.parametrize(
@@ -29,9 +46,13 @@ async def test_not_even_statistics_are_committed(tmp_path, policy):
         assert any("egress policy does not allow" in line for line in world.members[STRICT].log)
 
 
-@pytest.mark.parametrize(("number", "phase"), [(0, Phase.PREPARING), (1, Phase.REDUCING)])
-async def test_what_was_committed_before_the_restart_is_not_served(tmp_path, number, phase):
-    async with TrainingWorld(tmp_path, 4, rounds=2, minimum=2) as world:
+@pytest.mark.parametrize(
+    ("number", "phase", "aggregation"),
+    [(0, Phase.PREPARING, None), (1, Phase.REDUCING, None), (1, Phase.REDUCING, SECURE)],
+    ids=["statistics", "update", "masked update and shares"],
+)
+async def test_what_was_committed_before_the_restart_is_not_served(tmp_path, number, phase, aggregation):
+    async with TrainingWorld(tmp_path, 4, rounds=2, minimum=3, aggregation=aggregation) as world:
         member = world.members[STRICT]
         killed = world.kill_at(STRICT, number, phase)
         world.approve()
@@ -40,19 +61,21 @@ async def test_what_was_committed_before_the_restart_is_not_served(tmp_path, num
         assert STRICT in world.record(number).candidates
         sent = world.sent[STRICT]
 
-        member.egress = EgressPolicy(contributors_min=3)
+        member.egress = EgressPolicy(contributors_min=4)
         member.start()
+        for peer, request in requests_in(world, number, aggregation):
+            with pytest.raises(BulkRefused, match=NOT_SERVED):
+                await anext(member.server.serve(peer, encode(ask_for(request))))
         await world.until_done()
 
-        assert any(source == STRICT and why == NOT_SERVED for _, source, why in world.refusals)
         assert world.sent[STRICT] == sent
         assert STRICT not in world.record(number).candidates
         assert world.record(2).candidates == tuple(world.orgs[1:])
 
 
 async def test_a_compliant_job_runs(tmp_path):
-    world = TrainingWorld(tmp_path, 4, rounds=1, minimum=3)
-    world.members[STRICT].egress = EgressPolicy(contributors_min=3)
+    world = TrainingWorld(tmp_path, 4, rounds=1, minimum=3, aggregation=SECURE)
+    world.members[STRICT].egress = EgressPolicy(require_secure=True, contributors_min=3)
     async with world:
         world.approve()
         await world.finished()
