@@ -23,7 +23,7 @@ from tests.tools.bench.state import measure_state
 from tests.tools.bench.syncs import measure_syncs
 from tests.tools.bench.tables import LARGE_MB, SMALL_MB, measure_tables
 from tests.tools.bench.traffic import measure_traffic
-from tests.tools.bench.training import measure_training, perceptron
+from tests.tools.bench.training import measure_round_and_epoch, measure_training, perceptron
 from tests.tools.bench.wan import measure_big_model, measure_cut, measure_delays, measure_outbound
 from tests.tools.bench.web import measure_web
 
@@ -110,7 +110,9 @@ PARTS: Mapping[str, Benchmark] = {
     "catchup": Benchmark(
         ("catch_up_over_load", "catch_up_over_load_single"), lambda place: measure_catch_up(place.root)
     ),
-    "training": Benchmark(("round_over_training",), lambda place: measure_training(place.root)),
+    "training": Benchmark(
+        ("round_over_training", "epoch_over_pytorch"), lambda place: measure_round_and_epoch(place.root)
+    ),
     "training-cnn": Benchmark(
         ("cnn_round_over_training",),
         lambda place: measure_training(place.root, "cnn_round_over_training", read_scenario("digits"), 8),

@@ -105,7 +105,7 @@ def test_the_parts_give_the_figures_that_were_promised():
         "memory-tasks": ("memory_growth_tasks",),
         "memory-transfers": ("memory_growth_transfers",),
         "catchup": ("catch_up_over_load", "catch_up_over_load_single"),
-        "training": ("round_over_training",),
+        "training": ("round_over_training", "epoch_over_pytorch"),
         "training-cnn": ("cnn_round_over_training",),
         "training-mlp": ("mlp_round_over_training",),
         "scenarios": ("together_over_pooled",),
