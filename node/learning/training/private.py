@@ -10,7 +10,7 @@ import secrets
 import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 import torch
@@ -25,13 +25,11 @@ from node.learning.data.holdout import HOLDOUT_DIVISOR
 from node.learning.program.loader import program_function, seed_everything, wrap_program_errors
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
+from node.learning.training.losses import Loss
 
 CHUNK_VALUES_MAX: Final = 2**21
 """Limit on the per-example gradient values in memory at once, unless a single example has more."""
 CHUNK_ROWS_MAX: Final = 4096
-
-Loss = Callable[[nn.Module, Any, Any, torch.Tensor | None], torch.Tensor]
-"""Maps (network, inputs, targets, weights) to the mean of the examples' losses."""
 
 
 class ExampleGradients:

@@ -19,7 +19,8 @@ from node.learning.data.table import Rows
 from node.learning.program.loader import ProgramError, format_names, program_function, seed_everything, training_mode
 from node.learning.spec.preprocessing import width_of
 from node.learning.spec.recipe import Recipe
-from node.learning.training.private import ExampleGradients, Loss, opacus_hooks
+from node.learning.training.losses import Loss
+from node.learning.training.private import ExampleGradients, opacus_hooks
 
 PROBE_ROWS: Final = 4
 _TOLERANCE: Final = 1e-3
