@@ -113,7 +113,7 @@ class Batches(_Reader):
 
     def chunks(self, number: int, rows_max: int) -> Iterator[torch.Tensor]:
         """Yield the row indices of a private job's epoch: every row exactly once, in chunks of up to `rows_max`."""
-        return self._with_progress(number, torch.arange(self.rows).split(rows_max))
+        return self._with_progress(number, torch.split(torch.arange(self.rows), rows_max))
 
     def take(self, indices: torch.Tensor) -> Batch:
         """Read these rows for training."""

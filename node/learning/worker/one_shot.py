@@ -19,7 +19,7 @@ from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import ExportReply, JsonReply
 
 _PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(
-    list[float] | list[dict[str, float]] | list[np.ndarray] | list[dict[str, np.ndarray]],  # type: ignore[type-arg]
+    list[float] | list[dict[str, float]] | list[np.ndarray] | list[dict[str, np.ndarray]],
     config=ConfigDict(arbitrary_types_allowed=True, strict=True),
 )
 """The predictions of a model with a label."""
