@@ -14,6 +14,7 @@ import os
 import secrets
 import stat
 import struct
+import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -43,6 +44,8 @@ _HEADER = struct.Struct(">10sBBIII16s12s")
 _CHECKSUM_BYTES = 32
 _FILE_BYTES_MAX = 16 << 10
 _PASSPHRASE_BYTES_MAX = 4 << 10
+_DERIVING = threading.Lock()
+"""Concurrent Argon2 derivations with several lanes can deadlock in OpenSSL."""
 
 
 class KeyName(enum.Enum):
@@ -245,4 +248,5 @@ def _derive(header: bytes, passphrase: str) -> tuple[bytes, bytes]:
         raise NoPassphrase("the passphrase is empty: choose one of at least one character")
     _, _, _, memory_kib, passes, lanes, salt, nonce = _HEADER.unpack(header)
     kdf = Argon2id(salt=salt, length=32, iterations=passes, lanes=lanes, memory_cost=memory_kib)
-    return kdf.derive(passphrase.encode()), nonce
+    with _DERIVING:
+        return kdf.derive(passphrase.encode()), nonce

@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -229,3 +230,13 @@ def test_no_passphrase_is_told_by_its_source(tmp_path, monkeypatch):
         read_passphrase(binary, None)
     with pytest.raises(FileMissing):
         read_passphrase(tmp_path / "nowhere", lambda: "typed")
+
+
+@pytest.mark.timeout(120)
+def test_several_threads_can_read_keys_at_once(tmp_path, written):
+    place(tmp_path, written)
+
+    with ThreadPoolExecutor(4) as pool:
+        keys = list(pool.map(lambda _: read_key(tmp_path, KeyName.NODE, PASSPHRASE), range(4)))
+
+    assert keys == [SECRET] * 4
