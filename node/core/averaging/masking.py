@@ -82,7 +82,8 @@ class Masker:
 
     def moments(self, moments: Moments, new: Float32s) -> Int32s:
         """Encode the weighted BatchNorm moments, which `max_update` does not limit. They must `fit`."""
-        words = self._moments_dither.read(0, 8 * moments.positions.size).view("<i8")
+        channels = moments.positions.size // 2
+        words = self._moments_dither.read(0, 3 * 8 * channels).view("<i8").reshape(3, channels)
         return moments.encode_weighted(new, self._weight, words * 2.0**-64)
 
     def mask(self, values: Int32s, offset: int) -> None:

@@ -56,14 +56,17 @@ class Moments:
     ) -> NDArray[np.int32]:
         """The limbs of one member's moments times `weight`, for a sum without weights. They must `fit`.
 
-        `dither` is uniform in [-1/2, 1/2), one per statistic. It blurs the float32 grid: see `Masker.quantize`.
+        `dither` is uniform in [-1/2, 1/2), in three rows with one value per channel. The first two blur the float32
+        grid: see `Masker.quantize`. The third fills the bits below the float64 precision of the weighted variance.
+        If those were zero, the low bits of the sum would confirm a guess of each member's mean.
         """
         means, log_variances = self._read(model)
-        mean_dither, variance_dither = dither.reshape(2, -1)
+        mean_dither, variance_dither, low_dither = dither
         means += mean_dither * np.maximum(np.spacing(np.abs(means).astype(np.float32)), 2.0**-FRACTION_BITS)
         log_variances += variance_dither * np.spacing(np.maximum(np.abs(log_variances), 1.0).astype(np.float32))
         first = _integers(np.ldexp(means * weight, FRACTION_BITS))
-        second = _integers(np.ldexp(np.exp(log_variances) * weight, 2 * FRACTION_BITS)) + first * first // weight
+        variances = np.ldexp(np.exp(log_variances) * weight, 2 * FRACTION_BITS)
+        second = _integers(variances) + _integers(low_dither * np.spacing(variances)) + first * first // weight
         limbs = [*_split_balanced(first, MEAN_LIMBS), *_split_balanced(second, SQUARE_LIMBS)]
         return np.concatenate(limbs).astype(np.int32)
 

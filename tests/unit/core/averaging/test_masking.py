@@ -174,3 +174,18 @@ def test_the_sum_of_batch_norm_limbs_reveals_neither_signs_nor_residues():
     assert np.abs(total - (191 * x + 127 * y)).max() <= (191 + 127) / 2
     assert np.mean((total * pow(191, -1, 127) + 63) % 127 - 63 == x) < 0.03
     assert not group.masker("b").moments(moments, statistics(-np.ones(channels), np.ones(channels)))[4000:6000].any()
+
+
+def test_the_sum_of_second_moments_does_not_confirm_a_guess_of_the_means():
+    """If the weighted variances ended in zero bits, the sum's low bits would depend only on each member's mean."""
+    channels, group = 200, Participants(WEIGHTS)
+    moments = Moments([NormLayer(0, channels, channels)])
+    remainder = 0
+
+    for org in "ab":
+        model = statistics(normal(ord(org), 100, channels), np.full(channels, 1e8))
+        limbs = group.masker(org).moments(moments, model).astype(object).reshape(-1, channels)
+        first, second = (sum(limb << 21 * at for at, limb in enumerate(part)) for part in (limbs[:3], limbs[3:]))
+        remainder += second - first * first // group.weights[org]
+
+    assert np.mean(remainder % 2**8 == 0) < 0.05
