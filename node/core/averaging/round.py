@@ -73,6 +73,8 @@ from node.ledger.contracts.training import TrainingRound as Record
 __all__ = ["AveragingRound", "follows", "inputs_of"]
 
 ANNOUNCE_EVERY_MS = 1_000
+ANNOUNCEMENTS_PER_DEADLINE = 5
+"""Short deadlines need more frequent announcements, or a member that waits for a withheld update would seem late."""
 RESUBMIT_FIRST_MS = 4_000
 RESUBMIT_MAX_MS = 30_000
 """Bounds of the exponential backoff for resubmitting a transaction that is not on the ledger yet."""
@@ -81,6 +83,8 @@ STALL_DIVISOR = 4
 
 HAVE_AFTER_MS = 250
 """A commitment to the next round implies `have`. A separate `have` is sent only if training takes longer than this."""
+HAVE_AT_ONCE_VALUES = 1 << 22
+"""A model of this size is not trained and encoded that fast, so waiting would only keep the round's sums in memory."""
 
 GRACE_MS = 1_800_000
 """Once a quorum has finished a phase, stragglers' progress reports count for this long, or for `GRACE_FACTOR` times the
@@ -173,7 +177,8 @@ class AveragingRound:
         view = self._view
         if view is None or view.round.phase is Phase.CLOSED:
             return []
-        if now_ms < self._announced_ms + ANNOUNCE_EVERY_MS:
+        every_ms = min(ANNOUNCE_EVERY_MS, view.job.terms.progress_deadline_ms // ANNOUNCEMENTS_PER_DEADLINE)
+        if now_ms < self._announced_ms + every_ms:
             return []
         self._announced_ms = now_ms
         return [Announce(view.round.training_round, detail)]
@@ -210,7 +215,8 @@ class AveragingRound:
         work = Train(record.training_round, record.base)
         if work in self._plan.failed or has_early_commit(self._org, job):
             return self._stage_since_ms
-        return None if work in self._plan.done else self._stage_since_ms + HAVE_AFTER_MS
+        wait_ms = 0 if job.length >= HAVE_AT_ONCE_VALUES else HAVE_AFTER_MS
+        return None if work in self._plan.done else self._stage_since_ms + wait_ms
 
     def _lost_reducers(self, record: Record) -> dict[OrgId, int]:
         """Map each reducer whose sum cannot be fetched to the delay after which to report it late.

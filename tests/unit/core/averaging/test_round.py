@@ -145,8 +145,8 @@ def test_a_whole_training_round():
 class Early(Story):
     """m0 has the new model of training round 1, which still closes, and begins with round 2."""
 
-    def __init__(self):
-        super().__init__(rounds=2)
+    def __init__(self, length=2048):
+        super().__init__(length=length, rounds=2)
         self.commit_all().reduce_all()
         self.number = 2
 
@@ -181,6 +181,11 @@ def test_a_long_training_holds_back_no_word_of_the_new_model():
     story.call(M0, "have", Have(story.id, 1, NEW))
     assert story.see() == []
     assert story.machine.wake_at is None
+
+
+def test_a_large_model_is_reported_without_waiting_for_the_training():
+    story = Early(length=1 << 22)
+    assert story.see() == [BeginWork(Train(2, NEW)), Submit("have", Have(story.id, 1, NEW))]
 
 
 def test_training_begins_anew_when_the_round_closed_with_another_model():
