@@ -42,6 +42,12 @@ def sync_file(descriptor: int) -> None:
     os.fsync(descriptor)
 
 
+def trim_heap() -> None:
+    """Return the heap's free pages to the system. On its own, glibc returns only those at the end of the heap."""
+    if (malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None)) is not None:
+        malloc_trim(ctypes.c_size_t(0))
+
+
 def memory_file(name: str) -> int | None:
     """Create a file that exists only in memory, and return its descriptor; None if the system does not support this.
 

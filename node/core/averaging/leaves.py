@@ -103,7 +103,7 @@ class CommittedUpdate:
 
     def chunk(self, start: int, stop: int) -> bytes:
         """Encode the leaves [start, stop) as an `UpdateChunk`."""
-        fields = [self._salts[start * SALT_BYTES : stop * SALT_BYTES], self.leaves(start, stop)]
+        fields: list[Buffer] = [self._salts[start * SALT_BYTES : stop * SALT_BYTES], self.leaves(start, stop)]
         return _message(start, fields, self._tree.prove_range(start, stop))
 
 

@@ -25,7 +25,7 @@ from node.engine.training.requests import ResultRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import StoredChunks
 from node.engine.training.task import REFUSED_MS, Member, Task, leaves_request, root_of
-from node.engine.training.threads import to_thread_if_large
+from node.engine.training.threads import return_freed_memory, to_thread_if_large
 from node.ledger.contracts.training import sums_of
 from node.ledger.contracts.training.ranges import by_span
 
@@ -42,6 +42,9 @@ class AllReduce:
 
     async def fetch_leaves(self, task: Task, work: FetchLeaves, previous: RunningRound | None) -> None:
         """Fetch leaves from their owner, and verify them against its commitment."""
+        if previous is not None and previous.applied.is_set():
+            # All candidates have the previous round's model by now. Any other member fetches the model file.
+            previous.data.reduced.clear()
         layout = await self._layout(task, previous)
         root = root_of(task.record, work.owner)
         piece = LeavesPiece(leaves_request(task, work), root, layout)
@@ -103,6 +106,7 @@ class AllReduce:
         base, layout = await self._models.base(task, previous)
         earlier = await self._models.previous_base(task)
         held = [result for result in results if result is not None]
+        await return_freed_memory(task.job.length)
         model = await asyncio.to_thread(self._store_model, task, layout, base, earlier, held, unmasker)
         self._models.latest = model
         return model.digest

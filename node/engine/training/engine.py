@@ -72,6 +72,7 @@ from node.engine.training.round_data import RoundData, RunningRound
 from node.engine.training.secure import JobKeyStore, SecureAggregation
 from node.engine.training.serving import Server
 from node.engine.training.task import Member, Task
+from node.engine.training.threads import return_freed_memory
 from node.engine.training.trainer import Rows, Trainer
 from node.engine.training.work import Worker
 from node.ledger import protocol
@@ -365,20 +366,23 @@ class TrainingEngine(Capability):
                 self._log(f"{job_view.name}: {why}")
                 self._notify_scheduler(JobAbandoned(job_view.id))
             if not job_view.active and (was_running or job_view.id in self._jobs or job_view.id in self._abandoned):
-                self._spawn(job_view.id, self._retire, job_view.id, job_view.terms.progress_deadline_ms)
+                self._spawn(job_view.id, self._retire, job_view)
             if unread is not None and job_view.state in (JobState.REFUSED, JobState.WITHDRAWN):
                 # The job never started, but its learner process did when this member approved it.
                 self._spawn(job_view.id, self._release, job_view.id)
 
-    async def _retire(self, job_id: Digest, deadline_ms: int) -> None:
+    async def _retire(self, job_view: JobView) -> None:
         """Free all memory of a job that has ended."""
-        await asyncio.sleep(LINGER_DEADLINES * deadline_ms / 1000)
+        await asyncio.sleep(LINGER_DEADLINES * job_view.terms.progress_deadline_ms / 1000)
         for by_job in (self._jobs, self._abandoned, self._self_reports):
-            by_job.pop(job_id, None)
+            by_job.pop(job_view.id, None)
         if self._scheduler.current is None:
             self._models.latest = None
         self._has_new_block = self._jobs_changed = True
         self._ready.set()
+        # Let the event loop close the job's last round first.
+        await asyncio.sleep(0)
+        await return_freed_memory(job_view.length)
 
     def _log_if_absent_loading(self) -> None:
         was_absent, self._was_absent_loading = self._was_absent_loading, self._is_absent_loading()
@@ -438,8 +442,8 @@ class TrainingEngine(Capability):
             self._spawn(key[0], self._retention.prune, ledger_view.job, key[1])
         running.view = ledger_view
         self._step(key, ledger_view)
-        if ledger_view.round.phase is Phase.CLOSED and running.applied.is_set():
-            running.data.release()
+        if ledger_view.round.phase is Phase.CLOSED and running.applied.is_set() and running.data.release():
+            self._spawn(key[0], return_freed_memory, ledger_view.job.length)
 
     def _view_of(self, job_view: JobView, record: TrainingRound) -> LedgerView:
         members, counted = self._members(), {*record.cohort, *job_view.waiting_for}

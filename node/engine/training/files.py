@@ -6,7 +6,7 @@ can be fetched again until the training round closes, so only secure jobs write 
 
 import hashlib
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import asdict
 from pathlib import Path
 
@@ -26,6 +26,7 @@ from node.edge.storage.files import (
     write_atomically,
     write_parts_atomically,
 )
+from node.engine.training.records import read_record, record
 from node.engine.training.updates import OwnUpdate, open_update, seal_update
 
 MODELS_KEPT = 20
@@ -243,6 +244,22 @@ class TrainingFiles:
             return None
         except FileError as error:
             self._log(f"{error}")
+            return None
+
+    def write_chunks(self, name: str, chunks: Iterable[Buffer]) -> None:
+        """Encrypt and store chunks in one private file, which is synced once. Raises `OSError`."""
+        sealed = (self._sealer.seal(f"{name} (chunk {at})", bytes(chunk)) for at, chunk in enumerate(chunks))
+        write_parts_atomically(self._inputs / name, (part for one in sealed for part in record(one)), mode=PRIVATE_MODE)
+
+    def read_chunks(self, name: str, count: int) -> list[bytes] | None:
+        """The first `count` chunks of a private file, if it exists and they can be decrypted."""
+        try:
+            with (self._inputs / name).open("rb") as file:
+                return [self._sealer.open(f"{name} (chunk {at})", read_record(file)) for at in range(count)]
+        except FileNotFoundError:
+            return None
+        except (DecodeError, FileError) as error:
+            self._log(f"ignoring {name}, which is corrupt: {error}")
             return None
 
 

@@ -58,12 +58,14 @@ class RoundData:
         self.inputs = {key: chunks for key, chunks in self.inputs.items() if key[1:] not in summed}
         self._own = None
 
-    def release(self) -> None:
-        """Make room for the next round, once this one is closed and its model stored.
+    def release(self) -> bool:
+        """Make room for the next round, once this one is closed and its model stored. Returns whether it freed sums.
 
         Slower members fetch each sum from its reducer, or else the model file.
         """
+        had_sums = bool(self.fetched)
         self.inputs, self.fetched, self._own = {}, {}, None
+        return had_sums
 
     def _load(self) -> CommittedUpdate | None:
         own = self._store.update(self.job, self.training_round, self._leaf)

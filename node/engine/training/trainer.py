@@ -21,13 +21,13 @@ from node.core.averaging import (
 )
 from node.core.averaging.leaves import SEED_BYTES
 from node.core.scheduling import retry_after_ms
-from node.engine.training.files import OwnUpdate
 from node.engine.training.loading import Loader
 from node.engine.training.models import Model, Models
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import SecureAggregation
 from node.engine.training.task import Member, Task, leaves_request
 from node.engine.training.threads import to_thread_if_large
+from node.engine.training.updates import OwnUpdate
 from node.ledger.contracts.training import JobView, plan_ranges
 from node.ledger.contracts.training.aggregation import BILLION
 from node.ledger.contracts.training.types import EXPONENT_MIN

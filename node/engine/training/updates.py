@@ -8,16 +8,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from io import BufferedReader
 
-from node.base.codec import DecodeError, decode, encode
+from node.base.codec import decode, encode
 from node.base.ports import Sealer
 from node.base.types import Digest
 from node.core.averaging import CommittedUpdate, Encoded, Layout
 from node.core.averaging.integers import allocate
+from node.engine.training.records import read_record, record
 
 _MARKER = b"\x02"
 """Files that were encrypted whole begin with 0x01."""
 _PIECE_BYTES = 1 << 19
-_LENGTH_BYTES = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,10 +58,10 @@ def seal_update(sealer: Sealer, name: str, own: OwnUpdate) -> Iterator[bytes]:
         own.base, own.exponent, encoded.peak_exponent, encoded.clipped, update.seed, update.layout, update.root
     )
     yield _MARKER
-    yield from _record(sealer.seal(name, encode(header)))
+    yield from record(sealer.seal(name, encode(header)))
     for at in range(0, len(update.packed), _PIECE_BYTES):
         piece = bytes(update.packed[at : at + _PIECE_BYTES])
-        yield from _record(sealer.seal(_piece_name(name, header, at), piece))
+        yield from record(sealer.seal(_piece_name(name, header, at), piece))
 
 
 def open_update(sealer: Sealer, name: str, file: BufferedReader, leaf: int) -> OwnUpdate:
@@ -69,10 +69,10 @@ def open_update(sealer: Sealer, name: str, file: BufferedReader, leaf: int) -> O
     header: _Header | _ReleasedUpdate
     if file.peek(1)[:1] == _MARKER:
         file.read(1)
-        header = decode(_Header, sealer.open(name, _read_record(file)))
+        header = decode(_Header, sealer.open(name, read_record(file)))
         packed = allocate(header.layout.update_bytes(0, header.layout.count))
         for at in range(0, len(packed), _PIECE_BYTES):
-            packed[at : at + _PIECE_BYTES] = sealer.open(_piece_name(name, header, at), _read_record(file))
+            packed[at : at + _PIECE_BYTES] = sealer.open(_piece_name(name, header, at), read_record(file))
         update = CommittedUpdate(header.layout, packed, header.seed)
     else:
         header = decode(_ReleasedUpdate, sealer.open(name, file.read()))
@@ -84,14 +84,3 @@ def open_update(sealer: Sealer, name: str, file: BufferedReader, leaf: int) -> O
 def _piece_name(name: str, header: _Header, at: int) -> str:
     """Binds a piece to its update and its position."""
     return f"{name} ({header.root.hex()}, byte {at})"
-
-
-def _record(sealed: bytes) -> tuple[bytes, bytes]:
-    return len(sealed).to_bytes(_LENGTH_BYTES, "big"), sealed
-
-
-def _read_record(file: BufferedReader) -> bytes:
-    length = int.from_bytes(file.read(_LENGTH_BYTES), "big")
-    if length > 32 * _PIECE_BYTES:
-        raise DecodeError(f"a record claims to have {length} bytes")
-    return file.read(length)

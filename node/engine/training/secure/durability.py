@@ -16,32 +16,20 @@ from node.engine.training.task import Task
 
 
 class StoredChunks:
-    """Encrypted files with the leaves [start, stop) of the update or sum with this root. Methods raise `OSError`."""
+    """An encrypted file with the leaves [start, stop) of the update or sum with this root. Methods raise `OSError`."""
 
     def __init__(self, store: TrainingFiles, task: Task, root: Digest, start: int, stop: int) -> None:
         self._store = store
-        self._task = task
-        self._part = f"{root.hex()[:16]}-{start}-{stop}"
+        self._name = input_name(task.job.id, task.record.training_round, f"{root.hex()[:16]}-{start}-{stop}")
 
     async def write(self, chunks: Sequence[Chunk]) -> None:
         """Sync the chunks to disk."""
-
-        def write() -> None:
-            for index, chunk in enumerate(chunks):
-                self._store.write_sealed(self._name(index), bytes(chunk.message))
-
-        await asyncio.to_thread(write)
+        await asyncio.to_thread(self._store.write_chunks, self._name, [chunk.message for chunk in chunks])
 
     async def restore(self, piece: Piece) -> bool:
-        """Pass the stored chunks to `piece`, which verifies them. Returns whether it is complete."""
-        for index in piece.missing:
-            message = await asyncio.to_thread(self._store.read_sealed, self._name(index))
-            try:
-                if message is None or not await piece.take(index, message):
-                    return False
-            except (BadChunk, LinkError):
-                return False
-        return True
-
-    def _name(self, index: int) -> str:
-        return input_name(self._task.job.id, self._task.record.training_round, f"{self._part}-{index}")
+        """Pass the stored chunks to an empty `piece`, which verifies them. Returns whether it is complete."""
+        messages = await asyncio.to_thread(self._store.read_chunks, self._name, len(piece.missing))
+        try:
+            return messages is not None and all([await piece.take(*chunk) for chunk in enumerate(messages)])
+        except (BadChunk, LinkError):
+            return False

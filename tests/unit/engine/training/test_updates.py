@@ -40,3 +40,17 @@ def test_an_update_in_the_released_format_keeps_its_root(tmp_path):
 
     assert (own.base, own.exponent) == (BASE, 2)
     assert own.encoded.update.root == merkle_root([salts[at] + leaves[at].tobytes() for at in range(2)])
+
+
+def test_chunks_are_read_back_unless_they_are_truncated_or_reordered(tmp_path):
+    files, chunks = files_in(tmp_path), [b"first chunk", b"other chunk"]
+    assert files.read_chunks("sum", 2) is None
+    files.write_chunks("sum", chunks)
+    assert files.read_chunks("sum", 2) == chunks
+    (path,) = (tmp_path / "inputs").iterdir()
+    content = path.read_bytes()
+    assert b"chunk" not in content
+    half = len(content) // 2
+    for damaged in (content[:-1], content[:half], content[half:] + content[:half], b"\xff" * 8):
+        path.write_bytes(damaged)
+        assert files.read_chunks("sum", 2) is None
