@@ -1,7 +1,7 @@
-"""Parts `averaging` and `scaling`: members average 100 MB each, compared with plain gRPC streams.
+"""Parts `averaging` and `scaling`: members average 100 MB and 40 MB each. The first compares with plain gRPC streams.
 
 Each member is a process with a production `TrainingEngine` on a production `GrpcTransport`, and a learner that changes
-25 million float32 values by fixed amounts. A round's clock starts when all learners return their new vectors, and stops
+all float32 values by fixed amounts. A round's clock starts when all learners return their new vectors, and stops
 when the ledger has closed the round and every member has the new model on disk. It covers encoding, the encrypted copy
 of the update, the commitment, the verified exchange, the sums, and the new model with its digest and file. Training
 waits until the previous round's clock has stopped. There is no consensus: the conductor sends each transaction to all
@@ -31,7 +31,9 @@ VALUES = 25_000_000
 BARE_ROUNDS = 5
 ROUNDS = 5
 MEMORY_ROUNDS = 20
-"""The length of the plain and secure jobs in `averaging`, so that slow growth shows."""
+"""The length of the plain job in `averaging`, so that slow growth shows."""
+SCALING_VALUES = 10_000_000
+"""40 MB, so that 16 members fit on one machine."""
 SCALING_ROUNDS = 3
 SCALING_MEMBERS = (4, 8, 16)
 
@@ -67,7 +69,7 @@ class _Round:
 async def measure_averaging(root: Path, *, values: int = VALUES) -> list[Figure]:
     """The ratios in `AVERAGING_FIGURES`. Raises `ClusterError`."""
     bare = await measure_bare(root, values)
-    rounds = {"plain": MEMORY_ROUNDS, "eight_bit": ROUNDS, "secure": MEMORY_ROUNDS, "trimmed": ROUNDS}
+    rounds = {"plain": MEMORY_ROUNDS, "eight_bit": ROUNDS, "secure": ROUNDS, "trimmed": ROUNDS}
     jobs = {kind: await measure_job(root, kind, MEMBERS, values, count) for kind, count in rounds.items()}
     plain_s, model_mb = jobs["plain"]["round_p50_s"], values * 4 / 1e6
     peaks = {f"{kind}_mb": job["peak_above_idle_mb"] for kind, job in jobs.items()}
@@ -80,7 +82,7 @@ async def measure_averaging(root: Path, *, values: int = VALUES) -> list[Figure]
     ]
 
 
-async def measure_scaling(root: Path, *, values: int = VALUES) -> list[Figure]:
+async def measure_scaling(root: Path, *, values: int = SCALING_VALUES) -> list[Figure]:
     """The round times in `SCALING_FIGURES`, with each member's traffic and memory. Raises `ClusterError`."""
     figures = []
     for name in SCALING_FIGURES:
