@@ -16,6 +16,8 @@ _ADD_SEALS = 1033
 """`F_ADD_SEALS` in Linux's fcntl.h, which some builds of Python don't name."""
 _ALL_SEALS = 1 | 2 | 4 | 8
 """No more seals, no shrinking, no growing, no writing."""
+_SYNC_FILE_RANGE_WRITE = ctypes.c_uint(2)
+"""From Linux's fs.h."""
 
 
 def usable_cores(proc: Path = cgroups.SELF) -> int:
@@ -40,6 +42,12 @@ def sync_file(descriptor: int) -> None:
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
             return
     os.fsync(descriptor)
+
+
+def start_writeback(descriptor: int) -> None:
+    """Have Linux begin to write the file to the disk, so that `sync_file` has less to wait for. Guarantees nothing."""
+    if (sync_file_range := getattr(ctypes.CDLL(None), "sync_file_range", None)) is not None:
+        sync_file_range(descriptor, ctypes.c_int64(0), ctypes.c_int64(0), _SYNC_FILE_RANGE_WRITE)
 
 
 def trim_heap() -> None:

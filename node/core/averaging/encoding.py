@@ -91,6 +91,8 @@ class _Quantizer:
         self._round = np.trunc if toward_zero else np.rint
         # Multiplying by a power of two is exact here, and much faster than ldexp.
         self._scale = math.ldexp(1.0, VALUE_BITS - 1 - exponent)
+        # float32 is twice as fast. Its error is far below an 8-bit step, but could make a limited norm grow.
+        self._float = np.float32 if layout.aggregation.bits == 8 and not toward_zero else np.float64
         self._low, self._high = VALUE_MIN, VALUE_MAX
         if billionths := layout.aggregation.max_update_billionths:
             self._high = min(VALUE_MAX, math.floor(billionths / 1e9 * self._scale))
@@ -119,14 +121,16 @@ class _Quantizer:
             values = self._masker.quantize(base, new, start)
             values[statistics] = 0
             return values
-        steps = np.subtract(new, base, dtype=np.float64)
+        with np.errstate(over="ignore", invalid="ignore"):
+            steps = np.subtract(new, base, dtype=self._float)
         steps[statistics] = 0.0
         # NaN propagates to both the minimum and the maximum.
         lowest, highest = float(steps.min()), float(steps.max())
         if not math.isfinite(highest - lowest):
             raise RuleError("training produced values that are not finite: lower the learning rate or check the data")
         self.peak = max(self.peak, -lowest, highest)
-        steps *= self._scale
+        with np.errstate(over="ignore"):
+            steps *= self._scale
         self._round(steps, out=steps)
         if lowest * self._scale < self._low or highest * self._scale > self._high:
             self.clipped += int(np.count_nonzero((steps < self._low) | (steps > self._high)))

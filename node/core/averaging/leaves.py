@@ -10,15 +10,16 @@ unused slots hold secret random padding instead, which protects small models.
 
 import hashlib
 import struct
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import accumulate, pairwise
 
 import numpy as np
 
 from node.base.crypto import MerkleTree, digest, verify_range
 from node.base.ports import BadChunk
 from node.base.types import Digest
-from node.core.averaging.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, Buffer, unpack24
+from node.core.averaging.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, Buffer, allocate, unpack24
 from node.core.averaging.layout import Layout
 
 SALT_BYTES = 16
@@ -27,6 +28,7 @@ _HASH_BYTES = 32
 _PROOF_HASHES_MAX = 128
 _START = struct.Struct(">q")
 _COUNT = struct.Struct(">I")
+_FRAMING_BYTES_MAX = 64 + _PROOF_HASHES_MAX * _HASH_BYTES
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,17 +105,35 @@ class CommittedUpdate:
 
     def chunk(self, start: int, stop: int) -> bytes:
         """Encode the leaves [start, stop) as an `UpdateChunk`."""
-        fields: list[Buffer] = [self._salts[start * SALT_BYTES : stop * SALT_BYTES], self.leaves(start, stop)]
-        return _message(start, fields, self._tree.prove_range(start, stop))
+        salts, values = self._salts[start * SALT_BYTES : stop * SALT_BYTES], self.leaves(start, stop)
+        head = _START.pack(start) + _COUNT.pack(len(salts)) + salts + _COUNT.pack(len(values))
+        return b"".join((head, values, _encode_proof(self._tree.prove_range(start, stop))))
 
 
-def open_update_chunk(layout: Layout, message: Buffer, root: Digest, start: int, stop: int) -> Chunk:
-    """Verify that `message` has exactly the leaves [start, stop) of the update with this root. Raises `BadChunk`."""
+def chunk_buffers(bounds: Sequence[tuple[int, int]], size: Callable[[int, int], int]) -> list[memoryview]:
+    """Room for the message of each chunk, where `size` gives the bytes of its leaves.
+
+    All share one allocation, which gets huge pages and is returned to the system when freed. Separate chunks would be
+    on the heap, where they cost a page fault for every 4 KiB.
+    """
+    sizes = (size(start, stop) + (stop - start) * SALT_BYTES + _FRAMING_BYTES_MAX for start, stop in bounds)
+    offsets = list(accumulate(sizes, initial=0))
+    whole = allocate(offsets[-1])
+    return [whole[start:stop] for start, stop in pairwise(offsets)]
+
+
+def open_update_chunk(
+    layout: Layout, message: Buffer, root: Digest, start: int, stop: int, out: memoryview | None = None
+) -> Chunk:
+    """Verify that `message` has exactly the leaves [start, stop) of the update with this root. Raises `BadChunk`.
+
+    Once verified, it is copied to `out`, which is one of `chunk_buffers`.
+    """
     sizes = {"salts": (stop - start) * SALT_BYTES, "leaves": layout.update_bytes(start, stop)}
     (salts, values), proof = _parse("update", message, start, sizes)
     if not verify_range(root, layout.count, start, _update_hashes(layout, start, stop, values, bytes(salts)), proof):
         raise BadChunk(f"the chunk at leaf {start} does not match the commitment")
-    return Chunk(start, message, values)
+    return _verified(start, message, len(values), proof, out)
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,37 +146,58 @@ class Result:
     chunks: Sequence[Chunk]
 
     @classmethod
-    def of(cls, layout: Layout, start: int, stop: int, sums: list[memoryview]) -> "Result":
-        """Commit to the bytes of each chunk's leaves. Empties `sums`, so that they are not in memory twice."""
-        bounds = layout.chunks(start, stop)
-        hashes = (_sum_hashes(layout, *bound, values) for bound, values in zip(bounds, sums, strict=True))
-        tree = MerkleTree([leaf for run in hashes for leaf in run])
-        chunks = []
-        for low, high in bounds:
-            message = _message(low - start, [sums.pop(0)], tree.prove_range(low - start, high - start))
-            values = memoryview(message)[_START.size + _COUNT.size :][: layout.sum_bytes(low, high)]
-            chunks.append(Chunk(low, message, values))
+    def of(cls, layout: Layout, start: int, stop: int, sums: Iterable[memoryview]) -> "Result":
+        """Commit to the bytes of each chunk's leaves, which are copied as `sums` yields them."""
+        bounds, head = layout.chunks(start, stop), _START.size + _COUNT.size
+        buffers, hashes, chunks = chunk_buffers(bounds, layout.sum_bytes), [], []
+        for (low, high), buffer, values in zip(bounds, buffers, sums, strict=True):
+            buffer[:head] = _START.pack(low - start) + _COUNT.pack(len(values))
+            hashes += _sum_hashes(layout, low, high, _copy(values, buffer[head:]))
+        tree = MerkleTree(hashes)
+        for (low, high), buffer in zip(bounds, buffers, strict=True):
+            end = head + layout.sum_bytes(low, high)
+            proof = _copy(_encode_proof(tree.prove_range(low - start, high - start)), buffer[end:])
+            chunks.append(Chunk(low, buffer[: end + len(proof)], buffer[head:end]))
         return cls(start, stop, Digest(tree.root), chunks)
 
 
 def open_result_chunk(
-    layout: Layout, message: Buffer, root: Digest, range_: tuple[int, int], start: int, stop: int
+    layout: Layout,
+    message: Buffer,
+    root: Digest,
+    range_: tuple[int, int],
+    start: int,
+    stop: int,
+    out: memoryview | None = None,
 ) -> Chunk:
     """Like `open_update_chunk`, for the sum of the leaves `range_`. Raises `BadChunk`."""
     first, end = range_
     (values,), proof = _parse("sum", message, start - first, {"leaves": layout.sum_bytes(start, stop)})
     if not verify_range(root, end - first, start - first, _sum_hashes(layout, start, stop, values), proof):
         raise BadChunk(f"the chunk at leaf {start - first} does not match the reported sum")
-    return Chunk(start, message, values)
+    return _verified(start, message, len(values), proof, out)
 
 
-def _message(start: int, fields: Sequence[Buffer], proof: Sequence[bytes]) -> bytes:
-    sized = (part for field in fields for part in (_COUNT.pack(len(field)), field))
-    return b"".join((_START.pack(start), *sized, _COUNT.pack(len(proof)), *proof))
+def _verified(start: int, message: Buffer, size: int, proof: Sequence[bytes], out: memoryview | None) -> Chunk:
+    """The chunk whose `message` ends with `size` bytes of leaves and the proof."""
+    if out is not None:
+        message = _copy(message, out)
+    end = len(message) - _COUNT.size - len(proof) * _HASH_BYTES
+    return Chunk(start, message, memoryview(message)[end - size : end])
+
+
+def _copy(content: Buffer, out: memoryview) -> memoryview:
+    """Copy `content` to the start of `out`. NumPy releases the GIL meanwhile."""
+    np.frombuffer(out, np.uint8)[: len(content)] = np.frombuffer(content, np.uint8)
+    return out[: len(content)]
+
+
+def _encode_proof(proof: Sequence[bytes]) -> bytes:
+    return b"".join((_COUNT.pack(len(proof)), *proof))
 
 
 def _parse(kind: str, message: Buffer, start: int, sizes: dict[str, int]) -> tuple[list[memoryview], list[bytes]]:
-    """Invert `_message`, given the expected start and the name and size of each field. Raises `BadChunk`."""
+    """Split a chunk into its fields and proof, given its start and each field's name and size. Raises `BadChunk`."""
     view, at, fields = memoryview(message), _START.size, []
     try:
         if (actual := _START.unpack_from(view)[0]) != start:

@@ -48,7 +48,12 @@ def reduce_range(
         raise RuleError(f"expected one weight per input and at least one input, got {len(weights)} for {len(inputs)}")
     if min(weights) < 1 or sum(weights) > WEIGHT_SUM_MAX:
         raise RuleError(f"weights must be at least 1 and sum to at most {WEIGHT_SUM_MAX}, got {list(weights)}")
-    sums = []
+    return Result.of(layout, start, stop, _chunk_sums(layout, start, stop, inputs, weights))
+
+
+def _chunk_sums(
+    layout: Layout, start: int, stop: int, inputs: Sequence[Sequence[Buffer]], weights: Sequence[int]
+) -> Iterator[memoryview]:
     for (low, high), *parts in zip(layout.chunks(start, stop), *inputs, strict=True):
         chunk = allocate(layout.sum_bytes(low, high))
         for block in layout.blocks(low, high):
@@ -59,8 +64,7 @@ def reduce_range(
                 pack8(total, layout.leaf, SUM_BITS, out)
             else:
                 np.frombuffer(out, "<i4")[:] = total
-        sums.append(chunk)
-    return Result.of(layout, start, stop, sums)
+        yield chunk
 
 
 def _update_values(layout: Layout, block: Block, packed: Buffer) -> Int32s:
@@ -138,8 +142,9 @@ def apply_sums(
         size = base[at].size
         if size < sums.size:
             moments.append(sums[size:].copy())
-        mean = sums[:size] * step
-        mean /= divisor
+        # The step is a power of two, so one division rounds exactly like the formula.
+        mean = sums[:size].astype(np.float64)
+        mean /= divisor / step
         change = mean.astype(np.float32)
         if has_previous:
             change += (base[at] - out[at]) * np.float32(aggregation.momentum_millionths / 1e6)

@@ -7,7 +7,7 @@ import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from node.base.machine import sync_file
+from node.base.machine import start_writeback, sync_file
 from node.edge.storage.errors import FileDamaged, FileMissing
 
 _DRAFT = re.compile(r"\..+\.[0-9a-f]{12}")
@@ -15,6 +15,7 @@ _DRAFT = re.compile(r"\..+\.[0-9a-f]{12}")
 PRIVATE_MODE = 0o600
 PUBLIC_MODE = 0o644
 FOLDER_MODE = 0o700
+WRITEBACK_BYTES = 8 << 20
 
 
 class Files:
@@ -85,7 +86,12 @@ def write_parts_atomically(path: Path, parts: Iterable[bytes | memoryview], *, m
 
     def write(draft: Path, descriptor: int) -> None:
         with open(descriptor, "wb", closefd=False) as file:
-            file.writelines(parts)
+            pending = 0
+            for part in parts:
+                pending += file.write(part)
+                if pending >= WRITEBACK_BYTES:
+                    start_writeback(descriptor)
+                    pending = 0
 
     os.close(replace_atomically(path, b"", mode=mode, prepare=write))
 

@@ -70,6 +70,9 @@ class AllReduce:
             inputs = [await self._leaves(task, layout, owner, work) for owner in work.contributors]
             weights = [task.job.weight(owner) for owner in work.contributors]
             size = len(inputs) * layout.update_bytes(*span)
+            if task.job.aggregation.is_robust:
+                # With f + 1 ranges to hold and sum, this is when memory peaks.
+                await return_freed_memory(task.job.length)
             async with Heartbeat("summing", task.watch, self._member.clock):
                 result = await to_thread_if_large(size, reduce_range, layout, *span, inputs, weights)
                 if task.job.waits:

@@ -6,7 +6,7 @@ can be fetched again until the training round closes, so only secure jobs write 
 
 import hashlib
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import asdict
 from pathlib import Path
 
@@ -34,6 +34,8 @@ MODELS_KEPT = 20
 METRICS_KEPT = 1_000
 """The number of rounds whose local metrics are kept for each job."""
 _METRICS_FILE = "figures.json"
+_SLICE_BYTES = 4 << 20
+"""A model is hashed and written in slices, so that the disk works meanwhile."""
 
 STARTS = "starts"
 
@@ -89,9 +91,17 @@ class TrainingFiles:
 
     def write_model(self, job: Digest, training_round: int, *parts: Buffer) -> Digest:
         """Write and fsync a model file that consists of these parts, and return its SHA-256. Raises `OSError`."""
-        path, digest = self.path(job, training_round), file_digest(*parts)
+        path, state = self.path(job, training_round), hashlib.sha256()
+
+        def hashed() -> Iterator[memoryview]:
+            for part in map(memoryview, parts):
+                for at in range(0, len(part), _SLICE_BYTES):
+                    state.update(part[at : at + _SLICE_BYTES])
+                    yield part[at : at + _SLICE_BYTES]
+
         make_private_folder(path.parent)
-        write_parts_atomically(path, parts, mode=PUBLIC_MODE)
+        write_parts_atomically(path, hashed(), mode=PUBLIC_MODE)
+        digest = Digest(state.digest())
         _tombstone(path).unlink(missing_ok=True)
         status = path.stat()
         self._digests[path] = (status.st_mtime_ns, status.st_size, digest)
@@ -268,12 +278,9 @@ def start_path(models: Path, digest: Digest) -> Path:
     return models / STARTS / f"{digest.hex()}.safetensors"
 
 
-def file_digest(*parts: Buffer) -> Digest:
+def file_digest(file: bytes) -> Digest:
     """The SHA-256 of the file, which identifies the model on the ledger."""
-    state = hashlib.sha256()
-    for part in parts:
-        state.update(part)
-    return Digest(state.digest())
+    return Digest(hashlib.sha256(file).digest())
 
 
 def disk_pause_s(attempt: int) -> float:

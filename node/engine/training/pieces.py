@@ -15,6 +15,7 @@ from node.core.averaging import (
     open_update_chunk,
     statistics_digest,
 )
+from node.core.averaging.leaves import chunk_buffers
 from node.engine.training.requests import LeavesRequest, ResultRequest, StatisticsRequest
 from node.engine.training.threads import to_thread_if_large
 
@@ -64,6 +65,7 @@ class LeavesPiece:
         self._root = root
         self._layout = layout
         self._bounds = layout.chunks(request.start, request.stop)
+        self._buffers = chunk_buffers(self._bounds, layout.update_bytes)
         self._chunks: dict[int, Chunk] = {}
         self.missing = range(len(self._bounds))
 
@@ -76,8 +78,9 @@ class LeavesPiece:
         return replace(self._request, have=self._bounds[start][0])
 
     async def take(self, index: int, message: bytes | memoryview) -> bool:
+        bounds, out = self._bounds[index], self._buffers[index]
         self._chunks[index] = await to_thread_if_large(
-            len(message), open_update_chunk, self._layout, message, self._root, *self._bounds[index]
+            len(message), open_update_chunk, self._layout, message, self._root, *bounds, out
         )
         return True
 
@@ -91,6 +94,7 @@ class ResultPiece:
         self._layout = layout
         self._range = (request.start, request.stop)
         self._bounds = layout.chunks(*self._range)
+        self._buffers = chunk_buffers(self._bounds, layout.sum_bytes)
         self._chunks: dict[int, Chunk] = {}
         self.missing = range(len(self._bounds))
 
@@ -103,9 +107,10 @@ class ResultPiece:
         return replace(self._request, have=self._bounds[start][0] - self._request.start)
 
     async def take(self, index: int, message: bytes | memoryview) -> bool:
+        bounds, out = self._bounds[index], self._buffers[index]
         try:
             self._chunks[index] = await to_thread_if_large(
-                len(message), open_result_chunk, self._layout, message, self._root, self._range, *self._bounds[index]
+                len(message), open_result_chunk, self._layout, message, self._root, self._range, *bounds, out
             )
         except BadChunk as error:
             # Not a peer fault: a range is summed again when a contributor is dropped, and the peer may be ahead of us.

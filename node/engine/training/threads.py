@@ -22,6 +22,6 @@ async def to_thread_if_large(size: int, work: Callable[[*Ts], T], *args: *Ts) ->
 
 
 async def return_freed_memory(length: int) -> None:
-    """Call this after freeing the chunks of a model with `length` values, since a whole model cannot reuse them."""
+    """Return the heap that the transfers of a model with `length` values used. Large buffers cannot reuse it."""
     if length >= TRIM_VALUES_MIN:
         await asyncio.to_thread(trim_heap)
