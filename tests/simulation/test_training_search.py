@@ -33,3 +33,9 @@ def test_the_search_notices_a_job_that_does_not_resume(tmp_path):
     outage = Fault((1, Phase.COMMITTING), 0, "kill", ("m3",), 4)
     with BUGS["present does not readmit"](), pytest.raises(Violation, match="did not resume"):
         run(Scenario(0, "robust", 4, 4, ROBUST, (outage,), (), 0.005), tmp_path)
+
+
+@pytest.mark.parametrize("minimum", [3, 4])
+def test_a_member_that_always_withholds_its_leaves_does_not_stop_a_robust_job(minimum, tmp_path):
+    withholding = Fault((1, Phase.COMMITTING), 0, "block", ("m1",), None)
+    run(Scenario(0, "robust", minimum + 1, minimum, ROBUST, (withholding,), ("m1",), 0.05), tmp_path)
