@@ -120,7 +120,7 @@ def _require_mean_loss(network: nn.Module, loss_of: Loss, batches: Batches) -> N
     """Require that the loss does not depend on how the examples are divided into batches."""
     network.eval()
     rows = torch.arange(batches.rows)
-    whole, again, *singles = (loss_of(network, *batches.take(part)).item() for part in (rows, rows, *rows.split(1)))
+    whole, again, *singles = (loss_of(network, *batches.take(part)).item() for part in (rows, rows, *rows[:, None]))
     if whole != again:
         # A random loss can't be compared.
         return

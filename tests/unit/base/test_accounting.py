@@ -42,3 +42,7 @@ def test_noise_grows_with_the_root_of_the_steps():
 def test_invalid_settings_are_rejected(epsilon, delta):
     with pytest.raises(ValueError, match="must be"):
         cost_of(epsilon, delta)
+
+
+def test_replacing_a_row_doubles_mu_and_weakens_epsilon_as_documented():
+    assert epsilon_of(4 * cost_of(4)) == pytest.approx(9.1, abs=0.05)
