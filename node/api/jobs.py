@@ -44,7 +44,7 @@ class Draft:
 
         With `epsilon`, the job is differentially private. Its ranges and categories must then be public knowledge.
         """
-        label = self.job.label.name
+        label = f"the risk of {self.job.event}" if self.job.event else self.job.label.name
         return self.job.text(
             source=self.source,
             out=str(file),
@@ -104,6 +104,7 @@ class Jobs:
         table: Path | str | None = None,
         *,
         label: str,
+        event: str | None = None,
         schema: str = "",
         read_as: Sequence[str] = (),
         progress: Progress = no_progress,
@@ -113,6 +114,7 @@ class Jobs:
         Args:
             table: The table from which to infer the columns.
             label: The column to predict.
+            event: For a Cox survival model, the column that is 1 (event) or 0 (censored). `label` is then the time.
             schema: A schema file or registered schema, used if `table` is None.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             progress: Called with the bytes read and the total.
@@ -122,11 +124,13 @@ class Jobs:
 
         if table is None:
             source, columns = await find_schema(self._session, schema)
-            return Draft(source, draft_from_schema(source, columns, label))
+            return Draft(source, draft_from_schema(source, columns, label, event))
         path = Path(table)
         size = await run_in_thread(lambda: path.stat().st_size)
         drafted = await run_in_thread(
-            lambda: draft_from_rows(path, label, read_as=read_as, progress=lambda done: progress(done, size))
+            lambda: draft_from_rows(
+                path, label, event=event, read_as=read_as, progress=lambda done: progress(done, size)
+            )
         )
         progress(size, size)
         return Draft(path.name, drafted)

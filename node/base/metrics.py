@@ -12,6 +12,8 @@ STEPS = 50
 """Reported metrics are rounded to steps of 0.02."""
 METRICS_MAX = 128
 """Limit on a program's own metrics."""
+C_INDEX = "c_index"
+"""The built-in metric of a survival label, which is kept in `Evaluation.metrics`."""
 BUILT_IN_METRICS = ("auc", "accuracy", "f1", "log_loss", "calibration_error", "r_squared", "mean_error")
 
 
@@ -29,9 +31,9 @@ class Evaluation:
     accuracy: float | None
     """Fraction of correct predictions, by a threshold of 0.5 or the most likely class; undefined without rows."""
     positives: int
-    """The number of rows with label 1, or of all rows if the label is not binary."""
+    """The number of rows with label 1 or an event, or of all rows for other labels."""
     negatives: int | None
-    """The number of rows with label 0; None if the label is not binary."""
+    """The number of rows with label 0 or censored; None for other labels."""
     r_squared: float | None = None
     """Regression only: the coefficient of determination; undefined if the label is constant."""
     mean_error: float | None = None
@@ -43,11 +45,11 @@ class Evaluation:
     calibration_error: float | None = None
     """Expected calibration error over ten probability bins."""
     fewest: int | None = None
-    """The number of rows of the rarest class present; None for regression."""
+    """The number of rows of the rarest class present, or of events; None for regression."""
     metrics: Mapping[str, float] = field(default_factory=dict)
-    """The validation loss and the results of a program's `evaluate`, by name."""
+    """The validation loss, the C-index and the results of a program's `evaluate`, by name."""
     selected: str | None = None
-    """The name of the job's selection metric, if it is not the label's default. For display only."""
+    """The name of the job's selection metric, unless it is AUC or R² by default. For display only."""
 
     def value_of(self, name: str) -> float | None:
         """A metric by name. A program's own metrics take precedence over the built-in ones."""

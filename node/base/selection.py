@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from node.base.documents import read_object
-from node.base.metrics import STEPS, Evaluation
+from node.base.metrics import C_INDEX, STEPS, Evaluation
 
 METRIC_NAME: Final = r"^[A-Za-z0-9_][A-Za-z0-9_ .@/%+()-]{0,63}$"
 LOSS: Final = "loss"
@@ -68,13 +68,15 @@ def selection_of(recipe: Any) -> Selection:
             return Selection(LOSS, maximize=False)
         case {"kind": "numeric"}:
             return Selection("r_squared", True, (0, 1))
+        case {"kind": "survival"}:
+            return Selection(C_INDEX, True, (0, 1))
     return Selection("auc", True, (0, 1))
 
 
 def metric_title(recipe: Any) -> str:
     """The name of a recipe's selection metric, for display."""
     name = selection_of(recipe).name
-    return {"auc": "AUC", "r_squared": "R²"}.get(name, name)
+    return {"auc": "AUC", "r_squared": "R²", C_INDEX: "C-index"}.get(name, name)
 
 
 def published_steps(evaluation: Evaluation | None, recipe: bytes, protocol: int) -> int | None:

@@ -38,6 +38,10 @@ def new(
     context: typer.Context,
     label: Annotated[str, typer.Option(help="The column to predict: binary (0 and 1), categorical or numeric.")],
     table: Annotated[Path | None, typer.Argument(help="Your data: a CSV, Excel, Parquet or JSON Lines file.")] = None,
+    event: Annotated[
+        str | None,
+        typer.Option(help="Draft a Cox survival model: this column is 1 (event) or 0 (censored); --label is the time."),
+    ] = None,
     schema: Annotated[
         str | None, typer.Option(help="Draft from a schema instead: a registered OWNER/NAME, or a schema file.")
     ] = None,
@@ -57,6 +61,8 @@ def new(
 
     Example: lepton job new rows.csv --label disease --epsilon 4 --out private.toml
 
+    Example: lepton job new rows.csv --label days --event died
+
     Example: lepton job new --schema cleveland/heart --label disease
     """
     if (table is None) == (schema is None):
@@ -67,7 +73,7 @@ def new(
         draft = call_member(
             context.obj,
             lambda member: member.jobs.draft(
-                table, label=label, schema=schema or "", read_as=read_as or (), progress=bar
+                table, label=label, event=event, schema=schema or "", read_as=read_as or (), progress=bar
             ),
         )
     print_notes(draft.job.notes)
@@ -202,6 +208,8 @@ def _obstacle_rows(recipe: bytes, trial: "Trial") -> list[tuple[str, str]]:
         ("[egress] limits", f"values_max below {trial.update_values:,} blocks the job"),
         ("[egress] limits", f"norm_max below {trial.update_norm:.2g} clips updates like yours"),
     ]
+    if any(column["kind"] == "survival" for column in columns):
+        few_rows = ("too few rows", "a member needs at least 5 rows; input values in fewer than 5 rows are excluded")
     if not columns:
         return rows + [("too few examples", "a member needs at least 5")] * (trial.without_noise is None)
     rows += [few_rows] * (trial.without_noise is None)
@@ -229,7 +237,9 @@ def _recipe_columns(content: bytes) -> list[dict[str, Any]]:
     recipe = jsonlib.loads(content)
     if (label := recipe.get("label")) is None:
         return []
-    return [*recipe.get("columns", ()), label if isinstance(label, dict) else {"kind": "label", "name": label}]
+    label = label if isinstance(label, dict) else {"kind": "label", "name": label}
+    events = [{"kind": "label", "name": label["event"]}] if "event" in label else []
+    return [*recipe.get("columns", ()), label, *events]
 
 
 def trial_as_json(recipe: bytes, rounds: int, trial: "Trial") -> dict[str, Any]:

@@ -77,7 +77,7 @@ def predict(
     accept_range: AcceptedRanges = None,
     read_as: ReadAs = None,
 ) -> None:
-    """Predict a probability, class, number or array for each row or example.
+    """Predict a probability, class, number, risk score or array for each row or example.
 
     Predictions are in the order of the input. A classifier adds one probability column per class, such as
     `churn_probability_Yes`; use that column to rank rows.

@@ -18,7 +18,10 @@ import pyarrow.compute as pc
 from node.app.formats.schemafile import RARE_ROWS, quoted
 from node.app.jobs import draft_templates as templates
 from node.base.errors import ExplainedError
-from node.learning.spec.recipe import COLUMNS_MAX
+from node.base.ports import LearnerError
+from node.learning.data.survival import times_and_events
+from node.learning.data.table import survival_labels
+from node.learning.spec.recipe import COLUMNS_MAX, SURVIVAL_NOT_PRIVATE, Survival
 from node.ledger.contracts.schemas import SchemaColumn
 from node.tables import (
     NA_VALUES,
@@ -92,13 +95,19 @@ class JobDraft:
     """None for a schema."""
     label: Input
     """The column to predict; `boolean` for a column of 0 and 1."""
+    event: str | None = None
+    """The event column of a survival job, whose `label` is the time."""
 
     def text(self, *, source: str, out: str, name: str, purpose: str, epsilon: float | None = None) -> str:
         """The file's content. With `epsilon`, the job is differentially private."""
         label, inputs = self.label, self.inputs
         # Regression gradients are unbounded, so they need a lower learning rate to avoid diverging.
         is_regression = label.kind == "numeric"
-        if epsilon is None:
+        if self.event is not None:
+            if epsilon is not None:
+                raise JobDraftError(f"{SURVIVAL_NOT_PRIVATE}; draft it without --epsilon")
+            settings, privacy = templates.COX, ""
+        elif epsilon is None:
             is_small = self.rows is None or self.rows <= LOGISTIC_ROWS_MAX
             settings = templates.LOGISTIC.format(rate=0.01 if is_regression else 0.1) if is_small else templates.MLP
             privacy = templates.NOT_PRIVATE
@@ -116,19 +125,25 @@ class JobDraft:
             rounds=20 if epsilon is None else 15,
             patience=templates.PATIENCE if epsilon is None else "",
             privacy=privacy,
-            label=_label_lines(label),
+            label=_label_lines(label, self.event),
             settings=settings,
         )
         return head + "".join(f"\n{_entry(column)}" for column in inputs)
 
 
 def draft_from_rows(
-    path: Path, label: str, *, read_as: Sequence[str] = (), progress: Callable[[int], None] = lambda _bytes: None
+    path: Path,
+    label: str,
+    *,
+    event: str | None = None,
+    read_as: Sequence[str] = (),
+    progress: Callable[[int], None] = lambda _bytes: None,
 ) -> JobDraft:
     """Draft a job from a table file. Raises `JobDraftError`, `TableError`."""
     source, choice = file_source(path), parse_read_as(read_as)
     rows = open_rows(source, read_as=choice)
     label = _column_named(path.name, label, rows.names)
+    event = _event_named(path.name, event, label, rows.names)
     batches = []
     for batch in rows.batches:
         if batch.broken:
@@ -139,22 +154,31 @@ def draft_from_rows(
         raise JobDraftError(f"{path.name} has no rows after the header")
     table = pa.Table.from_batches([batch.cells for batch in batches])
     seen = {column.name: column for column in draft_columns(replace(rows, batches=iter(batches)))}
-    predicted = _label(seen.pop(label), plain(table[label].combine_chunks()))
+    if event is None:
+        predicted = _label(seen.pop(label), plain(table[label].combine_chunks()))
+    else:
+        predicted = _time_label(label, event, table, np.concatenate([batch.rows for batch in batches]))
+        del seen[label], seen[event]
     inputs = [_from_cells(column, plain(table[name].combine_chunks())) for name, column in seen.items()]
     # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
     named = [column.name for column in inputs if column.kind == "categorical"]
     keep_markers = dict.fromkeys(named, NA_VALUES)
     texts = _texts(open_rows(source, columns=named, texts=keep_markers, only=True, read_as=choice))
     inputs = [_markers_to_missing(column, texts.get(column.name, ())) for column in inputs]
-    return JobDraft(_within_column_limit(inputs), rows.notes, table.num_rows, predicted)
+    return JobDraft(_within_column_limit(inputs), rows.notes, table.num_rows, predicted, event)
 
 
-def draft_from_schema(schema: str, columns: Sequence[SchemaColumn], label: str) -> JobDraft:
+def draft_from_schema(schema: str, columns: Sequence[SchemaColumn], label: str, event: str | None = None) -> JobDraft:
     """Draft a job from a schema. Raises `JobDraftError`."""
     label = _column_named(schema, label, [column.name for column in columns])
-    (predicted,) = (_label_of_schema(column) for column in columns if column.name == label)
-    inputs = [_from_schema(column) for column in columns if column.name != label]
-    return JobDraft(_within_column_limit(inputs), (), None, predicted)
+    event = _event_named(schema, event, label, [column.name for column in columns])
+    targets = {column.name: _label_of_schema(column) for column in columns if column.name in (label, event)}
+    if event is not None and targets[label].kind != "numeric":
+        raise JobDraftError(f"cannot use {label} as the time: it is not numeric in the schema")
+    if event is not None and targets[event].kind == "categorical":
+        raise JobDraftError(f"cannot use {event} as the event: it must be 1 (observed) or 0 (censored)")
+    inputs = [_from_schema(column) for column in columns if column.name not in targets]
+    return JobDraft(_within_column_limit(inputs), (), None, targets[label], event)
 
 
 def _column_named(where: str, label: str, names: Sequence[str]) -> str:
@@ -163,6 +187,22 @@ def _column_named(where: str, label: str, names: Sequence[str]) -> str:
         return next(iter(matching))
     closest = get_close_matches(label, names, n=1, cutoff=0)
     raise JobDraftError(f"{where} has no column {label!r}; the closest one is {closest[0]!r}")
+
+
+def _event_named(where: str, event: str | None, label: str, names: Sequence[str]) -> str | None:
+    if event is not None and (event := _column_named(where, event, names)) == label:
+        raise JobDraftError(f"the label and the event are both {label}; the label must be the column with the time")
+    return event
+
+
+def _time_label(label: str, event: str, table: Any, rows: np.ndarray[Any, Any]) -> Input:
+    """The entry for a survival job's time, validated as training will validate it. Raises `JobDraftError`."""
+    try:
+        labels = survival_labels(Survival.model_construct(kind="survival", name=label, event=event), table, rows)
+    except LearnerError as error:
+        raise JobDraftError(str(error)) from error
+    events = times_and_events(labels)[1]
+    return Input(label, "numeric", remarks=(f"events in your data: {events.sum():,} of {len(events):,} rows",))
 
 
 def _label(column: DraftColumn, cells: Any) -> Input:
@@ -196,9 +236,14 @@ def _label_of_schema(column: SchemaColumn) -> Input:
     return Input(column.name, "boolean") if is_binary else entry
 
 
-def _label_lines(label: Input) -> str:
+def _label_lines(label: Input, event: str | None) -> str:
     """The `label` setting and its comments."""
-    if label.kind == "boolean":
+    if event is not None:
+        lines = [
+            f'label = {{ kind = "survival", name = {quoted(label.name)}, event = {quoted(event)} }}',
+            "# `name` is the time to the event or the last follow-up; `event` is 1 if observed and 0 if censored",
+        ]
+    elif label.kind == "boolean":
         lines = [f"label = {quoted(label.name)}    # the column to predict (0 or 1)"]
     else:
         fields = _lines(replace(label, rare=(), transform="", remarks=()))[1:]

@@ -41,6 +41,17 @@ learning_rate = {rate}
 learning_rate_decay = 0.95
 weight_decay = 0.01
 """
+COX = """\
+[recipe.model]
+kind = "logistic"    # linear, which with a survival label is the Cox model. For DeepSurv: kind = "mlp", hidden = [32]
+
+[recipe.training]    # local training, per member and round
+epochs = 10
+batch_rows = 512    # the Cox loss compares the rows of a batch, so keep batches large
+optimiser = "sgd"
+learning_rate = 0.1
+weight_decay = 0.01
+"""
 MLP = """\
 [recipe.model]
 kind = "mlp"    # a small neural network. For small data sets, use kind = "logistic" and remove hidden

@@ -11,9 +11,10 @@ import numpy as np
 
 from node.base.ports import LearnerError
 from node.learning.data.datasets import Examples, Indices, TargetScaling
+from node.learning.data.survival import rows_at_risk
 from node.learning.data.table import MISSING, Floats, Rows
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Numeric, Recipe
+from node.learning.spec.recipe import Numeric, Recipe, Survival
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, categories_of, write_blob
 
 WEIGHT_MAX: Final = 10.0
@@ -130,6 +131,14 @@ def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Features, F
         labels = suppress_rare_values(labels.astype(np.float32).reshape(-1, 1)).astype(np.float64).reshape(-1)
         if isinstance(features, Examples) and labels.min() == labels.max():
             features = replace(features, scaling=TargetScaling(0.0, 1.0, labels[0], labels[0]))
+    if isinstance(preprocessing.recipe.label, Survival):
+        assert not isinstance(features, Examples), "a survival job has columns"
+        require_enough_examples(rows.count)
+        # Events are all kept: they are the only signal. Rows that are in no risk set cannot hide a rare value.
+        suppress_rare_values(features)
+        if (at_risk := rows_at_risk(labels)).any():
+            features[at_risk] = suppress_rare_values(features[at_risk])
+        return features, labels, weights
     is_trainable = rows_to_train_on(preprocessing.recipe, labels)
     if not is_trainable.all():
         features, labels = features[is_trainable], labels[is_trainable]

@@ -9,8 +9,9 @@ from node.learning.data.examples import read_rows
 from node.learning.data.features import require_enough_examples, rows_to_train_on, statistics_of
 from node.learning.data.holdout import split_holdout
 from node.learning.data.ranges import outside_recipe
+from node.learning.data.survival import notes_on_events
 from node.learning.data.table import Floats, Rows
-from node.learning.spec.recipe import Recipe, parse_recipe
+from node.learning.spec.recipe import Recipe, Survival, parse_recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, waived_protections
 
 
@@ -35,6 +36,9 @@ def summarize(
                 f"the targets are tensors, so classes with fewer than {CATEGORY_ROWS_MIN} examples are not excluded "
                 "from training: an update can reveal that you have such examples"
             )
+    elif isinstance(recipe.label, Survival):
+        require_enough_examples(rows.count)
+        notes += notes_on_events(recipe.label, rows.labels)
     elif recipe.is_classification:
         notes += _notes_on_classes(recipe, rows.labels)
     if not recipe.uses_load_data and _are_identical(rows):

@@ -16,7 +16,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.base.ports import LearnerError
-from node.learning.spec.recipe import VALUE_MAX, Categorical, Numeric, Recipe
+from node.learning.data.survival import signed_times
+from node.learning.spec.recipe import VALUE_MAX, Categorical, Numeric, Recipe, Survival
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES
 from node.tables import TableError, cause_of, file_source, open_rows, parse_read_as, plain, typed, with_categories
 
@@ -45,7 +46,7 @@ class Rows:
     codes: Mapping[str, Codes]
     """Category indices of each categorical or boolean column, or `MISSING` or `UNKNOWN`."""
     labels: Floats | None
-    """0 or 1, a class index, or a regression target. None without a label, or if the targets are tensors."""
+    """0 or 1, a class index, a regression target or a signed time. None without a label, or for tensor targets."""
     notes: tuple[str, ...]
     """Warnings for the data's owner, such as unknown categories and empty columns."""
     reading: tuple[str, ...] = ()
@@ -88,7 +89,8 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
     """Read the rows in file order, with labels if `labelled`. Raises `LearnerError`."""
     required = [column.name for column in recipe.columns]
     if labelled:
-        required += [recipe.label_name, *filter(None, [recipe.weight])]
+        event = recipe.label.event if isinstance(recipe.label, Survival) else None
+        required += [recipe.label_name, *filter(None, [event, recipe.weight])]
     categorical = {
         column.name: (*column.categories, *column.missing)
         for column in recipe.columns
@@ -125,7 +127,7 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
             notes.append(f"column {declared.name}: no values")
     labels = weights = None
     if labelled:
-        labels = _labels(recipe, _Column(recipe.label_name, _normalize_cells(table[recipe.label_name]), rows))
+        labels = _labels(recipe, table, rows)
         if recipe.weight is not None:
             weights = _weights(_Column(recipe.weight, _normalize_cells(table[recipe.weight]), rows))
     return Rows(table.num_rows, numeric, codes, labels, tuple(notes), tuple(reading), weights)
@@ -252,9 +254,26 @@ def _booleans(column: _Column) -> Codes:
     return _to_numpy(pc.if_else(values, true, false).cast(pa.float64()), MISSING).astype(np.int32)
 
 
-def _labels(recipe: Recipe, column: _Column) -> Floats:
-    """Parse the label column. Every row must have a valid label."""
+def survival_labels(label: Survival, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floats:
+    """Parse the time and event columns as signed times. `rows` are the row numbers. Raises `LearnerError`."""
+    time, event = (_Column(name, _normalize_cells(table[name]), rows) for name in (label.name, label.event))
+    advice = "the time must be a duration, such as the days from diagnosis to the event or the last follow-up"
+    time.reject_where(time.cells.is_null(), "the time is missing; remove such rows")
+    times = _floats(time, (), advice)
+    time.reject_where(~((times >= 0) & (times <= VALUE_MAX)), f"the time must be between 0 and {VALUE_MAX:g}")
+    event.reject_where(event.cells.is_null(), "the event is missing; use 0 if the row is censored, or remove it")
+    flags, not_boolean = typed("boolean", event.cells)
+    numbers = _to_numpy(pc.if_else(not_boolean, typed("number", event.cells)[0], flags.cast(pa.float64())), np.nan)
+    event.reject_where((numbers != 0) & (numbers != 1), "the event must be 1 (observed) or 0 (censored)")
+    return signed_times(times, numbers == 1)
+
+
+def _labels(recipe: Recipe, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floats:
+    """Parse the label. Every row must have a valid one."""
+    column = _Column(recipe.label_name, _normalize_cells(table[recipe.label_name]), rows)
     match recipe.label:
+        case Survival():
+            values = survival_labels(recipe.label, table, rows)
         case Numeric():
             values = _numbers(recipe.label, column)
             column.reject_where(np.isnan(values), "the label is missing; remove unlabelled rows")

@@ -13,7 +13,7 @@ from node.learning.data.features import statistics_of, training_data
 from node.learning.data.table import Floats
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.validation import evaluate_rows
-from node.learning.spec.recipe import Numeric, parse_recipe
+from node.learning.spec.recipe import Numeric, Survival, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.start_model import prepare_from, with_start_file
 
@@ -23,7 +23,8 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
     recipe, start = with_start_file(parse_recipe(recipe_json))
     rows = read_rows(recipe, data, labelled=True)
     assert rows.labels is not None, "labelled rows have labels"
-    row_folds = _folds(rows.labels, folds, is_number=isinstance(recipe.label, Numeric))
+    strata = np.copysign(1.0, rows.labels) if isinstance(recipe.label, Survival) else rows.labels
+    row_folds = _folds(strata, folds, is_number=isinstance(recipe.label, Numeric))
     train_rows, test_rows = (
         rows.part(np.flatnonzero(mask).tolist()) for mask in (row_folds != fold, row_folds == fold)
     )

@@ -21,13 +21,14 @@ from node.learning.data.examples import read_rows
 from node.learning.data.features import lazy_features_of, statistics_of, training_data
 from node.learning.data.split import split_rows
 from node.learning.data.summary import summarize
+from node.learning.data.survival import times_and_events
 from node.learning.data.table import Rows
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import probability_warnings
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.spec.preprocessing import pooled_layers, prepare, write_preprocessing
-from node.learning.spec.recipe import Program, Recipe, parse_recipe
+from node.learning.spec.recipe import Program, Recipe, Survival, parse_recipe
 from node.learning.spec.statistics import Blob, Scaling, categories_of, combine, read_blob
 from node.learning.training.model import check_private_program, predict_each
 from node.learning.training.start_model import prepare_from, with_start_file
@@ -125,12 +126,14 @@ def try_job(
 
 
 def _split(recipe: Recipe, rows: Rows) -> tuple[Rows, Rows]:
-    """Hold out a quarter of the program's groups, or else of each class."""
+    """Hold out a quarter of the program's groups, or else of each class. Events and censored rows count as classes."""
     if rows.examples is not None and rows.examples.groups is not None:
         groups = list(rows.examples.group_ids())
         distinct = sorted(set(groups))
         held = {distinct[index] for index in split_rows([0] * len(distinct))[1]}
         train, test = ([row for row, group in enumerate(groups) if (group in held) == side] for side in (False, True))
+    elif rows.labels is not None and isinstance(recipe.label, Survival):
+        train, test = split_rows(times_and_events(rows.labels)[1].tolist())
     else:
         has_classes = rows.labels is not None and recipe.is_classification
         train, test = split_rows(rows.labels.tolist() if rows.labels is not None and has_classes else [0] * rows.count)

@@ -19,7 +19,7 @@ from node.learning.evaluation.validation import evaluate_rows
 from node.learning.program.loader import program_function
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
-from node.learning.spec.recipe import Numeric, Program, Recipe
+from node.learning.spec.recipe import Numeric, Program, Recipe, Survival
 from node.learning.training.model import predict_each, predictions
 from node.tables import TableError, file_source, open_rows, open_writer, parse_read_as, with_output_types
 
@@ -58,8 +58,8 @@ def predict(
         read_as: Parsing options, as given to `--read-as`.
 
     Returns:
-        For each row in order: the probability of label 1, a dict of probabilities by class, or a regression value.
-        For tensor targets, arrays replace the numbers. Without a label, it is the program's output for the example.
+        For each row in order: the probability of label 1, a dict of probabilities by class, a regression value or a
+        risk score. For tensor targets, arrays replace the numbers. Without a label, it is the program's output.
 
     Raises:
         LearnerError: The model or the data is invalid, or a column that is not in `accepted` is out of range.
@@ -187,6 +187,9 @@ def _output_columns(file: bytes) -> list[_OutputColumn]:
 
     if recipe.label is None:
         return []
+    if isinstance(recipe.label, Survival):
+        meaning = f"the log relative hazard of {recipe.label.event}: higher means an earlier event"
+        return [_OutputColumn(f"{recipe.label.event}_risk", meaning, float)]
     if isinstance(recipe.label, Numeric):
         return [_OutputColumn(f"{label}_predicted", f"the predicted value of {label}", float)]
     if not recipe.classes:

@@ -12,11 +12,12 @@ import numpy as np
 import torch
 from torch import nn
 
-from node.base.metrics import BUILT_IN_METRICS, METRICS_MAX
+from node.base.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX
 from node.base.selection import LOSS, METRIC_NAME
 from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
 from node.learning.data.table import Floats, Rows, untransformed
+from node.learning.evaluation.concordance import evaluate_survival
 from node.learning.evaluation.metrics import Evaluation, evaluate, evaluate_classes, evaluate_numbers
 from node.learning.program.loader import (
     ProgramError,
@@ -27,7 +28,7 @@ from node.learning.program.loader import (
     wrap_program_errors,
 )
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Numeric, Program, Recipe
+from node.learning.spec.recipe import Numeric, Program, Recipe, Survival
 from node.learning.training.forward import scores_of
 from node.learning.training.losses import class_indices, loss_function
 from node.learning.training.model import chunk_rows, load, predictions_from
@@ -52,10 +53,11 @@ def evaluate_rows(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -
             evaluation = Evaluation(None, None, rows.count, None)
         else:
             evaluation = _label_metrics(preprocessing, network, batches, rows.labels)
-        metrics = _program_metrics(recipe, network, batches)
+        metrics = {**evaluation.metrics, **_program_metrics(recipe, network, batches)}
         if selected == LOSS and LOSS not in metrics:
             metrics[LOSS] = _mean_loss(recipe, network.eval(), batches)
-    available = [*metrics, *(() if recipe.label is None else BUILT_IN_METRICS)]
+    built_in = (C_INDEX,) if isinstance(recipe.label, Survival) else BUILT_IN_METRICS
+    available = [*metrics, *(() if recipe.label is None else built_in)]
     if selected is not None and selected not in available:
         raise ProgramError(
             f"The job selects its best model by `{selected}`, but the program's evaluate(model, batches, config) "
@@ -83,6 +85,8 @@ def _label_metrics(
         all_targets.append(labels[indices] if labels is not None and is_table else targets.cpu().double().numpy())
         del inputs
     expected, outputs = np.concatenate(all_targets), np.concatenate(all_outputs)
+    if isinstance(recipe.label, Survival):
+        return evaluate_survival(expected, outputs)
     if isinstance(recipe.label, Numeric):
         return evaluate_numbers(untransformed(recipe.label, expected), outputs)
     evaluation = (evaluate_classes if recipe.classes else evaluate)(expected, outputs)

@@ -20,7 +20,7 @@ from node.learning.export.tracing import trace
 from node.learning.spec.modelfile import finite_parameters, open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.privacy import describe_privacy
-from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Program
+from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Program, Survival
 from node.tables import DATABASE_NULLS, MISSING_MARKERS, category_patterns, literal, padded
 
 OPSET: Final = 20
@@ -191,8 +191,11 @@ class _Graph:
         return self.add("Cast", [last.name], to=TensorProto.DOUBLE)
 
     def prediction(self, preprocessing: Preprocessing, outputs: str) -> Any:
-        """Add the graph's output: a probability, class probabilities or a regression value."""
+        """Add the graph's output: a probability, class probabilities, a regression value or a risk score."""
         recipe = preprocessing.recipe
+        if isinstance(recipe.label, Survival):
+            self.add("Identity", [outputs])
+            return self._output(f"{recipe.label.event}_risk", 1)
         if recipe.classes:
             self.add("Softmax", [outputs], axis=1)
             return self._output(f"{recipe.label_name}_probabilities", len(recipe.classes))

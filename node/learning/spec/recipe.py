@@ -23,7 +23,7 @@ from pydantic import (
 
 from node.base.accounting import DEFAULT_DELTA, cost_of
 from node.base.errors import describe_errors
-from node.base.metrics import BUILT_IN_METRICS
+from node.base.metrics import BUILT_IN_METRICS, C_INDEX
 from node.base.ports import LearnerError
 from node.base.selection import LOSS, METRIC_NAME
 from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
@@ -49,6 +49,10 @@ VALUE_MAX: Final = 1e30
 """Largest magnitude in a numeric column. Sums of squares of such values don't overflow float64."""
 WITHOUT_LABEL: Final = "remove `label` from the job and define loss(model, batch)"
 """The advice for a program whose examples or outputs do not fit the job's label."""
+SURVIVAL_NOT_PRIVATE: Final = (
+    "a survival job cannot be differentially private, because the Cox loss compares rows with each other, so clipping "
+    "per-row gradients does not bound one row's influence"
+)
 
 
 def _require_printable(text: str) -> str:
@@ -296,7 +300,17 @@ class Metric(StrictModel):
         return self
 
 
-Label = Annotated[Numeric | Categorical, Field(discriminator="kind")]
+class Survival(StrictModel):
+    """A right-censored time to an event. The model is trained with the Cox loss, and outputs a log relative hazard."""
+
+    kind: Literal["survival"]
+    name: Text
+    """The column with the time to the event, or to the end of follow-up."""
+    event: Text
+    """The column that is 1 if the event was observed, and 0 if the row is censored."""
+
+
+Label = Annotated[Numeric | Categorical | Survival, Field(discriminator="kind")]
 
 
 class Recipe(StrictModel):
@@ -305,7 +319,7 @@ class Recipe(StrictModel):
     added = ("held_out", "start", "weight", "privacy", "label", "metric")
 
     label: Text | Label | None = None
-    """The target: the name of a 0/1 column, a categorical column for classification, or a numeric one for regression.
+    """The target: the name of a 0/1 column, a categorical or numeric column, or a time and an event column.
 
     Optional with `load_data`: the program then defines its own targets and loss.
     """
@@ -326,7 +340,7 @@ class Recipe(StrictModel):
     A column name, such as a patient id, keeps rows with the same value on the same side of the split.
     """
     metric: Metric | None = None
-    """Defaults to AUC for classification, R² for regression, and the validation loss without a label."""
+    """Defaults to AUC for classification, R² for regression, the C-index for survival, and the loss without a label."""
     privacy: Privacy | None = None
     """Set from the job file's `[privacy]` table."""
 
@@ -353,6 +367,18 @@ class Recipe(StrictModel):
         return self
 
     @model_validator(mode="after")
+    def _check_survival(self) -> Self:
+        if not isinstance(self.label, Survival):
+            return self
+        if self.privacy is not None:
+            raise ValueError(f"privacy: {SURVIVAL_NOT_PRIVATE}")
+        if self.uses_load_data:
+            raise ValueError(f"label: a survival label needs `columns`; with load_data, {WITHOUT_LABEL}")
+        if self.label.event in (self.label.name, self.weight, *(column.name for column in self.columns)):
+            raise ValueError(f"label: the event {self.label.event} cannot also be the time, the weight or an input")
+        return self
+
+    @model_validator(mode="after")
     def _check_metric(self) -> Self:
         if self.metric is None:
             return self
@@ -360,6 +386,7 @@ class Recipe(StrictModel):
             raise ValueError("metric: requires held_out, because models are evaluated on held-out rows")
         regression = ("r_squared", "mean_error")
         known = [LOSS, *(name for name in BUILT_IN_METRICS if (name not in regression) == self.is_classification)]
+        known = [LOSS, C_INDEX] if isinstance(self.label, Survival) else known
         if not isinstance(self.model, Program) and self.metric.name not in known:
             raise ValueError(f"metric: name must be one of {', '.join(known)}, unless a program's evaluate returns it")
         return self
@@ -399,7 +426,9 @@ class Recipe(StrictModel):
 
     @property
     def selected_metric(self) -> str | None:
-        """The name of the selection metric, or None if it is the label's default."""
+        """The name of the selection metric, or None if it is AUC or R² by default."""
+        if self.metric is None and isinstance(self.label, Survival):
+            return C_INDEX
         return self.metric.name if self.metric is not None else LOSS if self.label is None else None
 
     @property

@@ -19,7 +19,16 @@ from node.base.errors import describe_errors
 from node.base.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.spec.privacy import public_scale
-from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Recipe, StrictModel, canonical_json
+from node.learning.spec.recipe import (
+    VALUE_MAX,
+    Boolean,
+    Categorical,
+    Numeric,
+    Recipe,
+    StrictModel,
+    Survival,
+    canonical_json,
+)
 
 BLOB_BYTES_MAX: Final = 1024 * 1024
 VALUES_MIN: Final = 10
@@ -214,5 +223,10 @@ def waived_protections(recipe: Recipe) -> list[str]:
         lines.append(
             f"the job has no label, so classes with fewer than {CATEGORY_ROWS_MIN} examples are not excluded from "
             "training: an update can reveal that you have such examples"
+        )
+    if isinstance(recipe.label, Survival):
+        lines.append(
+            f"a survival job trains on every event, however rare: if your data or a batch has fewer than "
+            f"{CATEGORY_ROWS_MIN} events, an update can reveal those rows"
         )
     return lines

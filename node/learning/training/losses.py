@@ -8,7 +8,8 @@ import torch
 from torch import nn
 
 from node.learning.program.loader import ProgramError, program_function, wrap_program_errors
-from node.learning.spec.recipe import Numeric, Recipe
+from node.learning.spec.recipe import Numeric, Recipe, Survival
+from node.learning.training.cox import cox_loss
 from node.learning.training.forward import call_model, outputs_of, shaped
 
 Loss = Callable[[nn.Module, Any, Any, torch.Tensor | None], torch.Tensor]
@@ -52,6 +53,8 @@ def _default_loss(
     recipe: Recipe, network: nn.Module, inputs: Any, targets: torch.Tensor, weights: torch.Tensor | None
 ) -> torch.Tensor:
     outputs = shaped("The model", outputs_of(network, inputs, recipe), len(targets), recipe, targets)
+    if isinstance(recipe.label, Survival):
+        return cox_loss(outputs, targets, weights)
     if weights is None:
         return _label_loss(recipe, outputs, targets, "mean")
     return (_label_loss(recipe, outputs, targets, "none").reshape(len(weights), -1).mean(1) * weights).mean()

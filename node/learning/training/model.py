@@ -35,7 +35,7 @@ from node.learning.program.loader import (
 )
 from node.learning.spec.modelfile import finite_parameters
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Numeric, Program, Recipe
+from node.learning.spec.recipe import Numeric, Program, Recipe, Survival
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, has_small_batches
 from node.learning.training.batchnorm import adjusted_for_pooling
 from node.learning.training.forward import free_outputs, scores_of
@@ -273,7 +273,7 @@ def chunk_rows(preprocessing: Preprocessing) -> int:
 
 
 def predictions(preprocessing: Preprocessing, parameters: bytes, features: Features | LazyFeatures) -> Predictions:
-    """Return each row's probability of label 1, its class probabilities, or its value in the label's units."""
+    """Return each row's probability of label 1, its class probabilities, regression value or risk score."""
     return np.array(list(predict_each(preprocessing, parameters, features)))
 
 
@@ -296,8 +296,10 @@ def predict_each(preprocessing: Preprocessing, parameters: bytes, features: Feat
 
 
 def predictions_from(preprocessing: Preprocessing, scores: torch.Tensor) -> Predictions:
-    """Convert logits to probabilities, or standardized values to the label's units."""
+    """Convert logits to probabilities, or standardized values to the label's units. Risk scores are unchanged."""
     recipe, outputs = preprocessing.recipe, scores.cpu().double()
+    if isinstance(recipe.label, Survival):
+        return outputs.numpy()
     if isinstance(recipe.label, Numeric):
         scaling = preprocessing.numeric[recipe.label.name]
         return untransformed(recipe.label, outputs.numpy() * scaling.scale + scaling.mean)
@@ -316,7 +318,7 @@ def _unbatch(outputs: Any, rows: int) -> list[Any]:
     if isinstance(outputs, np.ndarray) and outputs.ndim == 0 and rows == 1:
         # `squeeze()` also removes a batch dimension of one.
         return [outputs]
-    count = len(outputs) if isinstance(outputs, list) or getattr(outputs, "ndim", 0) else None
+    count = len(outputs) if isinstance(outputs, list) or getattr(outputs, "ndim", 0) > 0 else None
     if count != rows:
         actual = f"shape {outputs.shape}" if isinstance(outputs, np.ndarray) else type(outputs).__name__
         raise ProgramError(
