@@ -31,6 +31,7 @@ TRAINING_PROGRAMS: Final = Catalog(
         "resnet": [
             "08e29a88bf61b86c3df1c7c656f6b914008f2fd977422ff42f675fe318136f29",
             "b88ef14b6b2906226a8a7e9e10c5d4e87af427fdc109344b77a54a9c277b750c",
+            "48435bfbac5ccf1265af7efab26ae944ee66f610455f8b1fc2ba42e7907327cd",
         ],
     },
 )

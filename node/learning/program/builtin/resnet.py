@@ -17,6 +17,7 @@ floating-point images. For 12-bit scans, set `config = { white = 4095 }`.
 
 import io
 import zipfile
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -24,6 +25,7 @@ import torch
 from PIL import Image, ImageOps
 from safetensors.torch import load_file
 from torch import nn
+from torch.utils.data import Dataset
 from transformers import ResNetConfig, ResNetForImageClassification
 
 IMAGE_SIZE = 224
@@ -43,7 +45,8 @@ class Classifier(nn.Module):
 
     def forward(self, images: torch.Tensor) -> torch.Tensor:
         """Map images of shape (batch, 3, 224, 224), with values from 0 to 255, to logits."""
-        logits: torch.Tensor = self.last(self.body((images / 255 - MEAN) / STD).pooler_output.flatten(1))
+        normalized = (images / 255 - MEAN.to(images.device)) / STD.to(images.device)
+        logits: torch.Tensor = self.last(self.body(normalized).pooler_output.flatten(1))
         return logits
 
 
@@ -54,19 +57,38 @@ def build_model(config: dict[str, Any]) -> nn.Module:
     return Classifier(pretrained, config["outputs"], config.get("stages", 0))
 
 
-def load_data(path: str, config: dict[str, Any]) -> tuple[Any, Any]:
-    """Return the cropped images and their class indices. Lepton passes a data folder as one .zip file."""
-    images, labels = [], []
-    with zipfile.ZipFile(path) as archive:
-        for name in sorted(archive.namelist()):
-            folder, _, file = name.partition("/")
-            if not file:
-                continue
-            if folder not in config["classes"]:
-                raise ValueError(f"the folder {folder} does not match any of the job's classes")
-            images.append(read_image(name, archive.read(name), config.get("white")))
-            labels.append(config["classes"].index(folder))
-    return np.stack(images), labels
+class Images(Dataset[tuple[Any, int]]):
+    """Cropped images and their class indices, from a folder or a ZIP file with one subfolder per class."""
+
+    def __init__(self, path: Path, classes: list[str], white: float | None) -> None:
+        self.path, self.classes, self.white = path, classes, white
+        self.archive = None if path.is_dir() else zipfile.ZipFile(path)
+        if self.archive is None:
+            files = (file for file in path.rglob("*") if file.is_file() and not file.name.startswith("."))
+            names = [file.relative_to(path).as_posix() for file in files]
+        else:
+            names = self.archive.namelist()
+        self.names = sorted(name for name in names if "/" in name and not name.endswith("/"))
+        if unknown := sorted({name.partition("/")[0] for name in self.names} - set(classes)):
+            raise ValueError(f"the folder {unknown[0]} does not match any of the job's classes")
+
+    def __len__(self) -> int:
+        return len(self.names)
+
+    def __getitem__(self, index: int) -> tuple[Any, int]:
+        name = self.names[index]
+        content = (self.path / name).read_bytes() if self.archive is None else self.archive.read(name)
+        return read_image(name, content, self.white), self.classes.index(name.partition("/")[0])
+
+
+def load_data(path: str, config: dict[str, Any]) -> Images:
+    """Return a data set that decodes each image when it is needed."""
+    return Images(Path(path), config["classes"], config.get("white"))
+
+
+def group_ids(images: Images, config: dict[str, Any]) -> list[str]:
+    """Split by file name, so that adding images does not move others into or out of the validation set."""
+    return images.names
 
 
 def read_image(name: str, content: bytes, white: float | None) -> Any:

@@ -67,3 +67,15 @@ def test_exif_orientation_is_applied(load, dtype, white):
     exif[ExifTags.Base.Orientation] = 6
 
     np.testing.assert_array_equal(load(np.rot90(upright), exif=exif), load(upright))
+
+
+def test_a_folder_is_read_without_packing_it(load, tmp_path):
+    expected = load((RAMP * 255).astype("u1"))
+    with zipfile.ZipFile(tmp_path / "images.zip") as archive:
+        archive.extractall(tmp_path / "images")
+    (tmp_path / "images/scan/.DS_Store").write_text("not an image")
+
+    images = run_source(builtin_programs()["resnet"]).load_data(str(tmp_path / "images"), {"classes": ["x", "scan"]})
+
+    assert (len(images), images[0][1]) == (1, 1)
+    np.testing.assert_array_equal(images[0][0], expected)
