@@ -28,7 +28,7 @@ class ExtraFiles:
         paths = [folder / name for folder in self.folders]
         if self.store is not None and (self.store / digest).exists():
             paths.append(self.store / digest)
-        problems = []
+        problems: list[str] = []
         for path in paths:
             try:
                 if digest_of(path) == digest:
