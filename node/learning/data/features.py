@@ -11,7 +11,7 @@ import numpy as np
 
 from node.base.ports import LearnerError
 from node.learning.data.datasets import Examples, Indices, TargetScaling
-from node.learning.data.survival import rows_at_risk
+from node.learning.data.survival import rows_to_hide_among
 from node.learning.data.table import MISSING, Floats, Rows
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Numeric, Recipe, Survival
@@ -136,8 +136,8 @@ def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Features, F
         require_enough_examples(rows.count)
         # Events are all kept: they are the only signal. Rows that are in no risk set cannot hide a rare value.
         suppress_rare_values(features)
-        if (at_risk := rows_at_risk(labels)).any():
-            features[at_risk] = suppress_rare_values(features[at_risk])
+        if not (counted := rows_to_hide_among(labels)).all():
+            features[counted] = suppress_rare_values(features[counted])
         return features, labels, weights
     is_trainable = rows_to_train_on(preprocessing.recipe, labels)
     if not is_trainable.all():

@@ -25,10 +25,14 @@ def times_and_events(labels: Floats) -> tuple[Floats, Mask]:
     return np.abs(labels), ~np.signbit(labels)
 
 
-def rows_at_risk(labels: Floats) -> Mask:
-    """The rows in the first event's risk set. The partial likelihood does not depend on any other row."""
+def rows_to_hide_among(labels: Floats) -> Mask:
+    """The rows among which a rare input value is counted: the first event's risk set, since no others affect the loss.
+
+    With fewer than five events it is all rows. Their risk sets may be so small that every value would be suppressed,
+    which would discard the events; `notes_on_events` warns the owner instead.
+    """
     times, events = times_and_events(labels)
-    return times >= times[events].min() if events.any() else events
+    return times >= (times[events].min() if events.sum() >= CATEGORY_ROWS_MIN else 0)
 
 
 def notes_on_events(label: Survival, labels: Floats) -> list[str]:
@@ -36,14 +40,9 @@ def notes_on_events(label: Survival, labels: Floats) -> list[str]:
     count = int(times_and_events(labels)[1].sum())
     if not count:
         return [f"column {label.event}: no training row has an event, so the model cannot learn from your rows"]
-    if rows_at_risk(labels).sum() < CATEGORY_ROWS_MIN:
-        return [
-            f"column {label.event}: fewer than {CATEGORY_ROWS_MIN} training rows are still at risk at the first event; "
-            "their inputs are excluded from training, because an update could reveal them"
-        ]
     if count < CATEGORY_ROWS_MIN:
         return [
             f"column {label.event}: your training rows have only {count} event{'s' * (count > 1)}, and your update can "
-            "reveal the inputs of those rows; with secure aggregation, others see only the sum of all updates"
+            "reveal the inputs of the rows involved; with secure aggregation, others see only the sum of all updates"
         ]
     return []

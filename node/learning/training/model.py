@@ -63,6 +63,9 @@ class Network(nn.Module):
             nn.utils.skip_init(nn.Linear, inputs, outputs)  # type: ignore[no-untyped-call]
             for outputs, inputs in shapes
         )
+        if isinstance(preprocessing.recipe.label, Survival):
+            # The Cox loss ignores a constant, so this gradient is only rounding error, which Adam would amplify.
+            self.get_parameter(f"layers.{len(shapes) - 1}.bias").register_hook(torch.zeros_like)  # type: ignore[no-untyped-call]
 
     def forward(self, inputs: torch.Tensor) -> torch.Tensor:
         """Map inputs of shape (rows, width) to (rows,) or (rows, classes)."""

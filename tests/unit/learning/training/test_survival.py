@@ -112,13 +112,15 @@ def test_a_draft_trains_predicts_and_exports(tmp_path):
 
     model = train_baseline(recipe, [path], 10)
     evaluation = judge(model, [path])
-    checks = try_job(recipe, path, 2).held_out, evaluate_fold(recipe, path, 2, 0, 3)
+    trial = try_job(recipe, path, 2, max_update=4.0)
+    checks = trial.held_out, evaluate_fold(recipe, path, 2, 0, 3)
     risks = predict(model, write(tmp_path, zip(x), "x"))
 
     assert [column.name for column in draft.inputs] == ["x"]
     assert np.polyfit(x, risks, 1)[0] == pytest.approx(1.5, abs=0.25)
     assert evaluation.headline == concordance_index(times, events, np.array(risks))
     assert all(check.headline > 0.75 for check in checks)
+    assert not trial.precision
     assert metric_title(json.loads(recipe)) == "C-index"
     assert published_steps(evaluation, recipe, 1) == round(50 * evaluation.headline)
     assert columns_of(risks, model) == {"E_risk": risks}
@@ -133,22 +135,16 @@ def test_publishing_the_c_index_needs_ten_events(events, steps):
 
 
 def test_few_events_are_kept_with_a_warning(tmp_path):
-    path = write(tmp_path, [(row, row, int(row in (3, 7))) for row in range(20)])
+    path = write(tmp_path, [(row, row, int(row in (17, 18))) for row in range(20)])
     features, labels, _ = features_for(path)
-    assert np.flatnonzero(times_and_events(labels)[1]).tolist() == [3, 7]
+    assert np.flatnonzero(times_and_events(labels)[1]).tolist() == [17, 18]
     assert len(np.unique(features)) == 20
     assert any("only 2 events" in note for note in summarize(encoded(), path)[0]["notes"])
 
 
 def test_rows_outside_every_risk_set_do_not_hide_a_rare_value(tmp_path):
-    features, _, _ = features_for(write(tmp_path, [(int(row <= 10), row, int(row == 10)) for row in range(30)]))
+    features, _, _ = features_for(write(tmp_path, [(int(row <= 10), row, int(10 <= row < 15)) for row in range(30)]))
     assert np.ptp(features[10:]) == 0
-
-
-def test_a_risk_set_of_fewer_than_five_rows_is_suppressed(tmp_path):
-    path = write(tmp_path, [(row, row, int(row == 17)) for row in range(20)])
-    assert not features_for(path)[0][17:].any()
-    assert any("still at risk" in note for note in summarize(encoded(), path)[0]["notes"])
 
 
 @pytest.mark.parametrize(("observed", "censored"), [("1", "0"), ("1.0", "0.0"), ("true", "false"), ("TRUE", "FALSE")])
