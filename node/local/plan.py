@@ -46,6 +46,12 @@ class Scenario:
         label = self.recipe.get("label") or ""
         return str(label["name"] if isinstance(label, dict) else label)
 
+    @property
+    def stratum(self) -> str:
+        """The column to stratify splits by: a survival label's event, or else the label."""
+        label = self.recipe.get("label")
+        return str(label.get("event", self.label)) if isinstance(label, dict) else self.label
+
 
 @dataclass(frozen=True, slots=True)
 class Share:
@@ -187,12 +193,12 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
             continue
         table = read_table(scenario.folder / file)
         inputs = [str(column["name"]) for column in scenario.recipe.get("columns", ())]
-        columns = [scenario.label, *inputs] if scenario.label else inputs
+        columns = list(dict.fromkeys([scenario.label, scenario.stratum, *inputs])) if scenario.label else inputs
         renames = match_names(columns, table.column_names)
         table = table.rename_columns([renames.get(name, name) for name in table.column_names])
         if absent := [name for name in columns if name not in table.column_names]:
             raise ClusterError(f"{scenario.folder / file} is missing columns that the job needs: {', '.join(absent)}")
-        partitions[file] = deal(_with_stratum(table, scenario.label), _STRATUM, parts, seed)
+        partitions[file] = deal(_with_stratum(table, scenario.stratum), _STRATUM, parts, seed)
     shares = []
     for org, file in members:
         if file not in partitions:
