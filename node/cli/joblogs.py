@@ -4,13 +4,15 @@ from typing import Annotated
 
 import typer
 
-from node.cli.common import Json, call_member, print_json, print_note
+from node.cli.common import INTEGER_MAX, Json, call_member, print_json, print_note
 
 
 def logs(
     context: typer.Context,
     job: Annotated[str, typer.Argument(help="The job id, or a prefix of it.")],
-    tail: Annotated[int | None, typer.Option(min=1, help="Show only this many lines from the end.")] = None,
+    tail: Annotated[
+        int | None, typer.Option(min=1, max=INTEGER_MAX, help="Show only this many lines from the end.")
+    ] = None,
     json: Json = False,
 ) -> None:
     """Show the output and tracebacks of a job's program.
