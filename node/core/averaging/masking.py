@@ -78,7 +78,8 @@ class Masker:
         if peak + float(width.max()) > self._limit:
             np.clip(steps, -self._limit, self._limit, out=steps)
         steps *= self._weight / self._step
-        return np.rint(steps, out=steps).astype(np.int32)
+        values: Int32s = np.rint(steps, out=steps).astype(np.int32)
+        return values
 
     def moments(self, moments: Moments, new: Float32s) -> Int32s:
         """Encode the weighted BatchNorm moments, which `max_update` does not limit. They must `fit`."""

@@ -94,10 +94,11 @@ class TrainingFiles:
         path, state = self.path(job, training_round), hashlib.sha256()
 
         def hashed() -> Iterator[memoryview]:
-            for part in map(memoryview, parts):
+            for part in parts:
                 for at in range(0, len(part), _SLICE_BYTES):
-                    state.update(part[at : at + _SLICE_BYTES])
-                    yield part[at : at + _SLICE_BYTES]
+                    piece = memoryview(part)[at : at + _SLICE_BYTES]
+                    state.update(piece)
+                    yield piece
 
         make_private_folder(path.parent)
         write_parts_atomically(path, hashed(), mode=PUBLIC_MODE)
