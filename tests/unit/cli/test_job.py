@@ -24,6 +24,7 @@ JOB = {
     "cohort": ["ada"],
     "awaited": [],
     "protections": {"privacy": "On.", "budget": "It depends."},
+    "recipe": None,
 }
 STATUS = {
     "height": 3,
