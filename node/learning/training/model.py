@@ -226,7 +226,7 @@ def _default_loop(recipe: Recipe, network: nn.Module, batches: Batches, training
         total = 0.0
         for indices, batch in batches.epoch(epoch):
             loss = loss_of(network, *batch)
-            with wrap_program_errors("the backward pass"):
+            with wrap_program_errors("the backward pass") if isinstance(recipe.model, Program) else nullcontext():
                 loss.backward()  # type: ignore[no-untyped-call]
             step()
             total += loss.item() * len(indices)
