@@ -309,14 +309,13 @@ class BenchMember:
         while await asyncio.to_thread(self._engine.result_path, found) is None:  # noqa: ASYNC110 files give no event
             await asyncio.sleep(HELD_POLL_S)
         peers = [org for org in self._members.orgs() if org != self._org]
-        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
         self._worker.say(
             {
                 "held": number,
                 "at": time.monotonic(),
                 "cpu_s": time.process_time() - self._cpu_s,
                 "sent_bytes": sum(self._transport.traffic(peer).bulk_sent for peer in peers),
-                "peak_bytes": peak - self._idle_bytes,
+                "peak_bytes": _peak_bytes() - self._idle_bytes,
             }
         )
 
@@ -345,6 +344,15 @@ class BenchMember:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def _peak_bytes() -> int:
+    """This process's highest resident size. On Linux, `ru_maxrss` is at least the size of its parent."""
+    if sys.platform == "darwin":
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    else:
+        peak = int(Path("/proc/self/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024
+    return peak
 
 
 async def _run(org: str, values: int, folder: Path) -> None:
