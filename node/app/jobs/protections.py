@@ -18,7 +18,9 @@ TOPICS: Final = {
 }
 
 # The dashboard translates these sentences; each needs an entry in its catalogues.
-SECURE_ON: Final = "On. Participants see only sums of at least {minimum} updates, unless {colluders} of them collude."
+SECURE_ON: Final = (
+    "On. Participants see only sums of at least {minimum} updates, unless {colluders} participants collude."
+)
 SECURE_OFF: Final = "Off. Each participant sees about {share} of every raw update, and more if some are offline."
 SINGLE_PARTICIPANT: Final = "Off. The job has only one participant."
 ONE_CONTRIBUTOR: Final = "A round with one or two contributors reveals whole updates."

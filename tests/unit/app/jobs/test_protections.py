@@ -44,7 +44,7 @@ def test_a_plain_job_says_what_it_exposes():
 
 
 def test_a_secure_job_names_the_coalition_that_breaks_it():
-    assert "at least 5 updates, unless 4 of them collude" in summary(SECURE, count=7, minimum=5)["secure"]
+    assert "at least 5 updates, unless 4 participants collude" in summary(SECURE, count=7, minimum=5)["secure"]
 
 
 def test_a_robust_job_says_how_much_of_each_update_reducers_see():
