@@ -22,6 +22,9 @@ SECURE_ON: Final = (
     "On. Participants see only sums of at least {minimum} updates, unless {colluders} participants collude."
 )
 SECURE_OFF: Final = "Off. Each participant sees about {share} of every raw update, and more if some are offline."
+SECURE_OFF_NOISY: Final = (
+    "Off. Each participant sees about {share} of every update with its noise, and more if some are offline."
+)
 SINGLE_PARTICIPANT: Final = "Off. The job has only one participant."
 ONE_CONTRIBUTOR: Final = "A round with one or two contributors reveals whole updates."
 TWO_CONTRIBUTORS: Final = "In a round with two contributors, each can compute the other's whole update."
@@ -42,6 +45,8 @@ LEARN_ROWS_AND_SCORES: Final = (
 )
 LEARN_MODELS: Final = "Participants also get every round's model."
 LEARN_MODELS_AND_STATISTICS: Final = "Participants also get every round's model and coarse statistics of your columns."
+LEARN_UPDATES: Final = "Other participants see parts of your raw updates."
+LEARN_NOISY_UPDATES: Final = "Other participants see parts of your updates, but only after you have added noise."
 BUDGET: Final = (
     "Approving charges the data set's budget. For a file or a data set without a budget, nothing is charged."
 )
@@ -109,7 +114,7 @@ def _secure(job: shapes.Job) -> Protection:
         return Protection("secure", (SINGLE_PARTICIPANT,))
     share = (aggregation["max_byzantine"] + 1) / count
     few = {1: (ONE_CONTRIBUTOR,), 2: (TWO_CONTRIBUTORS,)}.get(minimum, ())
-    return Protection("secure", (SECURE_OFF, *few), {"share": f"{share:.0%}"})
+    return Protection("secure", (SECURE_OFF_NOISY if job["privacy"] else SECURE_OFF, *few), {"share": f"{share:.0%}"})
 
 
 def _robust(job: shapes.Job) -> Protection:
@@ -142,6 +147,9 @@ def _private(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
 
 def _learned(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
     if job["privacy"]:
-        return Protection("learned", (LEARN_ROWS, LEARN_MODELS))
-    public = LEARN_ROWS_AND_SCORES if recipe.get("held_out") else LEARN_ROWS
-    return Protection("learned", (public, LEARN_MODELS_AND_STATISTICS if recipe.get("columns") else LEARN_MODELS))
+        public, models, updates = LEARN_ROWS, LEARN_MODELS, LEARN_NOISY_UPDATES
+    else:
+        public = LEARN_ROWS_AND_SCORES if recipe.get("held_out") else LEARN_ROWS
+        models, updates = LEARN_MODELS_AND_STATISTICS if recipe.get("columns") else LEARN_MODELS, LEARN_UPDATES
+    hides_updates = job["aggregation"]["secure"] or len(job["participants"]) == 1
+    return Protection("learned", (public, models) if hides_updates else (public, models, updates))

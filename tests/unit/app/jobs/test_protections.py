@@ -83,3 +83,12 @@ def test_a_large_delta_cannot_hide_a_weak_guarantee():
 )
 def test_contradictory_terms_are_never_shown_as_private(terms):
     assert summary(**terms)["privacy"].startswith("Invalid.")
+
+
+def test_unmasked_updates_are_listed_as_raw_or_noisy():
+    private = summary(ROBUST, count=7, minimum=5, recipe=PRIVATE, cost=cost_of(4))
+
+    assert "43% of every update with its noise" in private["secure"]
+    assert "your updates, but only after you have added noise" in private["learned"]
+    assert "your raw updates" in summary(ROBUST)["learned"]
+    assert "updates" not in summary(SECURE)["learned"]
