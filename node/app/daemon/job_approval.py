@@ -19,6 +19,7 @@ from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault, VaultError, Version
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.learning.data.range_errors import require_ranges
+from node.learning.spec.privacy import delta_warnings
 from node.ledger.contracts import sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
@@ -158,7 +159,7 @@ class Approvals:
             raise OperatorRefusal(str(error)) from error
         except LearnerError as error:
             raise OperatorRefusal(f"{name} does not fit the job: {error}") from error
-        return statistics
+        return replace(statistics, notes=(*statistics.notes, *delta_warnings(job.terms.recipe, statistics.rows)))
 
     def _latest_local_version(self, data: str, registered: Mapping[Digest, int]) -> Version:
         """Return the latest registered version in the vault, or the latest if none is registered. Blocking."""

@@ -28,6 +28,7 @@ from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import probability_warnings
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.spec.preprocessing import pooled_layers, prepare, write_preprocessing
+from node.learning.spec.privacy import delta_warnings
 from node.learning.spec.recipe import Program, Recipe, Survival, parse_recipe
 from node.learning.spec.statistics import Blob, Scaling, categories_of, combine, read_blob
 from node.learning.training.model import check_private_program, predict_each
@@ -107,6 +108,7 @@ def try_job(
         )
         without_noise = evaluate_rows(preprocessing, noiseless, test_rows)
     notes = [*summary["reading"], *summary["notes"], *(precision_notes(precision, max_update) if max_update else ())]
+    notes += delta_warnings(recipe_json, summary["rows"])
     if isinstance(recipe.model, Program) and rows.labels is not None:
         outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, test_rows)))
         notes += probability_warnings(recipe, outputs)

@@ -49,3 +49,14 @@ def describe_privacy(recipe: Recipe) -> str | None:
         return None
     guarantee = f"ε = {recipe.privacy.epsilon:g}, δ = {recipe.privacy.delta:g} per row"
     return guarantee + ("; ε excludes the starting model" if recipe.is_private_with_start else "")
+
+
+def delta_warnings(recipe: bytes, rows: int) -> tuple[str, ...]:
+    """Warn if the encoded recipe's δ is too large for this many rows."""
+    privacy = privacy_in(recipe)
+    if privacy is None or not rows or privacy.delta < 1 / rows:
+        return ()
+    return (
+        f"delta = {privacy.delta:g} is too large for {rows:,} rows: such a guarantee permits revealing whole rows. "
+        f"Use a job whose [privacy] delta is well below 1 / rows ({1 / rows:.2g}).",
+    )

@@ -204,3 +204,16 @@ async def test_of_two_approvals_that_wait_the_rows_of_the_one_that_the_ledger_ta
     bench.call("bob", "approve", first)
 
     assert await rows.path(id_) == tmp_path / "a.csv"
+
+
+async def test_an_approval_warns_of_a_delta_that_is_too_large_for_the_rows(tmp_path):
+    desk = Desk()
+    (tmp_path / "rows.csv").write_text("a")
+    entropy = SimpleNamespace(bytes=bytes)
+    approvals = Approvals(OrgId("bob"), Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, entropy)
+    job = plain_job()
+    job.terms.recipe = b'{"privacy": {"epsilon": 4, "delta": 0.2, "rounds": 1}}'
+
+    prepared = await approvals.with_file(job, "rows.csv")
+
+    assert "delta = 0.2 is too large for 7 rows" in prepared.notes[-1]

@@ -63,3 +63,13 @@ def test_it_warns_when_all_rows_have_the_same_inputs(tmp_path, last, warns):
     trial, _ = tried(tmp_path, [*(f",f,{at % 2}" for at in range(39)), f"{last},1"], columns=RECIPE["columns"][1:])
 
     assert any("all 40 examples have identical inputs" in note for note in trial.notes) == warns
+
+
+@pytest.mark.parametrize(("delta", "warns"), [(0.025, True), (0.024, False)])
+def test_a_delta_of_one_over_the_row_count_gets_a_warning(tmp_path, delta, warns):
+    columns = [{"kind": "numeric", "name": "age", "range": [0, 40]}]
+    privacy = {"epsilon": 4, "delta": delta, "rounds": 1}
+
+    trial, _ = tried(tmp_path, [f"{at},f,{at % 2}" for at in range(40)], rounds=1, columns=columns, privacy=privacy)
+
+    assert any("too large for 40 rows" in note for note in trial.notes) == warns
