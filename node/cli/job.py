@@ -2,6 +2,7 @@
 
 import sys
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -173,16 +174,15 @@ def approve(
         raise CommandError("specify either --data FILE or --dataset NAME to train on")
     if basis is not None and not dataset:
         raise CommandError("--basis can only be used with --dataset")
-    if not json:
-        call_member(context.obj, lambda member: review_approval(member, job, dataset, ask=not yes))
-    publish(
-        context.obj,
-        lambda member: member.jobs.approve(
+    charge = "" if json else call_member(context.obj, lambda member: review_approval(member, job, dataset, ask=not yes))
+
+    async def submit(member: Member) -> Outcome:
+        outcome = await member.jobs.approve(
             job, data, data_set=dataset, basis=basis or "", accept_range=accept_range or ()
-        ),
-        json=json,
-        done=lambda _: "" if json else _approval_summary(context.obj, job),
-    )
+        )
+        return replace(outcome, notes=tuple(note for note in outcome.notes if note != charge))
+
+    publish(context.obj, submit, json=json, done=lambda _: "" if json else _approval_summary(context.obj, job))
 
 
 @commands.command()

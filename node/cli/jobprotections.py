@@ -9,11 +9,14 @@ from typing import Any
 import typer
 
 from node.api import Member
+from node.app.common.budgets import NOT_CHARGED
 from node.app.jobs.protections import TOPICS
 from node.base.ports import LearnerError
 from node.cli.common import CommandError, interruptible, print_note, print_table
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import waived_protections
+
+NO_BUDGET = "This data has no budget to charge. If it is a copy of a data set that has one, the approval will fail."
 
 
 def print_protections(protections: Mapping[str, str]) -> None:
@@ -28,23 +31,27 @@ def print_waived_protections(recipe: Any) -> None:
             print_note(line)
 
 
-async def review_approval(member: Member, job: str, data_set: str, *, ask: bool) -> None:
+async def review_approval(member: Member, job: str, data_set: str, *, ask: bool) -> str:
     """Show what approving a job with this data set ("" for a file) means. With `ask`, confirm it on a terminal.
 
-    Raises `CommandError` if the user declines, and `DaemonRefused` if the data set's budget does not allow the job.
+    Returns the summary of the charge, which the approval's notes repeat. Raises `CommandError` if the user declines,
+    and `DaemonRefused` if the data set's budget does not allow the job.
     """
     details = await member.jobs.get(job)
     if details["state"] != "proposed":
         # The approval itself will fail with the reason.
-        return
+        return ""
     charge = await member.privacy.charge_summary(details["id"], data_set)
-    print_protections({**details["protections"], **({"budget": charge} if charge else {})})
+    # Only the approval itself compares the data with budgeted data sets.
+    budget = NO_BUDGET if charge.startswith(NOT_CHARGED) else charge
+    print_protections({**details["protections"], **({"budget": budget} if budget else {})})
     print_waived_protections(details["recipe"])
     # Without a terminal, running the command is the consent, as scripts expect.
     if ask and _is_interactive():
         with interruptible():
             if not typer.confirm(f"Approve job {details['id'][:16]} and train on your data?"):
                 raise CommandError("cancelled; the job was not approved")
+    return charge
 
 
 def _is_interactive() -> bool:

@@ -4,6 +4,9 @@ import math
 
 from node.base.accounting import cost_of, epsilon_of
 
+NOT_CHARGED = "Nothing is charged for this job"
+"""How the summary of a charge starts if the data has no budget."""
+
 
 def largest_epsilon(remaining: int, delta: float) -> float:
     """Return the largest ε, in steps of 0.001, that a job can have without costing more than `remaining`."""

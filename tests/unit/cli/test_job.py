@@ -1,7 +1,9 @@
 """What `lepton job` prints of jobs that others proposed."""
 
 import json
+from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from rich.console import Console
@@ -153,3 +155,22 @@ def test_who_watches_a_job_sees_what_its_members_are_at():
 
     assert lines[-2:] == ["ada: summing", "bob: epoch 3 of 9\N{REPLACEMENT CHARACTER}[red]done"]
     assert "summing" not in shown(JOB, STATUS | {"worked_on": "77c2"})
+
+
+@pytest.mark.parametrize(
+    ("charge", "counts"),
+    [
+        ("This job charges 4.", {"This job charges": 1}),
+        ("Nothing is charged for this job: a file has no privacy budget.", {"Nothing is charged": 0, "no budget": 1}),
+    ],
+)
+def test_an_approval_states_the_charge_once(tmp_path, monkeypatch, charge, counts):
+    member = FakeMember(JOB | {"state": "proposed"})
+    member.privacy.charge_summary = AsyncMock(return_value=charge)
+    member.jobs.approve = AsyncMock(return_value=replace(OUTCOME, notes=("Read as UTF-8.", charge)))
+    monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: member)
+
+    result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x"])
+
+    assert {text: result.stdout.count(text) for text in counts} == counts
+    assert result.stderr == "note: Read as UTF-8.\n"

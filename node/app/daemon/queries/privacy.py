@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from itertools import chain, islice
 
-from node.app.common.budgets import further_jobs, largest_epsilon
+from node.app.common.budgets import NOT_CHARGED, further_jobs, largest_epsilon
 from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
 from node.app.daemon.queries.ids import resolve_id
 from node.base.accounting import epsilon_of
@@ -69,7 +69,7 @@ def charge_summary(state: StateReader, job: JobView, data: str) -> str:
     budget, cost = privacy.budget(state, data) if data else None, job.privacy_cost
     if budget is None:
         subject = f"{data} has no privacy budget" if data else "a file has no privacy budget"
-        return "" if cost is None else f"Nothing is charged for this job: {subject}."
+        return "" if cost is None else f"{NOT_CHARGED}: {subject}."
     delta, remaining = float(budget.delta), budget.limit - privacy.spent(state, data)
     if cost is None:
         raise OperatorRefusal(
