@@ -23,7 +23,7 @@ from node.learning.spec.privacy import delta_warnings
 from node.ledger.contracts import sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import Approve, JobView, Used, why_not_used
+from node.ledger.contracts.training import Approve, JobState, JobView, Used, why_not_used
 from node.ledger.messages import refusal_message
 from node.ledger.system import head
 from node.operator import OperatorRefusal
@@ -124,10 +124,11 @@ class Approvals:
         return PreparedApproval(Approve(job.id, version.root, statistics.rows, used), _notes(statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
-        """Return the data notes recorded at approval, which may matter to users of the model."""
+        """Return the data notes recorded at approval or, before it, why the egress policy forbids the job."""
         approved = next((approval.data for approval in job.approvals if approval.org == self._org), None)
         if approved is None:
-            return ()
+            is_asked = job.state is JobState.PROPOSED and self._org in job.terms.participants
+            return (why,) if is_asked and (why := self._egress.why_not(job)) else ()
         try:
             selection = read_selection(self._folder.approvals, job.id, approved)
         except LearnerError as error:

@@ -13,6 +13,7 @@ from node.app.folder.settings import Folder
 from node.base.codec import encode
 from node.base.ports import Statistics, Writes
 from node.base.types import Digest, Height, OrgId
+from node.engine.training.egress import EgressPolicy
 from node.ledger.contracts.access import ACCESS, Ask, Grant
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
@@ -217,3 +218,15 @@ async def test_an_approval_warns_of_a_delta_that_is_too_large_for_the_rows(tmp_p
     prepared = await approvals.with_file(job, "rows.csv")
 
     assert "delta = 0.2 is too large for 7 rows" in prepared.notes[-1]
+
+
+@pytest.mark.parametrize(("org", "contributors_min", "count"), [("bob", 2, 1), ("bob", 1, 0), ("cid", 2, 0)])
+def test_a_participant_is_told_that_its_egress_policy_forbids_a_proposal(tmp_path, org, contributors_min, count):
+    bench, desk = ContractBench(TRAINING, ("ada", "bob", "cid")), Desk()
+    id_, _ = bench.call("ada", "propose", JobTerms("heart", "p", ("ada", "bob"), recipe=b"", rounds=1, minimum=1))
+    policy = EgressPolicy(contributors_min=contributors_min)
+    approvals = Approvals(OrgId(org), Folder(tmp_path), bench.state, desk, desk, lambda: desk, None, policy)
+
+    notes = approvals.notes(job(bench.view, id_))
+
+    assert ["egress.contributors_min is 2" in note for note in notes] == [True] * count
