@@ -15,7 +15,7 @@ from node.api.shapes import Job, JobSummary, Status
 from node.api.tables import find_schema
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import JobProposal, read_job_file, read_proposal, terms_from_file
+from node.app.formats.jobfile import JobProposal, check_proposal, read_job_file, read_proposal, terms_from_file
 from node.app.formats.protection_tables import max_update_of
 from node.app.jobs.protections import aggregation_from_json
 from node.app.tasks.allowlist import local_learner
@@ -152,6 +152,7 @@ class Jobs:
 
         file, data, session = Path(file), Path(data), self._session
         terms = self.read(file, rounds=rounds)
+        check_proposal(file, rounds=rounds)
         max_update = max_update_of(read_job_file(file))
 
         def show(done: int) -> None:

@@ -19,6 +19,8 @@ from node.base.documents import read_json
 from node.base.errors import ExplainedError
 from node.base.types import OrgId, is_org_id
 from node.learning.spec.recipe import parse_recipe, privacy_in
+from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
+from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.training import (
     AGGREGATION_SINCE,
     DEADLINE_MS_MAX,
@@ -32,6 +34,7 @@ from node.ledger.contracts.training import (
     LeafTerms,
     why_not_aggregation,
 )
+from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX
 from node.programs.bundle import BundleError
 
 FILE_BYTES_MAX = 1 << 20
@@ -110,6 +113,27 @@ def read_proposal(
     ):
         raise JobFileError(f"{file}: {refusal.reason}")
     return JobProposal(terms, aggregation, patience, (reason,) if reason else ())
+
+
+def check_proposal(file: Path, *, rounds: int | None = None) -> JobProposal:
+    """The proposal of the job to a network whose size suits it. Raises `JobFileError` if there is no such network.
+
+    Also raises `LearnerError`.
+    """
+    job = read_job_file(file)
+    terms = _terms(file, job, rounds, (), None, 1, None, lambda _warning: None)
+    for field, limit in (("name", NAME_CHARACTERS_MAX), ("purpose", PURPOSE_CHARACTERS_MAX)):
+        if not job[field] or not is_text(job[field], limit):
+            raise JobFileError(f"{file}: `{field}` must have 1 to {limit} printable characters")
+    listed = len(terms.participants)
+    if listed > PARTICIPANTS_MAX:
+        raise JobFileError(f"{file}: a job has at most {PARTICIPANTS_MAX} participants, not {listed}")
+    if 0 < listed < terms.minimum:
+        raise JobFileError(f"{file}: `minimum` is {terms.minimum}, but `participants` lists only {listed}")
+    # The smallest sufficient size: in a larger network, a robust rule's default needs a higher minimum.
+    faulty = tables.read_aggregation(job).max_byzantine or 0
+    count = min(max(tables.AUTO_PARTICIPANTS_MIN, terms.minimum, 3 * faulty + 1), PARTICIPANTS_MAX)
+    return read_proposal(file, job=job, count=count, protocol=AGGREGATION_SINCE, rounds=rounds)
 
 
 def terms_from_file(

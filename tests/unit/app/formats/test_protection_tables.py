@@ -5,7 +5,7 @@ import tomllib
 
 import pytest
 
-from node.app.formats.jobfile import JobFileError, read_proposal, terms_from_file
+from node.app.formats.jobfile import JobFileError, check_proposal, read_proposal, terms_from_file
 from node.app.tasks.builtin.inputs import InputError, job_in
 from node.base.codec import decode
 from node.base.ports import LearnerError
@@ -215,3 +215,38 @@ def test_json_cannot_override_a_protection_by_repeating_it(tmp_path):
 
     with pytest.raises(JobFileError, match="`aggregation` appears more than once"):
         terms_from_file(file, rounds=None, participants=[], minimum=None, count=4, deadline_ms=None)
+
+
+@pytest.mark.parametrize(
+    ("top", "tables", "message"),
+    [
+        ("minimum = 2", SECURE, "minimum of at least 3"),
+        ("minimum = 2", ROBUST, "minimum of at least 3"),
+        ("minimum = 4", ROBUST + "max_byzantine = 2", "minimum of at least 5"),
+        ("", ROBUST + "max_byzantine = 22", "at least 67 participants"),
+        ('participants = ["ada", "bob"]', SECURE, "at least 3 participants"),
+        ('participants = ["ada", "bob"]\nminimum = 3', "", "lists only 2"),
+    ],
+)
+def test_a_check_rejects_what_no_network_accepts(tmp_path, top, tables, message):
+    (tmp_path / "job.toml").write_text(JOB.format(top=top, tables=tables))
+
+    with pytest.raises(JobFileError, match=message):
+        check_proposal(tmp_path / "job.toml")
+
+
+def test_a_check_rejects_an_empty_name(tmp_path):
+    (tmp_path / "job.toml").write_text(JOB.format(top="", tables="").replace("illness", ""))
+
+    with pytest.raises(JobFileError, match="`name` must have 1 to"):
+        check_proposal(tmp_path / "job.toml")
+
+
+@pytest.mark.parametrize(
+    ("top", "tables"),
+    [("", SECURE), ("minimum = 2", AUTO), ("minimum = 3", ROBUST), ("minimum = 64", ROBUST + "max_byzantine = 21")],
+)
+def test_a_check_accepts_what_some_network_accepts(tmp_path, top, tables):
+    (tmp_path / "job.toml").write_text(JOB.format(top=top, tables=tables))
+
+    assert check_proposal(tmp_path / "job.toml").aggregation.secure == (tables == SECURE)
