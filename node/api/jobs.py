@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument
@@ -16,7 +16,7 @@ from node.api.tables import find_schema
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import JobProposal, check_proposal, read_job_file, read_proposal, terms_from_file
-from node.app.formats.protection_tables import max_update_of
+from node.app.formats.protection_tables import max_update_of, read_aggregation
 from node.app.jobs.protections import aggregation_from_json
 from node.app.tasks.allowlist import local_learner
 from node.learning.spec.recipe import custom_program_in
@@ -60,6 +60,10 @@ class Tried:
 
     terms: training.JobTerms
     trial: "Trial"
+    secure: bool | Literal["auto"] = False
+    """Whether updates would be masked; "auto" if that depends on the network."""
+    minimum: int | None = None
+    """The job's `minimum`; None if it depends on the network."""
 
 
 class Jobs:
@@ -152,23 +156,21 @@ class Jobs:
 
         file, data, session = Path(file), Path(data), self._session
         terms = self.read(file, rounds=rounds)
-        check_proposal(file, rounds=rounds)
-        max_update = max_update_of(read_job_file(file))
+        proposal, job = check_proposal(file, rounds=rounds), read_job_file(file)
+        max_update = max_update_of(job)
 
         def show(done: int) -> None:
             progress(done, terms.rounds)
 
         if custom_program_in(terms.recipe) is None:
-            return Tried(
-                terms, await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show, max_update))
-            )
-        learner = local_learner(session.folder, file.parent, show_output=True)
-        return Tried(
-            terms,
-            await run_in_thread(
+            trial = await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show, max_update))
+        else:
+            learner = local_learner(session.folder, file.parent, show_output=True)
+            trial = await run_in_thread(
                 lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show, max_update)
-            ),
-        )
+            )
+        secure = proposal.aggregation.secure and (bool(terms.participants) or read_aggregation(job).secure)
+        return Tried(terms, trial, secure, proposal.terms.minimum if terms.participants or "minimum" in job else None)
 
     def read(self, file: Path | str, *, rounds: int | None = None) -> training.JobTerms:
         """Parse a job file. Raises `JobFileError` or `LearnerError` if the job is invalid."""

@@ -5,18 +5,20 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 from node.api import Member
 from node.app.common.units import counted
+from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
 from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE
 from node.base.metrics import format_metric
 from node.cli.common import CommandError, Json, call_member, console, print_json, print_note, print_table, write_out
 from node.cli.progress import byte_bar
 from node.cli.table import ReadAs, print_notes
+from node.learning.spec.recipe import privacy_in
 from node.ledger.contracts.training import ROUNDS_MAX
 
 if TYPE_CHECKING:
@@ -110,14 +112,15 @@ def check(
     if json:
         print_json(trial_as_json(terms.recipe, terms.rounds, trial))
         return
-    print_trial(file, data, terms.rounds, trial)
+    print_trial(file, data, terms.rounds, trial, secure=tried.secure)
     if (guarantee := _guarantee(terms.recipe)) is not None:
         console.print(
             f"Differential privacy: {guarantee}. The noise differs on every run, and it matters less in a federated "
             "run, which averages the members' noise. The metrics above are not private.",
             soft_wrap=True,
         )
-    print_table("what could keep other members from joining", ["cause", "details"], _obstacle_rows(terms.recipe, trial))
+    obstacles = [*_policy_rows(terms.recipe, tried.secure, tried.minimum), *_obstacle_rows(terms.recipe, trial)]
+    print_table("what could keep other members from joining", ["cause", "details"], obstacles)
 
 
 def _draft_row(column: "Input") -> tuple[str, str, str]:
@@ -137,7 +140,7 @@ def trial_progress(*, quiet: bool) -> Iterator[Callable[[int, int], None]]:
         yield lambda done, total: progress.update(task, completed=done, total=total)
 
 
-def print_trial(file: Path, data: Path, rounds: int, trial: "Trial") -> None:
+def print_trial(file: Path, data: Path, rounds: int, trial: "Trial", *, secure: bool | Literal["auto"] = False) -> None:
     """Print a dry run's metrics, and what a federated run would share."""
     noiseless = [] if trial.without_noise is None else _metric_rows(trial.without_noise)
     print_table(
@@ -150,7 +153,7 @@ def print_trial(file: Path, data: Path, rounds: int, trial: "Trial") -> None:
             ("time per round", f"{trial.round_s:.2f} s"),
         ],
     )
-    print_table("what a federated run would share", ["shared with", "data"], _shared_rows(trial))
+    print_table("what a federated run would share", ["shared with", "data"], _shared_rows(trial, secure))
     if trial.outside:
         reasons = "; ".join(f"{name}: {why}" for name, why in trial.outside.items())
         console.print(f"Approving the job with this data would fail: {reasons}", markup=False, soft_wrap=True)
@@ -180,20 +183,46 @@ def _label_metric_rows(evaluation: "Evaluation", held_out: str) -> list[tuple[st
     ]
 
 
-def _shared_rows(trial: "Trial") -> list[tuple[str, str]]:
+def _shared_rows(trial: "Trial", secure: bool | Literal["auto"]) -> list[tuple[str, str]]:
     statistics = trial.told
-    size = trial.update_values * VALUE_BYTES / 1024
+    size_bytes = trial.update_values * VALUE_BYTES
+    size = counted(size_bytes, "byte") if size_bytes < 1024 else f"{size_bytes / 1024:,.1f} KiB"
+    masking = {
+        True: "masked by secure aggregation, so that only sums can be read",
+        "auto": f"masked by secure aggregation if the job has {AUTO_PARTICIPANTS_MIN} or more participants",
+        False: "not masked, because secure aggregation is off",
+    }[secure]
+    numeric = [("participants", f"approximate statistics of: {', '.join(statistics.numeric)}")]
     update = "update" if trial.without_noise is None else "update with noise"
     return [
         ("all members", f"your row count ({trial.rows:,}) and a salted hash of the file"),
-        ("participants", f"approximate statistics of: {', '.join(statistics.numeric) or 'no columns'}"),
+        *(numeric if statistics.numeric else ()),
         *(
             ("participants", f"categories present in {name}: {', '.join(categories)}")
             for name, categories in statistics.categories.items()
             if categories
         ),
-        ("participants, in shards", f"one {update} per round: up to {trial.update_values:,} values ({size:,.1f} KiB)"),
+        (
+            "participants, in shards",
+            f"one {update} per round: up to {trial.update_values:,} values ({size}), {masking}",
+        ),
     ]
+
+
+def _policy_rows(recipe: bytes, secure: bool | Literal["auto"], minimum: int | None) -> list[tuple[str, str]]:
+    """The egress settings and privacy budgets that the job's terms would violate."""
+    if (privacy := privacy_in(recipe)) is None:
+        epsilon = "any epsilon_max blocks the job, which has no [privacy]"
+        budget = "a data set with a budget allows only jobs with [privacy]"
+    else:
+        guarantee = f"{privacy.epsilon:g} (at δ = {privacy.delta:g})"
+        epsilon = f"epsilon_max below {guarantee} blocks the job"
+        budget = f"a data set with a budget must have room for a job with ε = {guarantee}"
+    limits = [epsilon, f"contributors_min above {minimum or 'the minimum per round'} blocks the job"]
+    if secure is not True:
+        condition = f" if it has fewer than {AUTO_PARTICIPANTS_MIN} participants" if secure else ""
+        limits.insert(0, f"require_secure blocks the job{condition}")
+    return [("privacy budget", budget), *(("[egress] limits", limit) for limit in limits)]
 
 
 def _obstacle_rows(recipe: bytes, trial: "Trial") -> list[tuple[str, str]]:

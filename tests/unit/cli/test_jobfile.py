@@ -1,0 +1,59 @@
+"""What `lepton job check` reports about a job's protections."""
+
+import pytest
+from typer.testing import CliRunner
+
+from node.cli.common import console
+from node.cli.main import lepton
+
+JOB = """
+name = "illness"
+purpose = "tests"
+rounds = 1
+{settings}
+
+[recipe]
+label = "ill"
+seed = 0
+model = {{ kind = "logistic" }}
+training = {{ epochs = 1, optimiser = "sgd", learning_rate = 0.1 }}
+columns = [{{ kind = "numeric", name = "age", range = [0, 120] }}]
+"""
+
+
+@pytest.fixture
+def check(tmp_path, monkeypatch):
+    monkeypatch.setattr(console, "_width", 200)
+    job, data = tmp_path / "job.toml", tmp_path / "rows.csv"
+    data.write_text("age,ill\n" + "".join(f"{age},{age % 2}\n" for age in range(40)))
+
+    def run(settings):
+        job.write_text(JOB.format(settings=settings))
+        return CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "check", str(job), "--data", str(data)])
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("settings", "present", "absent"),
+    [
+        ("", ["not masked", "require_secure blocks", "any epsilon_max", "only jobs with [privacy]"], ["KiB"]),
+        ('[aggregation]\nsecure = "auto"', ["if the job has 4 or more", "fewer than 4 participants"], ["not masked"]),
+        (
+            "minimum = 3\n[aggregation]\nsecure = true\n[privacy]\nepsilon = 4",
+            ["only sums can be read", "epsilon_max below 4", "contributors_min above 3", "room for a job with ε = 4"],
+            ["require_secure", "statistics of"],
+        ),
+    ],
+)
+def test_it_reports_masking_and_the_policies_that_block_the_job(check, settings, present, absent):
+    output = check(settings).stdout
+
+    assert [text for text in present + absent if text in output] == present, output
+
+
+def test_it_rejects_a_secure_job_with_a_minimum_of_two(check):
+    result = check("minimum = 2\n[aggregation]\nsecure = true")
+
+    assert result.exit_code == 1
+    assert "minimum of at least 3" in f"{result.output}{result.exception}"
