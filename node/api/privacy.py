@@ -51,7 +51,8 @@ class Privacy:
             DaemonRefused: The data set's budget does not allow the job.
         """
         data = self._session.full_name(data_set) if data_set else ""
-        return await self._session.client.query(topics.PRIVACY_CHARGE, job=job, data=data)
+        org = self._session.settings.org
+        return await self._session.client.query(topics.PRIVACY_CHARGE, job=job, data=data, org=org)
 
     async def set_budget(self, name: str, *, epsilon: float, delta: float | None = None) -> Outcome:
         """Set or change the budget of one of this member's registered data sets.

@@ -84,7 +84,7 @@ class Approvals:
         committed = replace(await asyncio.to_thread(commit_data, path, data, salt), notes=statistics.notes)
         await asyncio.to_thread(archive_selection, self._folder.approvals, job.id)
         await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
-        charge = charge_summary(self._state, job, "")
+        charge = charge_summary(self._state, job, "", self._org)
         return PreparedApproval(Approve(job.id, committed.commitment, statistics.rows), _notes(statistics, charge))
 
     async def with_data_set(
@@ -97,7 +97,7 @@ class Approvals:
         """
         self._require_not_approved(job)
         self._require_acceptable(job)
-        charge = charge_summary(self._state, job, data)
+        charge = charge_summary(self._state, job, data, self._org)
         registered = {
             entry.commitment: entry.number for entry in sharing.versions(view(self._state, sharing.NAME), data)
         }

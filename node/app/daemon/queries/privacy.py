@@ -1,5 +1,6 @@
 """Reads privacy budgets, and explains what a job would cost them."""
 
+import math
 from collections.abc import Iterator
 from itertools import chain, islice
 
@@ -8,7 +9,7 @@ from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
 from node.app.daemon.queries.ids import resolve_id
 from node.base.accounting import epsilon_of
 from node.base.ports import StateReader
-from node.base.types import Digest, OrgId
+from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts import access, privacy, sharing, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
@@ -54,17 +55,17 @@ def read_prior_use(state: StateReader, data: str) -> PriorUse:
     }
 
 
-def read_charge(state: StateReader, job: str, data: str = "") -> str:
+def read_charge(state: StateReader, job: str, data: str = "", org: str = "") -> str:
     """`charge_summary` for the job with this id prefix."""
     job_view = training.job(view(state, training.CONTRACT), resolve_id(state, "job", job, "lepton job list"))
     assert job_view is not None, "the id was resolved on the ledger"
-    return charge_summary(state, job_view, data)
+    return charge_summary(state, job_view, data, org)
 
 
-def charge_summary(state: StateReader, job: JobView, data: str) -> str:
+def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str:
     """Say what approving the job with this data set ("" for a file) charges; "" if privacy plays no part.
 
-    Raises `OperatorRefusal` if the data set's budget does not allow the job.
+    Raises `OperatorRefusal`, with advice for the member `org`, if the data set's budget does not allow the job.
     """
     budget, cost = privacy.budget(state, data) if data else None, job.privacy_cost
     if budget is None:
@@ -73,21 +74,31 @@ def charge_summary(state: StateReader, job: JobView, data: str) -> str:
     delta, remaining = float(budget.delta), budget.limit - privacy.spent(state, data)
     if cost is None:
         raise OperatorRefusal(
-            f"{data} has a privacy budget, but the job does not use differential privacy. Ask {job.proposer} to "
-            f"propose it with a [privacy] table; {further_jobs(largest_epsilon(remaining, delta))}"
+            f"{data} has a privacy budget, but the job does not use differential privacy; "
+            f"{further_jobs(largest_epsilon(remaining, delta))}. {_propose_again(job, org, 'a [privacy] table')}"
         )
     needs = f"ε = {epsilon_of(cost, delta):g} at δ = {delta:g}"
     total = f"the privacy budget of {data} (ε = {epsilon_of(budget.limit, delta):g})"
     if cost > remaining:
+        enough = math.ceil(epsilon_of(budget.limit - remaining + cost, delta) * 100) / 100
+        owner, name = data_owner(data), data.partition("/")[2]
+        action = "raise the budget" if owner == org else f"ask {owner} to raise the budget"
         raise OperatorRefusal(
             f"the job needs {needs}, which would overdraw {total}: jobs have spent ε = "
             f"{epsilon_of(budget.limit - remaining, delta):g}, and {further_jobs(largest_epsilon(remaining, delta))}. "
-            f"Ask {job.proposer} for a smaller epsilon, or have the owner raise the budget with lepton privacy budget"
+            f"{_propose_again(job, org, 'a smaller epsilon')}. Or {action}: "
+            f"lepton privacy budget {name} --epsilon {enough:g}"
         )
     return (
         f"This job charges {needs} to {total}, without a refund once it starts. After it, "
         f"{further_jobs(largest_epsilon(remaining - cost, delta))}."
     )
+
+
+def _propose_again(job: JobView, org: str, change: str) -> str:
+    if job.proposer != org:
+        return f"Ask {job.proposer} to propose it with {change}"
+    return f"Withdraw it (lepton job withdraw {job.id.hex()[:16]}) and propose it with {change}"
 
 
 def key_holders(state: StateReader, data: str) -> list[str]:
