@@ -18,7 +18,7 @@ from node.base.codec import encode
 from node.base.documents import read_json
 from node.base.errors import ExplainedError
 from node.base.types import OrgId, is_org_id
-from node.learning.spec.recipe import parse_recipe, privacy_in
+from node.learning.spec.recipe import custom_program_in, parse_recipe, privacy_in
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.training import (
@@ -34,7 +34,7 @@ from node.ledger.contracts.training import (
     LeafTerms,
     why_not_aggregation,
 )
-from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX
+from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
 from node.programs.bundle import BundleError
 
 FILE_BYTES_MAX = 1 << 20
@@ -125,6 +125,10 @@ def check_proposal(file: Path, *, rounds: int | None = None) -> JobProposal:
     for field, limit in (("name", NAME_CHARACTERS_MAX), ("purpose", PURPOSE_CHARACTERS_MAX)):
         if not job[field] or not is_text(job[field], limit):
             raise JobFileError(f"{file}: `{field}` must have 1 to {limit} printable characters")
+    program = custom_program_in(terms.recipe)
+    # A source that is named by its digest is removed from the recipe before the proposal.
+    if (program is None or program.sha256 is None) and len(terms.recipe) > RECIPE_BYTES_MAX:
+        raise JobFileError(f"{file}: the recipe has {len(terms.recipe):,} bytes; the limit is {RECIPE_BYTES_MAX:,}")
     listed = len(terms.participants)
     if listed > PARTICIPANTS_MAX:
         raise JobFileError(f"{file}: a job has at most {PARTICIPANTS_MAX} participants, not {listed}")

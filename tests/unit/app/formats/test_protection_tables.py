@@ -250,3 +250,11 @@ def test_a_check_accepts_what_some_network_accepts(tmp_path, top, tables):
     (tmp_path / "job.toml").write_text(JOB.format(top=top, tables=tables))
 
     assert check_proposal(tmp_path / "job.toml").aggregation.secure == (tables == SECURE)
+
+
+def test_a_check_rejects_a_recipe_that_is_too_large_for_the_ledger(tmp_path):
+    columns = "".join(f'[[recipe.columns]]\nkind = "boolean"\nname = "{number:060}"\n' for number in range(400))
+    (tmp_path / "job.toml").write_text(JOB.format(top="", tables=columns))
+
+    with pytest.raises(JobFileError, match="the limit is 32,768"):
+        check_proposal(tmp_path / "job.toml")
