@@ -5,9 +5,13 @@ import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from node.base.atomic_files import atomic_write
 from node.base.errors import ExplainedError
+
+CODE_SUFFIXES: Final = (".py", ".pyc", ".pyd", ".so")
+"""Python imports these files, so they must come from the operator, never from a proposer."""
 
 
 class ExtraFileError(ExplainedError):
@@ -26,7 +30,9 @@ class ExtraFiles:
     def find(self, name: str, digest: str) -> Path:
         """The path of a verified copy. Raises `ExtraFileError`."""
         paths = [folder / name for folder in self.folders]
-        if self.store is not None and (self.store / digest).exists():
+        # A proposer could share the same bytes under a harmless name, in this job or an earlier one.
+        is_code = name.lower().endswith(CODE_SUFFIXES)
+        if self.store is not None and not is_code and (self.store / digest).exists():
             paths.append(self.store / digest)
         problems: list[str] = []
         for path in paths:

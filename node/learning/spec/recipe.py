@@ -27,6 +27,7 @@ from node.base.metrics import BUILT_IN_METRICS, C_INDEX
 from node.base.ports import LearnerError
 from node.base.selection import LOSS, METRIC_NAME
 from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
+from node.programs.extra_files import CODE_SUFFIXES
 
 RECIPE_BYTES_MAX: Final = 48 * 1024
 """Limit on a recipe, not counting a source that is kept off the ledger."""
@@ -184,7 +185,7 @@ class Program(StrictModel):
             raise ValueError("shared: may list only names from `files`")
         if (name := conflicting_path(self.files)) is not None:
             raise ValueError(f"files: the name {name} is used twice")
-        if code := [name for name in self.shared if name.lower().endswith((".py", ".pyc", ".pyd", ".so"))]:
+        if code := [name for name in self.shared if name.lower().endswith(CODE_SUFFIXES)]:
             raise ValueError(f"files: {code[0]} is code, which belongs in the program's folder where it is reviewed")
         return self
 

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from node.programs.bundle import FILES_MAX, SOURCE_BYTES_MAX, BundleError, files_in, pack, read_program
+from node.programs.extra_files import ExtraFileError, ExtraFiles, digest_of
 from node.programs.requirements import RequirementError, require_installed
 from node.programs.source import program_modules, run_source, why_it_failed
 
@@ -45,6 +46,17 @@ def test_a_folders_source_ignores_line_endings_caches_and_hidden_files(tmp_path)
 def test_an_invalid_folder_is_rejected(tmp_path, files, message):
     with pytest.raises(BundleError, match=message):
         read_program(write(tmp_path, files))
+
+
+def test_a_shared_file_cannot_become_a_module_under_a_second_name(tmp_path):
+    own = write(tmp_path / "own", {"model/modeling.py": "print(1)"})
+    digest = digest_of(own / "model/modeling.py")
+    store = write(tmp_path / "store", {digest: "print(1)"})
+    names = {"model/weights.bin": digest, "model/modeling.py": digest}
+
+    with pytest.raises(ExtraFileError, match=r"needs the file model/modeling\.py"):
+        ExtraFiles(store=store).find_all(names)
+    assert list(ExtraFiles([own], store).find_all(names).values()) == [store / digest, own / "model/modeling.py"]
 
 
 def test_a_link_in_a_programs_folder_is_not_published(tmp_path):
