@@ -1,6 +1,6 @@
 """Calls a program's `load_data`, and validates its examples in one pass that keeps none of them."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from numbers import Integral
 from pathlib import Path
@@ -60,8 +60,10 @@ def _examples(recipe: Recipe, loaded: Any) -> Examples:
     if isinstance(loaded, IterableDataset):
         # Splitting and shuffling need random access.
         loaded = list(loaded)
-    elif isinstance(loaded, tuple | list) and len(loaded) == 2 and not _is_example_list(loaded):
-        loaded = Pairs(*loaded)
+    else:
+        loaded = list(loaded) if isinstance(loaded, Iterator) else loaded
+        if isinstance(loaded, tuple | list) and len(loaded) == 2 and not _is_example_list(recipe, loaded):
+            loaded = _pairs(*loaded)
     if isinstance(loaded, dict | str | tuple) or not (hasattr(loaded, "__len__") and hasattr(loaded, "__getitem__")):
         raise ProgramError(
             "load_data must return a Dataset with a length, a DataLoader, a list of examples or a pair "
@@ -70,8 +72,18 @@ def _examples(recipe: Recipe, loaded: Any) -> Examples:
     return Examples(loaded, np.arange(len(loaded)), collate, options)
 
 
-def _is_example_list(loaded: Any) -> bool:
+def _pairs(inputs: Any, targets: Any) -> Pairs:
+    """A tuple with one entry per target, as `zip(*examples)` gives, holds examples rather than fields."""
+    has_fields = isinstance(targets, dict) or (isinstance(targets, tuple) and any(map(np.ndim, targets[:1])))
+    if isinstance(inputs, tuple) and not has_fields and len(inputs) == len(targets):
+        return Pairs(list(inputs), list(targets))
+    return Pairs(inputs, targets)
+
+
+def _is_example_list(recipe: Recipe, loaded: Any) -> bool:
     """Whether a sequence of length two holds two examples, rather than [inputs, targets]."""
+    if recipe.label is not None and isinstance(loaded[0], tuple) and len(loaded[0]) != 2:
+        return False
     return isinstance(loaded, list) and isinstance(loaded[0], tuple | dict) and isinstance(loaded[1], tuple | dict)
 
 

@@ -122,6 +122,8 @@ def build_model(config):
     net = model(lambda self, x: linear(self, x * self.mask.exp()))
     net.register_buffer("mask", torch.tensor([0, 0, 0, -torch.inf]))
     return net""",
+    "a tuple of examples": "load_data = lambda path, config: (tuple(X.numpy()), tuple(Y))",
+    "unzipped examples": "load_data = lambda path, config: zip(*zip(X, Y.tolist()))",
     "a helper called evaluate": "def evaluate(model, loader, device): raise AssertionError",
 }
 
