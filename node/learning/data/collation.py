@@ -19,6 +19,11 @@ def collate(examples: Sequence[Any]) -> Any:
     return _collate_field(examples)
 
 
+def collate_stacked(examples: Sequence[Any]) -> Any:
+    """Like `collate` for (inputs, target) pairs, but each example's tuple of inputs becomes one tensor."""
+    return collate([(np.asarray(inputs), target) for inputs, target in examples])
+
+
 def _collate_field(values: Sequence[Any]) -> Any:
     first = values[0]
     if isinstance(first, Mapping):

@@ -1,8 +1,9 @@
 """Calls a program's `load_data`, and validates its examples in one pass that keeps none of them."""
 
+import inspect
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from numbers import Integral
+from numbers import Integral, Number
 from pathlib import Path
 from typing import Any, Final
 
@@ -11,11 +12,12 @@ import torch
 from blake3 import blake3
 from torch.utils.data import DataLoader, IterableDataset, RandomSampler, SequentialSampler, default_collate
 
-from node.learning.data.collation import tensors_in
+from node.learning.data.collation import collate_stacked, numeric_array, tensors_in
 from node.learning.data.datasets import Examples, Indices, Pairs
 from node.learning.data.table import Rows
 from node.learning.program.loader import (
     ProgramError,
+    build,
     bytes_of,
     config_of,
     program_function,
@@ -42,6 +44,8 @@ def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
         examples = _version_1_examples(loaded) if recipe.is_version_1 else _examples(recipe, loaded)
     if not len(examples):
         raise ProgramError("load_data returned no examples.")
+    if not isinstance(loaded, DataLoader) and _expects_stacked_tuples(recipe, examples):
+        examples = replace(examples, collate=collate_stacked)
     if not labelled:
         return Rows(len(examples), {}, {}, None, (), examples=examples)
     if examples.groups is None:
@@ -70,6 +74,25 @@ def _examples(recipe: Recipe, loaded: Any) -> Examples:
             f"(inputs, targets), got {type(loaded).__name__}."
         )
     return Examples(loaded, np.arange(len(loaded)), collate, options)
+
+
+def _expects_stacked_tuples(recipe: Recipe, examples: Examples) -> bool:
+    """Whether the inputs are tuples of equal-shaped arrays, in a program that can use them as one tensor.
+
+    Earlier releases stacked all inputs, and their programs must keep working.
+    """
+    if recipe.label is None or recipe.is_version_1 or examples.collate is not None:
+        return False
+    ((first,),) = replace(examples, collate=list).read(in_order(1, 1), training=False)
+    inputs = first[0] if isinstance(first, tuple | list) and len(first) == 2 else None
+    if type(inputs) is not tuple or all(isinstance(part, Number) for part in inputs) or numeric_array(inputs) is None:
+        return False
+    if program_function(recipe, "predict") and (program_function(recipe, "loss") or program_function(recipe, "train")):
+        return True
+    if isinstance(network := build(recipe), torch.jit.ScriptModule):
+        return True
+    parameters = inspect.signature(network.forward).parameters.values()
+    return sum(one.default is one.empty and one.kind <= one.POSITIONAL_OR_KEYWORD for one in parameters) == 1
 
 
 def _pairs(inputs: Any, targets: Any) -> Pairs:

@@ -124,6 +124,14 @@ def build_model(config):
     return net""",
     "a tuple of examples": "load_data = lambda path, config: (tuple(X.numpy()), tuple(Y))",
     "unzipped examples": "load_data = lambda path, config: zip(*zip(X, Y.tolist()))",
+    "a tuple as one tensor": """
+load_data = lambda path, config: Items(lambda i: ((X[i, :2], X[i, 2:]), Y[i]))
+build_model = lambda config: model(lambda self, x: linear(self, x.flatten(1)))""",
+    "a tuple that the program splits": """
+load_data = lambda path, config: ([(x[:2], x[2:]) for x in X.numpy()], Y)
+build_model = lambda config: model(lambda self, a, b: linear(self, torch.cat([a, b], 1)))
+predict = lambda model, batch: model(batch[0][:, 0], batch[0][:, 1])[:, 0]
+loss = lambda model, batch: F.binary_cross_entropy_with_logits(predict(model, batch), batch[1])""",
     "a helper called evaluate": "def evaluate(model, loader, device): raise AssertionError",
 }
 
