@@ -2,6 +2,7 @@
 
 import inspect
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from numbers import Integral, Number
 from pathlib import Path
@@ -198,6 +199,11 @@ def split_batch(recipe: Recipe, batch: Any) -> tuple[Any, Any]:
     """Return (inputs, targets). Without a label, the inputs are the whole batch and the targets are None."""
     if recipe.label is None:
         return batch, None
+    if isinstance(batch, tuple) and len(batch) == 2 and isinstance(batch[1], list):
+        # Numbers may still be text, as a CSV reader returns them.
+        with suppress(ValueError):
+            if all(isinstance(target, str) for target in batch[1]):
+                batch = batch[0], torch.tensor([float(target) for target in batch[1]], dtype=torch.float64)
     if not isinstance(batch, tuple | list) or len(batch) != 2 or not isinstance(batch[1], torch.Tensor):
         raise ProgramError(
             "In a job with a label, each example must be a pair (inputs, target), and the targets must be numbers or "

@@ -132,6 +132,7 @@ load_data = lambda path, config: ([(x[:2], x[2:]) for x in X.numpy()], Y)
 build_model = lambda config: model(lambda self, a, b: linear(self, torch.cat([a, b], 1)))
 predict = lambda model, batch: model(batch[0][:, 0], batch[0][:, 1])[:, 0]
 loss = lambda model, batch: F.binary_cross_entropy_with_logits(predict(model, batch), batch[1])""",
+    "targets as text": "load_data = lambda path, config: Items(lambda i: (X[i], str(int(Y[i]))))",
     "a helper called evaluate": "def evaluate(model, loader, device): raise AssertionError",
 }
 
