@@ -18,14 +18,16 @@ ROOT = Path(__file__).resolve().parents[2]
 ORGS = ["budapest", "cleveland", "long_beach", "zurich_basel"]
 MEMBER_KEYS = {
     "org", "pid", "dir", "height", "head_digest", "positives", "negatives", "auc_alone", "auc_together",
-    "accuracy_alone", "accuracy_together", "r_squared_together", "mean_error_together",
+    "accuracy_alone", "accuracy_together", "r_squared_together", "mean_error_together", "metrics_alone",
+    "metrics_together",
 }  # fmt: skip
 KEYS = {
     "scenario", "seed", "rounds", "height", "head_digest", "model_digest", "model_path", "seconds", "members",
-    "overall",
+    "overall", "metric", "aggregation",
 }  # fmt: skip
 AREAS = {"auc_alone_mean", "auc_alone_best", "auc_together", "auc_pooled", "auc_macro"}
 OF_NUMBERS = {"r_squared_together", "r_squared_pooled", "mean_error_together"}
+PROGRAM_METRICS = {"metrics_together", "metrics_pooled"}
 
 
 @pytest.fixture
@@ -86,7 +88,9 @@ def test_four_hospitals_train_together_and_nothing_is_left_running(spawn, tmp_pa
     assert spawned.wait(150) == 0, said(tmp_path)
 
     figures = json.loads(out.read_text())
-    assert (figures.keys(), figures["overall"].keys()) == (KEYS, AREAS | OF_NUMBERS | {"accuracy_together"})
+    assert figures.keys() == KEYS
+    assert figures["overall"].keys() == AREAS | OF_NUMBERS | PROGRAM_METRICS | {"accuracy_together"}
+    assert figures["aggregation"]["secure"]
     assert [member["org"] for member in figures["members"]] == ORGS
     assert (figures["scenario"], figures["seed"], figures["rounds"]) == ("heart", 1, 2)
     assert {name for member in figures["members"] for name in member} == MEMBER_KEYS
