@@ -217,6 +217,12 @@ class Tools:
     wait_for = staticmethod(wait_for)
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _stop_fork_server():
+    yield
+    forked_cli.stop()
+
+
 @pytest.fixture(scope="session")
 def tools() -> type[Tools]:
     return Tools

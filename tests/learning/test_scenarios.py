@@ -51,7 +51,7 @@ def test_every_file_fits_its_job(name):
     assert set(job) == {"name", "purpose", "rounds", "members", "recipe"}
     assert prepare(recipe, combine(recipe, blobs)).length > 0
     assert distribution_warnings(recipe, blobs) == []
-    files = {path.name for path in (SCENARIOS / name).iterdir()} - {"job.json"}
+    files = {path.name for path in (SCENARIOS / name).iterdir()} - {"job.json", "private.json"}
     assert set(job["members"].values()) == files
 
 

@@ -9,6 +9,7 @@ import os
 import subprocess
 import sys
 import tempfile
+from multiprocessing import forkserver, resource_tracker
 from pathlib import Path
 
 _CONTEXT = multiprocessing.get_context("forkserver")
@@ -32,6 +33,12 @@ def run(words, stdin, timeout_s):
             process.kill()
             process.join()
         return subprocess.CompletedProcess(words, process.exitcode, streams[1].read_text(), streams[2].read_text())
+
+
+def stop():
+    """Stop the server and its resource tracker, for which there is no public API. `run` starts them again."""
+    forkserver._forkserver._stop()
+    resource_tracker._resource_tracker._stop()
 
 
 def _main(words, environment, streams):
