@@ -43,11 +43,14 @@ def require_private(recipe: Recipe, network: nn.Module, loss_of: Loss, rows: Row
         if (batches := _probe_batches(recipe, rows)) is None:
             return
         buffers = {name: value.clone() for name, value in network.named_buffers()}
+        parameters = {name: value.detach().clone() for name, value in network.named_parameters() if value.requires_grad}
         with opacus_hooks(network):
             examples = ExampleGradients(recipe, network, batches, loss_of)
             examples.compute(torch.arange(batches.rows))
             if changed := [name for name, value in network.named_buffers() if not _is_same(value, buffers.get(name))]:
                 raise _incompatible(f"training changes the buffers {format_names(changed)}, which get no noise")
+            if changed := [name for name, old in parameters.items() if not _is_same(network.get_parameter(name), old)]:
+                raise _incompatible(f"the forward pass changes the parameters {format_names(changed)} without noise")
             _require_independent(examples)
             _require_complete(examples)
     if program_function(recipe, "loss") is not None:
@@ -80,6 +83,15 @@ def _require_supported_layers(network: nn.Module) -> None:
     ]:
         raise _incompatible(
             f"BatchNorm ({format_names(names)}) mixes the examples of a batch. Use GroupNorm or LayerNorm instead"
+        )
+    if names := [
+        name or type(layer).__name__
+        for name, layer in network.named_modules()
+        if isinstance(layer, nn.Embedding | nn.EmbeddingBag) and layer.max_norm and layer.weight.requires_grad
+    ]:
+        raise _incompatible(
+            f"`max_norm` ({format_names(names)}) rescales the embeddings that your examples use, without noise. "
+            "Remove it"
         )
     if errors := [*ModuleValidator.validate(network), *GradSampleModule.validate(network)]:
         raise _incompatible(f"Opacus rejects the model: {str(errors[0]).rstrip('. ')}")

@@ -73,6 +73,8 @@ def loss(expression):
         (LINEAR, loss("-((scores - scores.logcumsumexp(0)) * y).mean()"), "depends on the other examples"),
         (LINEAR, loss("((scores - y) ** 2).sum()"), "must return the mean"),
         (LINEAR, loss("((scores - y) ** 2).mean() + model.weight.abs().sum()"), "weight_decay"),
+        ("nn.Embedding(9, 1, max_norm=1)", "", "`max_norm`"),
+        ("Net()", wrapper("self.layer.bias.data.copy_(x.mean()); return self.layer(x)"), "parameters `layer.bias`"),
         ("Net()", wrapper("return self.layer(x - x.mean(0))"), "depends on the other examples"),
         ("Net()", wrapper("self.seen += x.sum(0); return self.layer(x)"), "changes the buffers `seen`"),
     ],
