@@ -53,7 +53,10 @@ class ExampleGradients:
         gradients = self.zeros(len(rows))
         with wrap_program_errors("the backward pass"):
             inputs, targets, weights = self._batches.take(rows)
-            loss = self._loss_of(self._network, inputs, targets, None)
+            # Unit weights make the default loss average each example separately. Otherwise it divides by the chunk's
+            # number of mask elements that are not ignored, so one example would scale the others' gradients.
+            ones = None if targets is None else torch.ones(len(rows), device=targets.device)
+            loss = self._loss_of(self._network, inputs, targets, ones)
             loss.backward()  # type: ignore[no-untyped-call]
             for value, columns in zip(self.parameters, self.split(gradients), strict=True):
                 if (samples := getattr(value, "grad_sample", None)) is not None:

@@ -4,14 +4,19 @@ import json
 
 import numpy as np
 import pytest
+import torch
 
 from node.base.ports import LearnerError
+from node.learning.data.batches import Batches
+from node.learning.data.datasets import Examples, Pairs
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import write_preprocessing
 from node.learning.spec.privacy import describe_privacy
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
+from node.learning.training.losses import loss_function
 from node.learning.training.model import train
+from node.learning.training.private import ExampleGradients, opacus_hooks
 from node.learning.training.start_model import prepare_from, with_start_file
 
 FEATURES = np.random.default_rng(0).standard_normal((12, 2), np.float32)
@@ -126,3 +131,24 @@ def test_reports_and_model_files_say_that_epsilon_excludes_the_starting_model():
 
     assert describe_privacy(preprocessing.recipe) == "ε = 4, δ = 1e-05 per row; ε excludes the starting model"
     assert rb"\"epsilon_excludes_starting_model\":true" in write_model(write_preprocessing(preprocessing), base)
+
+
+def test_ignored_elements_of_one_mask_do_not_scale_the_gradients_of_other_examples():
+    content = {
+        "label": {"kind": "categorical", "name": "y", "categories": ["a", "b", "c"]},
+        "model": {"kind": "program", "source": "def build_model(config): pass"},
+        "training": {"epochs": 1, "batch_rows": 50, "optimiser": "sgd", "learning_rate": 1},
+        "privacy": {"epsilon": 4, "rounds": 2},
+        "seed": 0,
+    }
+    recipe, network = parse_recipe(json.dumps(content).encode()), torch.nn.Conv1d(1, 3, 1)
+    masks = torch.tensor([[0, 1, 2, 0], [1, 1, 2, 0], [1, -100, -100, -100]])
+    examples = Examples(Pairs(torch.ones(3, 1, 4), masks), np.arange(3))
+    batches = Batches(recipe, examples, None, None, "", torch.device("cpu"), print)
+
+    with opacus_hooks(network):
+        gradients = ExampleGradients(recipe, network, batches, loss_function(recipe))
+        beside_full, beside_ignored = (gradients.compute(torch.tensor([0, other]))[0][0] for other in (1, 2))
+
+    assert beside_full.any()
+    assert beside_ignored.numpy() == pytest.approx(beside_full.numpy(), abs=1e-6)
