@@ -4,8 +4,10 @@ A `LearnerError` becomes an error reply. Any other exception ends the process wi
 reports it and starts a new worker on the next request.
 """
 
+import json
 import sys
 import traceback
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -30,7 +32,7 @@ from node.learning.spec.recipe import Recipe, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import check_private_program, train
 from node.learning.training.start_model import build_start_file, prepare_from
-from node.learning.worker.messages import JSON_BYTES_MAX
+from node.learning.worker.messages import JSON_BYTES_MAX, EvaluationMessage
 from node.programs.framing import FrameError
 from node.programs.serving import Answer, connect, limit_memory
 
@@ -193,13 +195,15 @@ def _evaluate(dataset: _Dataset, parameters: bytes) -> dict[str, Any] | None:
     """Return the metrics on the held-out rows as a dict, or None if there are no such rows."""
     if dataset.held_out is None or not dataset.held_out.count:
         return None
-    try:
+    if dataset.preprocessing.recipe.privacy is None:
         return asdict(evaluate_rows(dataset.preprocessing, parameters, dataset.held_out))
-    except LearnerError:
-        if dataset.preprocessing.recipe.privacy is None:
-            raise
-        # Other members would see the round fail, which would reveal something about the held-out rows.
-        return None
+    # Other members would see the round fail, which would reveal something about the held-out rows. They can also choose
+    # a model that overflows on one row, and the daemon rejects a reply with infinite metrics.
+    with suppress(Exception):
+        metrics = asdict(evaluate_rows(dataset.preprocessing, parameters, dataset.held_out))
+        EvaluationMessage.model_validate_json(json.dumps(metrics))
+        return metrics
+    return None
 
 
 def main() -> None:
