@@ -117,7 +117,9 @@ class RoundPlan:
             payload = Prepared(job.id, record.attempt, outcome.preparation, outcome.model, outcome.length)
             calls.append(("prepared", payload))
         elif prepare in self.failed:
-            calls.append(("unable", Unable(job.id, record.attempt, ledger_reason(self.failed[prepare]))))
+            # The worker has read the rows by now, and if it dies, the reason quotes the last line that it printed.
+            reason = self.failed[prepare] if job.privacy_cost is None else "see the members' logs"
+            calls.append(("unable", Unable(job.id, record.attempt, ledger_reason(reason))))
         return works, calls
 
     def _reducing(self, job: JobView, record: Record) -> tuple[list[Work], Calls]:

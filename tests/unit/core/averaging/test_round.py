@@ -245,6 +245,15 @@ def test_a_preparation_that_fails_is_said_in_words_of_the_ledger():
     assert effects == [Submit("unable", Unable(story.id, 0, "no column age " + "x" * 286))]
 
 
+def test_a_private_job_keeps_the_reason_for_a_failed_preparation_off_the_ledger():
+    story = Story(0).commit_all()
+    story.step(LedgerView(replace(job(story.bench.view, story.id), privacy_cost=1), story.record))
+    for org in (M1, M2, M3):
+        story.done(FetchStatistics(org))
+    effects = story.step(WorkFailed(Prepare(tuple(ORGS)), "The training process was killed by SIGKILL: age 63"))
+    assert effects == [Submit("unable", Unable(story.id, 0, "see the members' logs"))]
+
+
 def test_training_that_fails_gives_up_at_once():
     story = Story()
     story.see()
