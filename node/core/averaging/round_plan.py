@@ -117,7 +117,7 @@ class RoundPlan:
             payload = Prepared(job.id, record.attempt, outcome.preparation, outcome.model, outcome.length)
             calls.append(("prepared", payload))
         elif prepare in self.failed:
-            # The worker has read the rows by now, and if it dies, the reason quotes the last line that it printed.
+            # The worker has read the rows by now, so its error may depend on them.
             reason = self.failed[prepare] if job.privacy_cost is None else "see the members' logs"
             calls.append(("unable", Unable(job.id, record.attempt, ledger_reason(reason))))
         return works, calls
