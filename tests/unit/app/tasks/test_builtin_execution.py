@@ -47,7 +47,7 @@ async def test_an_engine_runs_the_current_task_program(tmp_path, compute):
 def test_released_tensors_give_the_released_outputs(monkeypatch, tmp_path, name, shape, tensors, logits):
     monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
     model = (
-        variables_of(SimpleNamespace(model=released_training(name)))["build_model"]({"inputs": 3, "outputs": 2})
+        variables_of(SimpleNamespace(model=released_training(name), seed=0))["build_model"]({"inputs": 3, "outputs": 2})
         .double()
         .eval()
     )
