@@ -33,6 +33,7 @@ def test_a_pipe_gets_a_few_lines_however_many_rounds_there_are():
 
 def test_regression_results_have_no_positives_or_standard_error():
     result = SimpleNamespace(headline=0.75, auc_error=None, mean_error=2.0, rows=40, positives=40, negatives=None)
+    result.selected, result.metrics = None, {}
     member = SimpleNamespace(org="north", alone=None, together=result, alone_everywhere=None)
     console = Console(file=io.StringIO(), width=80, force_terminal=False)
 
