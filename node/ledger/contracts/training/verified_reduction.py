@@ -2,7 +2,7 @@
 
 Each range has just enough signers to reach f + 1 matching roots. The next member is added when roots differ, when a
 signer is dropped, or when a signer cannot fetch some leaves. Once f + 1 agree, at least one of them is honest, so
-whoever signed another root for the same contributors is recorded and left out of later rounds.
+any member that signed a different root for the same contributors is recorded and excluded from later rounds.
 """
 
 from collections import Counter
