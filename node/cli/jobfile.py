@@ -23,7 +23,7 @@ from node.ledger.contracts.training import ROUNDS_MAX
 
 if TYPE_CHECKING:
     # For annotations only: these modules load pyarrow and torch.
-    from node.app.jobs.draft import Input
+    from node.app.jobs.draft_columns import Input
     from node.learning.evaluation.dry_run import Trial
     from node.learning.evaluation.metrics import Evaluation
 

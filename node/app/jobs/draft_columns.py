@@ -1,0 +1,204 @@
+"""Decides how a drafted job uses each column: its kind, or why it is excluded."""
+
+import math
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+import numpy as np
+import pyarrow.compute as pc
+
+from node.app.formats.schemafile import RARE_ROWS
+from node.learning.spec.recipe import COLUMNS_MAX
+from node.ledger.contracts.schemas import SchemaColumn
+from node.tables import (
+    DraftColumn,
+    as_text,
+    is_na,
+    typed,
+)
+
+TEXTS_MAX: Final = 256
+"""A text column with more distinct values is not categorical."""
+TEXT_CHARACTERS_MAX: Final = 128
+"""A column with longer values is free text."""
+ROWS_PER_CATEGORY_MIN: Final = 10
+"""The fewest rows per category, on average; below it, the column is free text."""
+IDENTIFIER_ROWS_MIN: Final = 20
+"""Below this many rows, an integer column may have all-distinct values without being an identifier."""
+SKEW_MAX: Final = 3.0
+"""A column with a higher skewness is log-transformed, if that reduces the skew enough."""
+
+
+@dataclass(frozen=True, slots=True)
+class Input:
+    """The draft's entry for one column."""
+
+    name: str
+    kind: str = ""
+    """`numeric`, `categorical` or `boolean`; empty if the column is unusable."""
+    why_not: str = ""
+    """Why the column is excluded, if it is. If `kind` is known, its entry is written commented out."""
+    unit: str = ""
+    categories: tuple[str, ...] = ()
+    rare: tuple[str, ...] = ()
+    """Rare categories, which are listed only in a comment."""
+    missing: tuple[int | float | str, ...] = ()
+    transform: str = ""
+    range: tuple[str, str] | None = None
+    observed: tuple[float, float] | None = None
+    """The minimum and maximum in the local data."""
+    remarks: tuple[str, ...] = ()
+    """Comments that describe the local data."""
+
+    @property
+    def is_taken(self) -> bool:
+        """Whether the job uses this column."""
+        return not self.why_not
+
+
+def from_cells(column: DraftColumn, cells: Any) -> Input:
+    """The entry for a feature column, inferred from its values."""
+    if not column.values:
+        return Input(column.name, why_not="all values are missing")
+    entry = by_type(column, cells)
+    distinct = pc.count_distinct(cells).as_py()
+    if distinct == 1 and entry.kind:
+        return replace(entry, why_not="all rows have the same value")
+    # Floating-point measurements are often all distinct, so they don't count as identifiers.
+    if distinct == column.values >= IDENTIFIER_ROWS_MIN and column.type in ("integer", "text"):
+        return replace(entry, why_not=f"probably an identifier (all {distinct:,} values are distinct)")
+    return entry
+
+
+def by_type(column: DraftColumn, cells: Any) -> Input:
+    """The entry that follows from the type and values of a column, whether it is a feature or the label."""
+    if column.type in ("date", "time"):
+        return Input(
+            column.name, why_not="dates and times are not supported; convert to a number, such as an age in days"
+        )
+    if column.type == "boolean" or (column.type == "integer" and (column.least, column.most) == (0, 1)):
+        return Input(column.name, "boolean", remarks=_missing_remarks(column))
+    if column.categories:
+        return categorical(column, {category: column.rows_of(category) for category in column.categories})
+    return _numeric(column, cells) if column.type in ("integer", "number") else _text(column, cells)
+
+
+def _text(column: DraftColumn, cells: Any) -> Input:
+    _, wrong = typed("number", cells)
+    non_numeric = pc.sum(wrong).as_py() or 0
+    if 2 * non_numeric < column.values:
+        advice = "fix them with lepton data convert, or declare the column numeric and list them in `missing`"
+        return Input(
+            column.name, why_not=f"mostly numeric, but not in {non_numeric:,} of {column.values:,} cells; {advice}"
+        )
+    counts = {entry["values"]: entry["counts"] for entry in pc.value_counts(as_text(cells)).to_pylist()}
+    counts.pop(None, None)
+    if len(counts) > min(TEXTS_MAX, column.values / ROWS_PER_CATEGORY_MIN):
+        return Input(column.name, why_not=f"probably free text (distinct values: {len(counts):,})")
+    return categorical(column, dict(sorted(counts.items())))
+
+
+def categorical(column: DraftColumn, counts: dict[str, int]) -> Input:
+    """The entry for a categorical column, given the number of rows in each category."""
+    if max(map(len, counts)) > TEXT_CHARACTERS_MAX:
+        return Input(column.name, why_not=f"probably free text (values longer than {TEXT_CHARACTERS_MAX} characters)")
+    common = tuple(category for category, rows in counts.items() if rows >= RARE_ROWS)
+    rare = tuple(category for category in counts if category not in common)
+    return Input(column.name, "categorical", categories=common, rare=rare, remarks=_missing_remarks(column))
+
+
+def _numeric(column: DraftColumn, cells: Any) -> Input:
+    values, _ = typed("number", cells)
+    numbers = np.asarray(values.drop_null(), np.float64)
+    remarks = list(_missing_remarks(column))
+    sentinel = _missing_sentinel(numbers)
+    missing: tuple[int | float, ...] = ()
+    if sentinel is not None:
+        is_sentinel = numbers == sentinel
+        missing = (int(sentinel) if sentinel == int(sentinel) else sentinel,)
+        remarks.append(f"{missing[0]} probably means missing: it is an outlier in {is_sentinel.sum():,} rows")
+        numbers = numbers[~is_sentinel]
+    remarks.append(f"range in your data: {numbers.min():.6g} to {numbers.max():.6g}")
+    transform = "signed_log" if _needs_log(numbers) else ""
+    observed = (float(numbers.min()), float(numbers.max()))
+    return Input(
+        column.name, "numeric", missing=missing, transform=transform, observed=observed, remarks=tuple(remarks)
+    )
+
+
+def with_range(column: Input) -> Input:
+    """Give a numeric column the range that a private job needs, rounded outwards to hide the exact extremes."""
+    if column.range or column.observed is None or not 0 < (width := column.observed[1] - column.observed[0]) < math.inf:
+        return column
+    step = 10.0 ** math.floor(math.log10(width))
+    low, high = math.floor(column.observed[0] / step) * step, math.ceil(column.observed[1] / step) * step
+    remark = "the range is rounded from your rows: replace it with limits that are public knowledge"
+    return replace(column, range=(f"{low:.15g}", f"{high:.15g}"), remarks=(remark, *column.remarks))
+
+
+def _missing_sentinel(numbers: np.ndarray[Any, Any]) -> float | None:
+    """Detect a missing-value sentinel: a repeated extreme far from the rest, such as a cholesterol of 0 or 999."""
+    for end, rest in (
+        (numbers.min(), numbers[numbers > numbers.min()]),
+        (numbers.max(), numbers[numbers < numbers.max()]),
+    ):
+        if len(numbers) - len(rest) < RARE_ROWS or len(rest) < IDENTIFIER_ROWS_MIN:
+            continue
+        low, high = np.quantile(rest, (0.25, 0.75))
+        if 0 < high - low < np.abs(rest - end).min():
+            return float(end)
+    return None
+
+
+def _needs_log(numbers: np.ndarray[Any, Any]) -> bool:
+    """Whether the values are heavily skewed and a log transform would fix that."""
+    return _skew(numbers) > SKEW_MAX > 2 * _skew(np.sign(numbers) * np.log1p(np.abs(numbers)))
+
+
+def _skew(numbers: np.ndarray[Any, Any]) -> float:
+    deviation = numbers - numbers.mean()
+    spread = np.sqrt(np.mean(deviation**2))
+    return 0.0 if spread == 0 else abs(float(np.mean((deviation / spread) ** 3)))
+
+
+def _missing_remarks(column: DraftColumn) -> tuple[str, ...]:
+    total = column.values + column.missing
+    return (f"missing in your data: {column.missing:,} of {total:,} rows",) if column.missing else ()
+
+
+def markers_to_missing(column: Input, texts: Collection[str]) -> Input:
+    """Move missing-value markers from the column's categories to `missing`."""
+    if column.kind != "categorical":
+        return column
+    # In a column of words, ND may be North Dakota; in a column of numeric codes, it marks a missing value.
+    are_codes = all(category.isdigit() for category in column.categories)
+    markers = tuple(sorted(text for text in texts if is_na(text) and (are_codes or not text.isalpha())))
+    categories, rare = (
+        tuple(value for value in values if value not in markers) for values in (column.categories, column.rare)
+    )
+    if not categories:
+        return Input(column.name, why_not=f"every value occurs in fewer than {RARE_ROWS} rows")
+    return replace(column, categories=categories, rare=rare, missing=markers)
+
+
+def from_schema(column: SchemaColumn) -> Input:
+    """The entry for a column of a schema."""
+    if column.categories:
+        return Input(column.name, "categorical", categories=column.categories)
+    if column.type == "boolean":
+        return Input(column.name, "boolean")
+    if column.type not in ("integer", "number"):
+        reason = (
+            "free text (no categories in the schema)" if column.type == "text" else "dates and times are not supported"
+        )
+        return Input(column.name, why_not=reason)
+    ends = None if column.least is None or column.most is None else (column.least, column.most)
+    return Input(column.name, "numeric", unit=column.unit, range=ends)
+
+
+def within_column_limit(inputs: Sequence[Input]) -> tuple[Input, ...]:
+    """Exclude the columns beyond `COLUMNS_MAX`."""
+    over = [column.name for column in inputs if column.is_taken][COLUMNS_MAX:]
+    too_many = f"a job can have at most {COLUMNS_MAX} columns"
+    return tuple(replace(column, why_not=too_many) if column.name in over else column for column in inputs)
