@@ -1,0 +1,134 @@
+"""The results of `lepton model evaluate` and `lepton model finetune`.
+
+A program's worker sends these as JSON, so every field is bounded. This module must not import torch.
+"""
+
+from dataclasses import dataclass
+from typing import Annotated, Final, Literal
+
+from pydantic import ConfigDict, Field, StringConstraints, with_config
+
+from node.base.metrics import BUILT_IN_METRICS, METRICS_MAX
+from node.base.selection import METRIC_NAME
+
+ROC_POINTS_MAX: Final = 201
+NOTES_MAX: Final = 2048
+
+_FINITE: Final = ConfigDict(allow_inf_nan=False, extra="forbid")
+_Name = Annotated[str, StringConstraints(pattern=METRIC_NAME)]
+_Count = Annotated[int, Field(ge=0, le=2**53)]
+_Proportion = Annotated[float, Field(ge=0, le=1)]
+_Notes = Annotated[tuple[str, ...], Field(max_length=NOTES_MAX)]
+
+ModelName = Literal["local_only", "federated", "fine_tuned"]
+Verdict = Literal["better", "worse", "inconclusive", "too_few_rows"]
+
+MODEL_TITLES: Final[dict[ModelName, str]] = {
+    "local_only": "local-only",
+    "federated": "federated",
+    "fine_tuned": "fine-tuned",
+}
+
+
+@with_config(_FINITE)
+@dataclass(frozen=True, slots=True)
+class Estimate:
+    """A metric, or the difference between two."""
+
+    value: float
+    standard_error: Annotated[float, Field(ge=0)] | None
+    """The uncertainty from the sample of rows, not from training. None if there are too few rows to estimate it."""
+
+
+@with_config(_FINITE)
+@dataclass(frozen=True, slots=True)
+class CalibrationBin:
+    """One point of a reliability diagram."""
+
+    predicted: _Proportion
+    """The mean predicted probability: of the positive class, or with more than two classes, of the likeliest one."""
+    observed: _Proportion
+    rows: _Count
+
+
+@with_config(_FINITE)
+@dataclass(frozen=True, slots=True)
+class ModelReport:
+    """One model's results on labelled rows."""
+
+    rows: _Count
+    metric: _Name
+    """The name of the job's selection metric, such as `auc`."""
+    maximize: bool
+    """Whether a higher value of that metric is better."""
+    has_enough_rows: bool
+    """False with fewer than 50 rows, 10 rows of some class (or events), or 20 groups."""
+    metrics: Annotated[dict[_Name, Estimate], Field(max_length=METRICS_MAX + len(BUILT_IN_METRICS) + 1)]
+    """The metrics that are defined on these rows, by name."""
+    roc: Annotated[tuple[tuple[_Proportion, _Proportion], ...], Field(max_length=ROC_POINTS_MAX)] = ()
+    """(false positive rate, true positive rate) points. With more than two classes, the one-vs-rest macro average."""
+    calibration: Annotated[tuple[CalibrationBin, ...], Field(max_length=ROC_POINTS_MAX)] = ()
+    """The non-empty probability bins. Like `roc`, only for classifiers."""
+    notes: _Notes = ()
+
+    @property
+    def headline(self) -> Estimate | None:
+        """The selection metric, or None if it is undefined on these rows."""
+        return self.metrics.get(self.metric)
+
+
+@with_config(_FINITE)
+@dataclass(frozen=True, slots=True)
+class Difference:
+    """A paired comparison of two models by the selection metric."""
+
+    model: ModelName
+    baseline: ModelName
+    estimate: Estimate | None
+    """The model's metric minus the baseline's. None if either is undefined."""
+    verdict: Verdict
+    """`better` and `worse` mean that the 95% confidence interval excludes 0."""
+
+    @property
+    def sentence(self) -> str:
+        """The verdict in words."""
+        model, baseline = MODEL_TITLES[self.model], MODEL_TITLES[self.baseline]
+        if self.verdict == "too_few_rows":
+            return f"There are too few validation rows to compare the {model} and {baseline} models."
+        if self.verdict == "inconclusive":
+            return f"The {model} and {baseline} models do not differ significantly."
+        return f"The {model} model is {self.verdict} than the {baseline} model."
+
+
+@with_config(_FINITE)
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    """The training settings that did best on the tuning rows."""
+
+    learning_rate: float
+    rounds: _Count
+    """0 if training did not improve on the starting model."""
+
+
+@with_config(_FINITE)
+@dataclass(frozen=True, slots=True)
+class ModelComparison:
+    """Local-only, federated and fine-tuned models on the same validation rows."""
+
+    training_rows: _Count
+    tuning_rows: _Count
+    """How many of the training rows were set aside to choose each `Schedule`."""
+    local_only: ModelReport | None
+    """None if that model could not be trained. `notes` then says why."""
+    federated: ModelReport
+    fine_tuned: ModelReport
+    local_only_schedule: Schedule | None
+    fine_tuned_schedule: Schedule
+    differences: Annotated[tuple[Difference, ...], Field(max_length=3)]
+    notes: _Notes = ()
+
+    @property
+    def reports(self) -> dict[ModelName, ModelReport]:
+        """The reports of the models that exist."""
+        shared: dict[ModelName, ModelReport] = {"federated": self.federated, "fine_tuned": self.fine_tuned}
+        return shared if self.local_only is None else {"local_only": self.local_only, **shared}
