@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from node.api.jobs import Jobs
     from node.api.keys import Keys
     from node.api.ledger import Ledger
+    from node.api.model_cards import ModelCards
     from node.api.models import Models
     from node.api.network import Network
     from node.api.privacy import Privacy
@@ -156,6 +157,13 @@ class Member:
         from node.api.models import Models
 
         return Models(self._session)
+
+    @cached_property
+    def model_cards(self) -> "ModelCards":
+        """Verifiable model cards."""
+        from node.api.model_cards import ModelCards
+
+        return ModelCards(self._session)
 
     @cached_property
     def schemas(self) -> "Schemas":

@@ -13,7 +13,18 @@ from node.app.formats.auditfile import FORMAT as AUDIT_FORMAT
 from node.app.formats.auditfile import audit_in, check_readable, readable_audit
 from node.app.formats.prooffile import proof_in, read_proof_json, readable
 from node.cli.audit import show_audit
-from node.cli.common import Json, call_member, print_json, print_note, print_table, print_text, sanitize, write_out
+from node.cli.common import (
+    CommandError,
+    Json,
+    call_member,
+    print_json,
+    print_note,
+    print_table,
+    print_text,
+    sanitize,
+    write_out,
+)
+from node.cli.model_card import is_html, show_verified_card
 from node.edge.storage import read_genesis
 from node.ledger.audit import Audit, joined, verify_audit
 from node.ledger.inclusion import Proof, StateKeyProof, verify_proof
@@ -65,16 +76,26 @@ def state(
 
 
 def verify(
-    proof: Annotated[list[Path], typer.Argument(help="A proof file, or all files of an exported audit.")],
+    proof: Annotated[list[Path], typer.Argument(help="A proof file, a model card, or all files of an exported audit.")],
     genesis: Annotated[Path, typer.Option(help="The network's genesis file. Get it from a source that you trust.")],
     json: Json = False,
+    model: Annotated[
+        Path | None, typer.Option(help="With a model card: the safetensors file that it should describe.")
+    ] = None,
 ) -> None:
-    """Verify a proof or an exported audit offline.
+    """Verify a proof, an exported audit or a model card offline.
 
     Needs only the genesis file, not a daemon or a database. Exits with code 1 if the proof is invalid.
 
     Example: lepton verify proof.json --genesis genesis.json
+
+    Example: lepton verify card.html --model model.safetensors --genesis genesis.json
     """
+    if model is not None or is_html(proof[0]):
+        if len(proof) > 1:
+            raise CommandError("verify one model card at a time, and name its model file with --model")
+        show_verified_card(proof[0], genesis, model, as_json=json)
+        return
     first = read_proof_json(proof[0])
     if first.get("format") == AUDIT_FORMAT or len(proof) > 1:
         show_verified(merge_audit_parts([_verified_audit(path, genesis) for path in proof]), as_json=json)

@@ -23,6 +23,14 @@ async def model(request: Request) -> Response:
     return FileResponse(version.path, filename=f"{job[:8]}-{version.path.name}")
 
 
+async def model_card(request: Request) -> Response:
+    """The verifiable card of a job's result: `/jobs/ID/card.html`."""
+    member: Member = request.app.state.member
+    job = request.path_params["job"]
+    page = await member.model_cards.create(job)
+    return Response(page, media_type="text/html", headers=_attachment(f"card-{job[:8]}.html"))
+
+
 async def proof(request: Request) -> Response:
     """The proof that a transaction is final: `/history/transactions/ID/proof.json`."""
     member: Member = request.app.state.member

@@ -45,6 +45,7 @@ def application(member: Member, org: str, folder: Path, login: Login, uploads: U
             Route("/jobs", pages.endpoint(jobs.job_list)),
             Route("/jobs/{job}", pages.endpoint(jobs.job_detail)),
             Route("/jobs/{job}/models/{training_round:number}", files.model),
+            Route("/jobs/{job}/card.html", files.model_card),
             Route("/data", pages.endpoint(data.data)),
             Route("/requests/{request}", pages.endpoint(data.request)),
             Route("/agreements/{agreement}", pages.endpoint(data.agreement)),

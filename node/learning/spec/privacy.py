@@ -25,14 +25,17 @@ def require_approved_recipe(approved: bytes, preprocessing: bytes) -> None:
 
     The worker trains with the recipe in the base model's file, and colluding participants can choose that file.
     """
-    if privacy_in(approved) is None:
-        return
-    actual = parse_recipe(canonical_json(json.loads(preprocessing)["recipe"]))
-    if _comparable(actual) != _comparable(parse_recipe(approved)):
+    if privacy_in(approved) is not None and not has_recipe(preprocessing, approved):
         raise LearnerError(
             "Refusing to train: the model that the other participants agreed on has a different recipe than the "
             "private job that this member approved."
         )
+
+
+def has_recipe(preprocessing: bytes, approved: bytes) -> bool:
+    """Whether a model's preprocessing contains the recipe from the ledger. Raises `LearnerError` if one is invalid."""
+    actual = parse_recipe(canonical_json(json.loads(preprocessing)["recipe"]))
+    return _comparable(actual) == _comparable(parse_recipe(approved))
 
 
 def _comparable(recipe: Recipe) -> Recipe:

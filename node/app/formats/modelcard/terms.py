@@ -1,0 +1,207 @@
+"""A card's sections on what the participants approved: the model, the terms and the protections.
+
+The ledger does not interpret a recipe, so it may be any bytes, and every field is checked before it is used.
+"""
+
+import hashlib
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from node.app.formats.modelcard.markup import (
+    Html,
+    digest,
+    facts,
+    join,
+    listed,
+    moment,
+    note,
+    quoted,
+    section,
+    table,
+    tag,
+)
+from node.base.accounting import cost_of, epsilon_of
+from node.base.documents import read_object
+from node.ledger.audit.job_record import DataUse, JobRecord
+from node.ledger.contracts.training import Rule
+
+USUAL_DELTA: Final = 1e-5
+EPSILON_MAX: Final = 1000
+_RULES: Final = {Rule.FEDAVG: "FedAvg", Rule.TRIMMED_MEAN: "Trimmed mean", Rule.MEDIAN: "Median"}
+_MODELS: Final = {"logistic": "Linear model", "mlp": "Multilayer perceptron", "program": "PyTorch program"}
+_SHOWN_SEPARATELY: Final = ("model", "label", "columns", "training", "held_out", "start", "privacy")
+
+
+def recipe_of(record: JobRecord) -> dict[str, Any]:
+    """The job's recipe as JSON; empty if it is not a JSON object."""
+    try:
+        return read_object(record.proposed.terms.recipe)
+    except ValueError:
+        return {}
+
+
+def model_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
+    """The model's architecture, inputs, output and origin."""
+    model, columns = _object(recipe.get("model")), recipe.get("columns")
+    kind = _text(model.get("kind", "unknown"))
+    details = _settings(
+        {key: model[key] for key in model if key not in ("kind", "source", "sha256", "files", "shared")}
+    )
+    names = [_text(_object(column).get("name")) for column in columns] if isinstance(columns, list) else []
+    files = (join(quoted(name), " ", quoted(_text(sha256))) for name, sha256 in _object(model.get("files")).items())
+    rows = [
+        ("Architecture", listed(filter(None, (_MODELS.get(kind) or quoted(kind), details)), "; ")),
+        ("Program (SHA-256)", _program_digest(model) if kind == "program" else ""),
+        ("Program files (SHA-256)", listed(files, Html("<br>"))),
+        ("Predicts", _target(recipe.get("label"))),
+        (f"Input columns ({len(names)})", listed(map(quoted, names))),
+        ("Values averaged", f"{record.job.length:,}"),
+        ("Starting point", _start(recipe)),
+        ("Preprocessing (SHA-256)", digest(record.job.preparation or b"")),
+    ]
+    return section("Model", "proven", facts(rows))
+
+
+def terms_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
+    """The terms that every participant approved."""
+    proposed, aggregation = record.proposed, record.protection.aggregation
+    terms = proposed.terms
+    stopping = "" if record.patience is None else f"; stop after {record.patience:,} without improvement"
+    momentum = f", server momentum {aggregation.momentum_millionths / 1e6:g}" if aggregation.momentum_millionths else ""
+    limit = aggregation.max_update_billionths
+    cap = f"{terms.weight_cap_permille / 1000:g} times an equal share"
+    rows = [
+        ("Proposed", f"By {proposed.proposer} on {moment(proposed.time_ms)}, in block {proposed.height:,}"),
+        ("Approved", f"By {', '.join(terms.participants)}; the last approval is in block {record.job.started:,}"),
+        ("Rounds", f"Up to {terms.rounds:,}{stopping}"),
+        ("Contributors per round", f"At least {terms.minimum}"),
+        ("Aggregation", f"{_RULES[aggregation.rule]} of {aggregation.bits}-bit updates{momentum}"),
+        ("Update limit", f"{limit / 1e9:g} per value and round" if limit else ""),
+        ("Weight cap", "" if aggregation.is_robust else cap),
+        ("Local training", _settings(_object(recipe.get("training")))),
+        ("Validation", _validation(recipe.get("held_out"))),
+        ("Other settings", _settings({key: recipe[key] for key in recipe if key not in _SHOWN_SEPARATELY})),
+        ("Recipe (SHA-256)", digest(hashlib.sha256(terms.recipe).digest())),
+    ]
+    return section("Terms", "proven", facts(rows))
+
+
+def protections_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
+    """Secure aggregation, robust aggregation, differential privacy, and what the job cost each privacy budget."""
+    aggregation, minimum = record.protection.aggregation, record.proposed.terms.minimum
+    secure = "Off. Participants could see parts of each other's updates."
+    if aggregation.secure:
+        secure = f"On. Participants saw only sums of at least {minimum} updates, unless {minimum - 1} of them colluded."
+    robust = "Off. One malicious participant could have corrupted the model without being detected."
+    if aggregation.is_robust:
+        faults = aggregation.max_byzantine
+        robust = f"On. Up to {faults} of the participants may have been malicious, and {faults + 1} signed each sum."
+    rows = [
+        ("Secure aggregation", secure),
+        ("Robust aggregation", robust),
+        ("Differential privacy", _privacy(record, recipe)),
+    ]
+    parts = [facts(rows)]
+    if charged := list(_charges(record.uses)):
+        headings = ("Data set", "Used by", "δ", "ε of this job", "ε of all jobs", "ε budget")
+        parts += [tag("h3", "Privacy budgets"), table(headings, charged, numeric=True)]
+    elif record.protection.privacy_cost is not None:
+        parts.append(note("No data set had a privacy budget, so the ledger does not add up ε across jobs."))
+    parts.append(
+        note("The ledger proves that these protections were agreed. Each member applies them on its own machine.")
+    )
+    return section("Protections", "proven", *parts)
+
+
+def guarantee(record: JobRecord, recipe: Mapping[str, Any]) -> tuple[float, float] | None:
+    """The job's ε and δ; None if it is not private, or if its recipe contradicts the cost on the ledger."""
+    privacy = recipe.get("privacy")
+    match {"delta": USUAL_DELTA, **_object(privacy)}:
+        case {"epsilon": int() | float() as epsilon, "delta": float(delta), "rounds": int(rounds)}:
+            is_valid = 0 < epsilon <= EPSILON_MAX and 0 < delta < 1 and rounds >= record.proposed.terms.rounds
+            if is_valid and cost_of(epsilon, delta) == record.protection.privacy_cost:
+                return epsilon, delta
+    return None
+
+
+def _privacy(record: JobRecord, recipe: Mapping[str, Any]) -> str:
+    cost, promised = record.protection.privacy_cost, guarantee(record, recipe)
+    if cost is None and recipe.get("privacy") is None:
+        return "Off. Nothing bounds what the model reveals about a row."
+    if cost is None or promised is None:
+        return "No guarantee. The job's privacy terms contradict each other."
+    epsilon, delta = promised
+    text = f"On. The job spent at most ε = {epsilon:g} at δ = {delta:g} for each row."
+    if delta > USUAL_DELTA:
+        text += f" At the usual δ = {USUAL_DELTA:g}, this is ε = {epsilon_of(cost, USUAL_DELTA):g}."
+    has_program = _object(recipe.get("model")).get("kind") == "program"
+    if has_program:
+        text += " This holds only if the program is honest and treats examples independently."
+    if has_program or recipe.get("start") is not None:
+        text += " ε excludes whatever the starting model reveals, including what earlier jobs spent on it."
+    return text
+
+
+def _charges(uses: tuple[DataUse, ...]) -> Iterator[tuple[str, ...]]:
+    for use in uses:
+        if use.charge is not None:
+            delta = USUAL_DELTA if use.budget is None else float(use.budget.delta)
+            this_job, all_jobs = (f"{epsilon_of(cost, delta):g}" for cost in (use.charge.cost, use.spent))
+            limit = "removed" if use.budget is None else f"{epsilon_of(use.budget.limit, delta):g}"
+            yield quoted(use.used.data), use.org, f"{delta:g}", this_job, all_jobs, limit
+
+
+def _program_digest(model: Mapping[str, Any]) -> Html:
+    source = _text(model.get("source", ""))
+    return digest(hashlib.sha256(source.encode()).digest() if source else _text(model.get("sha256")))
+
+
+def _target(label: Any) -> str:
+    match label:
+        case None:
+            return "Defined by the program"
+        case str():
+            return join("The probability that ", quoted(label), " is 1")
+        case {"kind": "categorical", "name": str(name), "categories": list(classes)}:
+            return join(quoted(name), ", one of: ", listed(quoted(_text(each)) for each in classes))
+        case {"kind": "numeric", "name": str(name)}:
+            return join("The value of ", quoted(name))
+        case {"kind": "survival", "name": str(name), "event": str(event)}:
+            return join("The relative hazard of ", quoted(event), " over ", quoted(name), " (Cox model)")
+    return quoted(_text(label))
+
+
+def _start(recipe: Mapping[str, Any]) -> str:
+    if recipe.get("start") is None:
+        return "Initial parameters derived from the seed"
+    return join(
+        digest(_text(_object(recipe["start"]).get("sha256"))),
+        note(
+            "The SHA-256 of a file from the proposer: a program's initial parameters, or an earlier job's model. "
+            "This card does not cover how that file was made; an earlier job has its own card."
+        ),
+    )
+
+
+def _validation(held_out: Any) -> str:
+    match held_out:
+        case None | False:
+            return "No rows are held out"
+        case True:
+            return "Each member holds out a fifth of its rows"
+        case {"latest": column}:
+            return join("Each member holds out its latest rows by ", quoted(_text(column)))
+    return join("Each member holds out a fifth of its rows, grouped by ", quoted(_text(held_out)))
+
+
+def _settings(values: Mapping[str, Any]) -> Html:
+    return listed(quoted(f"{key} = {_text(value)}") for key, value in sorted(values.items()) if value != {})
+
+
+def _object(value: Any) -> dict[str, Any]:
+    return value if isinstance(value, dict) else {}
+
+
+def _text(value: Any) -> str:
+    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, sort_keys=True)

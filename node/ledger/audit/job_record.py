@@ -1,0 +1,113 @@
+"""Reads what the ledger records about a training job that has ended, key by key, so that it can be proven.
+
+Model cards contain proofs of exactly the keys that `read_job` reads. Reading another key needs a new card format.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from node.base.types import Digest, OrgId
+from node.ledger.contracts import access, privacy, sharing
+from node.ledger.contracts.contract import Readable, View
+from node.ledger.contracts.training import store
+from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.protected_types import FalseSum
+from node.ledger.contracts.training.types import (
+    AggregationRecord,
+    Job,
+    JobState,
+    Patience,
+    Phase,
+    Proposed,
+    TrainingRound,
+    Used,
+    Version,
+)
+from node.ledger.errors import Unprovable
+
+
+@dataclass(frozen=True, slots=True)
+class DataUse:
+    """A participant's use of a registered data set."""
+
+    org: OrgId
+    used: Used
+    request: access.Request | None
+    """The granted request; None for the participant's own data, or for an authorization."""
+    is_authorized: bool
+    """Whether `used.basis` is an authorization that is still in force."""
+    charge: privacy.Charge | None
+    budget: privacy.Budget | None
+    spent: int
+    """What all jobs together were charged for this data set."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobRecord:
+    """A job that has ended with a model. Only the grants and budgets in `uses` can still change."""
+
+    id: Digest
+    proposed: Proposed
+    job: Job
+    result: Version
+    protection: AggregationRecord
+    patience: int | None
+    rounds: tuple[TrainingRound, ...]
+    """Every round that was opened, from round 0 on. The last one may never have closed."""
+    metrics: Mapping[int, Mapping[OrgId, int]]
+    """The steps that members reported for each round's model, without the rounds that have none."""
+    false_sums: tuple[FalseSum, ...]
+    uses: tuple[DataUse, ...]
+
+    @property
+    def trained(self) -> tuple[TrainingRound, ...]:
+        """The rounds that averaged updates into a new model."""
+        return tuple(record for record in self.rounds[1:] if record.phase is Phase.CLOSED)
+
+
+def read_job(ledger: Readable, id_: Digest) -> JobRecord:
+    """Read a job's records. Raises `Unprovable` unless the job has ended and has a model."""
+    training = View(ledger, store.CONTRACT)
+    proposed, job = training.load(Proposed, store.proposed_key(id_)), training.load(Job, store.job_key(id_))
+    if proposed is None or job is None:
+        raise Unprovable(f"the ledger has no job {id_.hex()}")
+    if job.state in (JobState.PROPOSED, JobState.PREPARING, JobState.TRAINING):
+        raise Unprovable(f"job {id_.hex()[:16]} has not ended, so its model may still change; wait for it, or stop it")
+    if job.model is None:
+        raise Unprovable(f"job {id_.hex()[:16]} ended without a model ({job.reason})")
+    # A job that is done may have opened one more round, to evaluate its last model or before it was stopped.
+    opened = (store.training_round(training, id_, number) for number in range(job.training_round + 2))
+    rounds = tuple(record for record in opened if record is not None)
+    last = max(record.training_round for record in rounds if record.phase is Phase.CLOSED)
+    reports = {number: store.metrics_of(training, id_, number) for number in range(last + 1)}
+    patience = training.load(Patience, store.patience_key(id_))
+    return JobRecord(
+        id=id_,
+        proposed=proposed,
+        job=job,
+        result=training.load(Version, store.best_key(id_)) or Version(last, job.model),
+        protection=training.load(AggregationRecord, store.aggregation_key(id_))
+        or AggregationRecord(Aggregation(), None),
+        patience=None if patience is None else patience.rounds,
+        rounds=rounds,
+        metrics={
+            number: {metric.org: metric.steps for metric in metrics.reported}
+            for number, metrics in reports.items()
+            if metrics is not None
+        },
+        false_sums=store.false_sums(training, id_),
+        uses=tuple(_read_use(ledger, id_, approval.org, used) for approval in job.approvals for used in approval.used),
+    )
+
+
+def _read_use(ledger: Readable, id_: Digest, org: OrgId, used: Used) -> DataUse:
+    basis = used.basis
+    return DataUse(
+        org=org,
+        used=used,
+        request=None if basis is None else access.store.request(View(ledger, access.NAME), basis),
+        is_authorized=basis is not None and sharing.is_authorization_in_force(View(ledger, sharing.NAME), basis),
+        charge=privacy.charge_of(ledger, used.data, id_, org),
+        budget=privacy.budget(ledger, used.data),
+        spent=privacy.spent(ledger, used.data),
+    )
