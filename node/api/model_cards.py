@@ -1,21 +1,27 @@
 """Model cards: printable reports on a job's result, which anyone with the genesis file can verify."""
 
 import re
+from collections.abc import Callable
 from contextlib import closing
 from itertools import islice
 from pathlib import Path
+from typing import TypeVar
 
 from node.api.errors import InvalidArgument
+from node.api.models import Models
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
 from node.app.formats import modelcard
 from node.app.formats.modelcard import ModelCardError, VerifiedCard
 from node.base.types import Digest
 from node.edge.storage import SqliteReader, read_genesis
+from node.ledger.audit.job_record import read_job
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 
 __all__ = ["ModelCardError", "ModelCards", "VerifiedCard", "verify_card"]
+
+T = TypeVar("T")
 
 
 class ModelCards:
@@ -30,22 +36,43 @@ class ModelCards:
         self._session = session
         self._folder = Folder(session.folder)
 
-    async def create(self, job: str) -> str:
+    async def create(
+        self, job: str, *, evaluate: bool = False, data: Path | str | None = None, compare: bool = False
+    ) -> str:
         """Return the card of a job's result as HTML.
+
+        The keyword arguments add this member's own results, marked as not verifiable. They need the daemon.
 
         Args:
             job: The id, or a prefix of the id, of a job that has ended.
+            evaluate: Add metrics, and ROC and calibration plots, on this member's validation rows.
+            data: Like `evaluate`, but on this labelled file.
+            compare: Like `evaluate`, and also train local-only and fine-tuned models to compare with.
 
         Raises:
-            InvalidArgument: No job, or more than one, has this prefix.
+            InvalidArgument: No job, or more than one, has this prefix; or both `data` and `compare` were given.
             Unprovable: The job is still running, or has no model.
         """
+        if compare and data is not None:
+            raise InvalidArgument("--compare uses this member's validation rows, so it cannot be combined with --data")
+        org = self._session.settings.org
+        record = await self._read(lambda reader: read_job(reader, _find(reader, job)))
+        own = None
+        if evaluate or compare or data is not None:
+            if org not in record.proposed.terms.participants:
+                raise InvalidArgument(f"only a participant can add its own results, and {org} did not take part")
+            models, id_ = Models(self._session), record.id.hex()
+            results = await (models.finetune(id_) if compare else models.evaluate(id_, data=data))
+            own = modelcard.own_results_of(org, results, is_validation=data is None)
+        genesis = read_genesis(self._folder.genesis)
+        return await self._read(lambda reader: modelcard.write_card(genesis, reader, reader, record.id, own))
 
-        def write() -> str:
+    async def _read(self, query: Callable[[SqliteReader], T]) -> T:
+        def read() -> T:
             with closing(SqliteReader(self._folder.ledger, frozen=True)) as reader:
-                return modelcard.write_card(read_genesis(self._folder.genesis), reader, reader, _find(reader, job))
+                return query(reader)
 
-        return await run_in_thread(write)
+        return await run_in_thread(read)
 
 
 def verify_card(card: Path | str, *, genesis: Path | str, model: Path | str | None = None) -> VerifiedCard:

@@ -8,22 +8,47 @@ from typing import Annotated
 
 import typer
 
-from node.cli.common import call_member, print_json, print_table, print_text, sanitize, write_out
+from node.cli.common import (
+    CommandError,
+    call_member,
+    print_json,
+    print_note,
+    print_table,
+    print_text,
+    sanitize,
+    write_out,
+)
 
 
 def card(
     context: typer.Context,
     job: Annotated[str, typer.Argument(help="The id or prefix of a job that has ended.")],
     out: Annotated[Path, typer.Option("--out", "-o", help="The HTML file to write.")] = Path("card.html"),
+    evaluate: Annotated[
+        bool, typer.Option("--evaluate", help="Add metrics, and ROC and calibration plots, on your validation rows.")
+    ] = False,
+    data: Annotated[Path | None, typer.Option(help="Like --evaluate, but on this labelled file.")] = None,
+    compare: Annotated[
+        bool, typer.Option("--compare", help="Like --evaluate, and train local-only and fine-tuned models to compare.")
+    ] = False,
 ) -> None:
     """Write a printable model card that an auditor can verify offline.
 
     The card shows the job's terms, protections and metrics, and each member's row count, contribution and incidents.
     It embeds Merkle proofs of these ledger records, which `lepton verify` checks against the genesis file.
 
+    Results on your own rows are included only on request, and are marked as not verifiable.
+
     Example: lepton model card 3f9a --out card.html
     """
-    write_out(out, call_member(context.obj, lambda member: member.model_cards.create(job)))
+    if out.suffix.lower() not in (".html", ".htm", ""):
+        raise CommandError(f"a model card is an HTML file, so name it like card.html, not {out.name}")
+    page = call_member(
+        context.obj, lambda member: member.model_cards.create(job, evaluate=evaluate, data=data, compare=compare)
+    )
+    write_out(out, page)
+    if evaluate or compare or data is not None:
+        print_note("The card has exact results on your own rows, which no privacy protection covers.")
     print_text(
         f"Wrote {out}. To verify it, run: lepton verify {shlex.quote(str(out))} --model FILE --genesis genesis.json"
     )

@@ -9,6 +9,6 @@ its own wording. `tests/unit/app/formats/cards/` has cards that every version mu
 """
 
 from node.app.formats.modelcard.file import ModelCardError, VerifiedCard, verify_card, write_card
-from node.app.formats.modelcard.own_results import OwnResults
+from node.app.formats.modelcard.own_results import OwnResults, own_results_of
 
-__all__ = ["ModelCardError", "OwnResults", "VerifiedCard", "verify_card", "write_card"]
+__all__ = ["ModelCardError", "OwnResults", "VerifiedCard", "own_results_of", "verify_card", "write_card"]

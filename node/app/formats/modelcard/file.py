@@ -185,7 +185,7 @@ def _check_model(path: Path, record: JobRecord) -> None:
             )
         raise ModelCardError(
             f"{path} is not the model that the network agreed on: its SHA-256 is {digest.hex()}, not "
-            f"{result.model.hex()}. It was changed, exported to another format, or is from another job"
+            f"{result.model.hex()}. It was changed, fine-tuned or exported, or is from another job"
         )
     # The ledger records only the file's digest, so colluding participants could agree on a file with another recipe.
     try:
