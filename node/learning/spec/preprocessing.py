@@ -23,6 +23,7 @@ from node.learning.spec.recipe import (
     Numeric,
     Program,
     Recipe,
+    Sha256,
     StrictModel,
     canonical_json,
 )
@@ -68,8 +69,10 @@ class Preprocessing(StrictModel):
     tensors: Shapes
     epsilon_excludes_starting_model: bool = False
     """Tells readers of a private job's model file that the guarantee says nothing about the model it started from."""
+    fine_tuned_from: Sha256 | None = None
+    """Set if one member fine-tuned the model locally: the digest of the model that the network agreed on."""
 
-    added = ("epsilon_excludes_starting_model",)
+    added = ("fine_tuned_from", "epsilon_excludes_starting_model")
 
     @model_validator(mode="after")
     def _check(self) -> Self:
