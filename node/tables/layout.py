@@ -212,8 +212,21 @@ def _are_numbers(cells: Sequence[str]) -> bool:
 def _require_header(names: Sequence[str], below: Records, file_name: str) -> None:
     """Raise `TableError` if there is no header: the first data row would be published as column names."""
     numbers = [cell for cell in names if is_number(cell)]
-    if below and 2 * len(numbers) >= sum(map(bool, names)) and not _are_years_or_sequence(numbers):
+    is_numeric = 2 * len(numbers) >= sum(map(bool, names)) and not _are_years_or_sequence(numbers)
+    if below and (is_numeric or _resembles_rows(names, below)):
         raise TableError(f"{file_name} has no header row: add a first line with the column names")
+
+
+def _resembles_rows(first: Sequence[str], below: Records) -> bool:
+    """Whether a record has numbers above all numeric columns, and most of its texts recur in their columns."""
+    # Concatenated files repeat their header.
+    rows = [row for row in below if len(row) == len(first) and row != first]
+    columns = zip(first, zip(*rows, strict=True), strict=False)
+    texts = [(cell, cells) for cell, cells in columns if cell and not is_number(cell) and not is_na(cell)]
+    recurring = sum(cell in cells for cell, cells in texts)
+    has_numbers = any(map(is_number, first))
+    is_typical = 2 * recurring > len(texts) if has_numbers else recurring == len(texts) > 2
+    return is_typical and not any(_are_numbers(cells) for _, cells in texts)
 
 
 def _are_years_or_sequence(cells: Sequence[str]) -> bool:

@@ -23,11 +23,13 @@ from node.app.jobs.draft_columns import (
     markers_to_missing,
     with_range,
     within_column_limit,
+    without_unsafe_text,
 )
 from node.app.jobs.draft_settings import choose_settings
 from node.app.jobs.draft_text import job_text
 from node.base.errors import ExplainedError
 from node.base.ports import LearnerError
+from node.base.text import unsafe_character
 from node.learning.data.survival import times_and_events
 from node.learning.data.table import survival_labels
 from node.learning.spec.recipe import SURVIVAL_NOT_PRIVATE, Survival
@@ -44,6 +46,7 @@ from node.tables import (
     plain,
     typed,
 )
+from node.tables.layout import is_number
 from node.tables.matching import match_names
 
 
@@ -123,8 +126,9 @@ def draft_from_rows(
     named = [column.name for column in inputs if column.kind == "categorical"]
     keep_markers = dict.fromkeys(named, NA_VALUES)
     texts = _texts(open_rows(source, columns=named, texts=keep_markers, only=True, read_as=choice))
-    inputs = [markers_to_missing(column, texts.get(column.name, ())) for column in inputs]
-    return JobDraft(within_column_limit(inputs), rows.notes, table.num_rows, predicted, event)
+    inputs = [without_unsafe_text(markers_to_missing(column, texts.get(column.name, ()))) for column in inputs]
+    notes = _relevant_notes(rows.notes, [*inputs, predicted])
+    return JobDraft(within_column_limit(inputs), notes, table.num_rows, predicted, event)
 
 
 def draft_from_schema(schema: str, columns: Sequence[SchemaColumn], label: str, event: str | None = None) -> JobDraft:
@@ -138,6 +142,16 @@ def draft_from_schema(schema: str, columns: Sequence[SchemaColumn], label: str, 
         raise JobDraftError(f"cannot use {event} as the event: it must be 1 (observed) or 0 (censored)")
     inputs = [from_schema(column) for column in columns if column.name not in targets]
     return JobDraft(within_column_limit(inputs), (), None, targets[label], event)
+
+
+def _relevant_notes(notes: Sequence[str], columns: Sequence[Input]) -> tuple[str, ...]:
+    """Drop the advice on how to make a column numeric if its values, such as `2Story`, are drafted as categories."""
+    prefixes = tuple(
+        f"column {column.name} is read as text:"
+        for column in columns
+        if column.kind == "categorical" and not any(map(is_number, column.categories))
+    )
+    return tuple(note for note in notes if not note.startswith(prefixes))
 
 
 def _column_named(where: str, label: str, names: Sequence[str]) -> str:
@@ -183,7 +197,11 @@ def _label(column: DraftColumn, cells: Any) -> Input:
     if entry.kind == "boolean":
         ones = pc.sum(typed("integer", cells)[0]).as_py()
         return replace(entry, remarks=(f"positive in your data: {ones:,} of {column.values:,} rows",))
-    return replace(entry, missing=())
+    for text in (column.name, *entry.categories, *entry.rare):
+        if character := unsafe_character(text):
+            raise JobDraftError(f"the label {column.name!r} contains the control character {character}; remove it")
+    # No log transform: the model would predict the mean of the logarithm, which is far below the label's mean.
+    return replace(entry, missing=(), transform="")
 
 
 def _label_of_schema(column: SchemaColumn) -> Input:

@@ -8,7 +8,10 @@ from typing import Any, Final
 import numpy as np
 import pyarrow.compute as pc
 
-from node.app.formats.schemafile import RARE_ROWS
+from node.app.common.units import counted
+from node.app.formats.schemafile import RARE_ROWS, quoted
+from node.app.jobs.draft_identifiers import IDENTIFIER_ROWS_MIN, is_named_as_count, why_code, why_identifier
+from node.base.text import unsafe_character
 from node.learning.spec.recipe import COLUMNS_MAX
 from node.ledger.contracts.schemas import SchemaColumn
 from node.tables import (
@@ -24,8 +27,8 @@ TEXT_CHARACTERS_MAX: Final = 128
 """A column with longer values is free text."""
 ROWS_PER_CATEGORY_MIN: Final = 10
 """The fewest rows per category, on average; below it, the column is free text."""
-IDENTIFIER_ROWS_MIN: Final = 20
-"""Below this many rows, an integer column may have all-distinct values without being an identifier."""
+SENTINEL_ROWS_MIN: Final = 20
+"""The fewest other values from which a missing-value sentinel can stand out."""
 SKEW_MAX: Final = 3.0
 """A column with a higher skewness is log-transformed, if that reduces the skew enough."""
 
@@ -61,14 +64,69 @@ def from_cells(column: DraftColumn, cells: Any) -> Input:
     """The entry for a feature column, inferred from its values."""
     if not column.values:
         return Input(column.name, why_not="all values are missing")
-    entry = by_type(column, cells)
     distinct = pc.count_distinct(cells).as_py()
-    if distinct == 1 and entry.kind:
-        return replace(entry, why_not="all rows have the same value")
-    # Floating-point measurements are often all distinct, so they don't count as identifiers.
-    if distinct == column.values >= IDENTIFIER_ROWS_MIN and column.type in ("integer", "text"):
-        return replace(entry, why_not=f"probably an identifier (all {distinct:,} values are distinct)")
+    if evidence := why_identifier(column, cells, distinct):
+        reason = f"probably an identifier ({evidence})"
+        if distinct < column.values:
+            reason += f"; to hold out whole groups of rows, set held_out = {quoted(column.name)}"
+        # Offer no entry for text: its values would be published as categories.
+        entry = _numeric(column, cells) if column.type == "integer" else Input(column.name)
+        return replace(entry, why_not=reason)
+    entry = _feature(column, cells, distinct)
+    return replace(entry, why_not="all rows have the same value") if distinct == 1 and entry.kind else entry
+
+
+def _feature(column: DraftColumn, cells: Any, distinct: int) -> Input:
+    """Like `by_type`, but an integer may be a code, a count or an amount."""
+    entry = by_type(column, cells)
+    if column.type != "integer":
+        return entry
+    if entry.kind == "boolean":
+        return _remarked(_numeric(column, cells), "only 0 and 1 here, but numeric in case it is a count")
+    if evidence := why_code(column, cells):
+        return _code(column, cells, evidence)
+    if entry.kind == "categorical":
+        if is_named_as_count(column.name):
+            return _remarked(_numeric(column, cells), "numeric, because its name suggests a count")
+        return _remarked(entry, "a few single digits, so probably codes; if it is a count, make it numeric")
+    if distinct == column.values >= IDENTIFIER_ROWS_MIN:
+        return _remarked(entry, "all values differ, but are spread like amounts; remove it if it is an identifier")
     return entry
+
+
+def _code(column: DraftColumn, cells: Any, evidence: str) -> Input:
+    # pandas writes 12 as 12.0 in columns with missing values.
+    counts = _value_counts(pc.replace_substring_regex(as_text(cells), r"\.0+$", ""))
+    reason = f"a code, not a quantity ({evidence})"
+    if len(counts) > min(TEXTS_MAX, column.values / ROWS_PER_CATEGORY_MIN):
+        advice = "group them, such as by their first digits"
+        return Input(column.name, why_not=f"{reason}, with too many values for categories ({len(counts):,}); {advice}")
+    return _remarked(categorical(column, counts), reason)
+
+
+def _remarked(entry: Input, remark: str) -> Input:
+    return replace(entry, remarks=(remark, *entry.remarks))
+
+
+def _value_counts(texts: Any) -> dict[str, int]:
+    """The number of rows with each value, in sorted order."""
+    return dict(sorted((entry["values"], entry["counts"]) for entry in pc.value_counts(texts.drop_null()).to_pylist()))
+
+
+def without_unsafe_text(column: Input) -> Input:
+    """Remove what a recipe would reject: names and values with control characters."""
+    if character := unsafe_character(column.name):
+        escaped = column.name.encode("unicode_escape").decode()
+        return Input(escaped, why_not=f"its name contains the control character {character}; rename it")
+    unsafe = {value: found for value in (*column.categories, *column.rare) if (found := unsafe_character(value))}
+    if not unsafe:
+        return column
+    problem = f"{counted(len(unsafe), 'value')} with a control character, such as {next(iter(unsafe.values()))}"
+    categories = tuple(value for value in column.categories if value not in unsafe)
+    if not categories:
+        return Input(column.name, why_not=f"it has {problem}; remove those characters")
+    rare = tuple(value for value in column.rare if value not in unsafe)
+    return _remarked(replace(column, categories=categories, rare=rare), f"not listed: {problem}")
 
 
 def by_type(column: DraftColumn, cells: Any) -> Input:
@@ -92,11 +150,10 @@ def _text(column: DraftColumn, cells: Any) -> Input:
         return Input(
             column.name, why_not=f"mostly numeric, but not in {non_numeric:,} of {column.values:,} cells; {advice}"
         )
-    counts = {entry["values"]: entry["counts"] for entry in pc.value_counts(as_text(cells)).to_pylist()}
-    counts.pop(None, None)
+    counts = _value_counts(as_text(cells))
     if len(counts) > min(TEXTS_MAX, column.values / ROWS_PER_CATEGORY_MIN):
         return Input(column.name, why_not=f"probably free text (distinct values: {len(counts):,})")
-    return categorical(column, dict(sorted(counts.items())))
+    return categorical(column, counts)
 
 
 def categorical(column: DraftColumn, counts: dict[str, int]) -> Input:
@@ -143,7 +200,7 @@ def _missing_sentinel(numbers: np.ndarray[Any, Any]) -> float | None:
         (numbers.min(), numbers[numbers > numbers.min()]),
         (numbers.max(), numbers[numbers < numbers.max()]),
     ):
-        if len(numbers) - len(rest) < RARE_ROWS or len(rest) < IDENTIFIER_ROWS_MIN:
+        if len(numbers) - len(rest) < RARE_ROWS or len(rest) < SENTINEL_ROWS_MIN:
             continue
         low, high = np.quantile(rest, (0.25, 0.75))
         if 0 < high - low < np.abs(rest - end).min():

@@ -249,7 +249,9 @@ def _require_known(declared: Categorical, cells: pa.Array, codes: Floats) -> Non
 
 def _booleans(column: _Column) -> Codes:
     values, invalid = typed("boolean", column.cells)
-    column.reject_where(invalid, "expected true or false")
+    column.reject_where(
+        invalid, 'expected true or false; if it is a count, the job must declare it as kind = "numeric"'
+    )
     true, false = (BOOLEAN_CATEGORIES.index(name) for name in ("true", "false"))
     return _to_numpy(pc.if_else(values, true, false).cast(pa.float64()), MISSING).astype(np.int32)
 

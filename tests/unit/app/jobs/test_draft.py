@@ -129,7 +129,7 @@ def test_a_column_that_is_left_out_is_taken_in_by_removing_the_marks(table, tmp_
         ("smokes", {"kind": "categorical", "name": "smokes", "categories": ["no", "yes"]}),
         ("state", {"kind": "categorical", "name": "state", "categories": ["ND", "TX"]}),
         ("age", {"kind": "numeric", "name": "age"}),
-        ("income", {"kind": "numeric", "name": "income", "transform": "signed_log"}),
+        ("income", {"kind": "numeric", "name": "income"}),
     ],
 )
 def test_what_is_predicted_may_be_of_0_and_1_of_classes_or_of_numbers(table, tmp_path, label, declared):

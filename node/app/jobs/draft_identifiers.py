@@ -1,0 +1,100 @@
+"""Tells identifiers and codes from quantities, by a column's name and values.
+
+These are heuristics, so each one returns its evidence for the draft to show.
+"""
+
+import re
+from typing import Any, Final
+
+import numpy as np
+import pyarrow.compute as pc
+
+from node.tables import DraftColumn, as_text, typed
+
+IDENTIFIER_ROWS_MIN: Final = 20
+"""Fewer distinct values are too few to judge by the values alone."""
+REPEATS_MIN: Final = 7
+"""If chance predicts this many repeated values, a quantity has none with a probability below 0.001."""
+KEY_DIGITS_MIN: Final = 8
+"""Distinct integers that all have the same length, and at least this one, are keys such as account numbers."""
+CODE_DIGITS_MIN: Final = 5
+"""Shorter numbers with leading zeros may be months or times of day."""
+LOOKUP_VALUES_MAX: Final = 32
+"""An id with this few values, such as `store_id`, refers to a category."""
+
+_ID_WORDS: Final = frozenset({"id", "uid", "uuid", "guid", "identifier"})
+_PERSONAL_IDS: Final = frozenset({"mrn", "ssn", "iban", "pid"})
+_NUMBER_WORDS: Final = frozenset({"no", "nr", "nbr", "num", "number", "key", "code"})
+_PEOPLE: Final = frozenset(
+    {"patient", "subject", "participant", "person", "customer", "client", "user", "member", "employee", "student"}
+)
+_RECORDS: Final = _PEOPLE | {"account", "household", "case", "record", "encounter", "order", "invoice", "policy", "row"}
+_CODE_WORDS: Final = frozenset({"zip", "zipcode", "postcode", "postalcode", "plz", "fips", "icd", "naics"})
+_COUNT_WORDS: Final = frozenset({"n", "num", "number", "count", "cnt", "qty", "quantity"})
+
+
+def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
+    """The evidence that the column identifies rows or people; empty if it doesn't."""
+    if column.type not in ("integer", "text") or distinct <= 2:
+        return ""
+    is_unique = distinct == column.values >= IDENTIFIER_ROWS_MIN
+    unique = f"all {distinct:,} values are distinct"
+    if _is_named_as_identifier(column, cells, distinct):
+        return unique if is_unique else f"by its name; {distinct:,} values in {column.values:,} rows"
+    if column.type == "text" or distinct < IDENTIFIER_ROWS_MIN:
+        return unique if is_unique else ""
+    numbers = np.asarray(typed("integer", cells)[0].drop_null())
+    digits = len(str(numbers.min())) if numbers.min() >= 0 and len(str(numbers.min())) == len(str(numbers.max())) else 0
+    if is_unique:
+        return unique if digits >= KEY_DIGITS_MIN or _expected_repeats(numbers) >= REPEATS_MIN else ""
+    is_grouped = np.count_nonzero(np.diff(numbers)) + 1 == distinct
+    if digits >= CODE_DIGITS_MIN and is_grouped and int(numbers.max()) - int(numbers.min()) < 2 * distinct:
+        return f"{distinct:,} serial numbers, each in consecutive rows"
+    return ""
+
+
+def why_code(column: DraftColumn, cells: Any) -> str:
+    """The evidence that an integer column holds codes, whose order and size mean nothing; empty if it doesn't."""
+    if column.type != "integer":
+        return ""
+    words = _words(column.name)
+    # "zip" in `zip_population` only says what the quantity refers to, and `lines_of_code` is a quantity too.
+    if words and words[-1] in _CODE_WORDS | _ID_WORDS | {"code"} and not {"of", "in", "per", "by"} & set(words):
+        return "by its name"
+    has_zeros = pc.any(pc.match_substring_regex(as_text(cells), f"^0[0-9]{{{CODE_DIGITS_MIN - 1},}}$")).as_py()
+    return "it has leading zeros" if has_zeros else ""
+
+
+def is_named_as_count(name: str) -> bool:
+    """Whether the name is like `num_children`, `number_of_visits` or `visit_count`."""
+    words = _words(name)
+    return bool(words) and (words[0] in _COUNT_WORDS or words[-1] in _COUNT_WORDS - _NUMBER_WORDS)
+
+
+def _is_named_as_identifier(column: DraftColumn, cells: Any, distinct: int) -> bool:
+    words = _words(column.name)
+    if not words:
+        return False
+    if words[-1] in _PERSONAL_IDS or (len(words) == 1 and words[0] in _ID_WORDS):
+        return True
+    # However few people there are, their ids must not be published as categories.
+    suffixes = _ID_WORDS | _NUMBER_WORDS
+    endings = {"".join(words[-2:]), words[-1]}
+    if any(f"{record}{suffix}" in endings for record in _RECORDS for suffix in suffixes):
+        return True
+    if words[-1] in _ID_WORDS or words[0] in _ID_WORDS:
+        return distinct > LOOKUP_VALUES_MAX or (words[0] in _ID_WORDS and words[-1] in _RECORDS)
+    # A column `customer` may also hold kinds of customers, which are words.
+    is_person = len(words) == 1 and words[0] in _PEOPLE
+    return is_person and bool(pc.all(pc.match_substring_regex(as_text(cells), "[0-9]")).as_py())
+
+
+def _expected_repeats(numbers: np.ndarray[Any, Any]) -> float:
+    """How many equal pairs independent draws would have (the birthday problem). The quartiles estimate the range."""
+    low, high = np.quantile(numbers.astype(np.float64), (0.25, 0.75))
+    return len(numbers) * (len(numbers) - 1) / 2 / max(1.0, 2 * float(high - low))
+
+
+def _words(name: str) -> list[str]:
+    """The lower-case words of a name in snake case, camel case or plain text, without digits."""
+    return re.findall(r"[^\W\d_]+", re.sub("(?<=[a-z])(?=[A-Z])", " ", name).lower())
