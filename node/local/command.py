@@ -15,10 +15,13 @@ from rich.console import Console
 import node
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
+from node.app.formats.jobfile import read_proposal
 from node.base.selection import metric_title
 from node.learning.spec.recipe import custom_program_in
+from node.ledger.protocol import LATEST
 from node.local.comparison import Comparison, MemberComparison, measure
-from node.local.plan import Scenario, member_names, partition_rows, read_scenario, write_job
+from node.local.plan import Scenario, job_of, member_names, partition_rows, read_scenario, write_job
+from node.local.preflight import check_files, check_shares
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.protections import Protections, check, protect
 from node.local.run import Ended, allow_unsandboxed_programs, propose_and_approve, settle, watch
@@ -56,6 +59,8 @@ async def _run(options: SpawnOptions) -> int:
     members = member_names(scenario, options.members)
     rounds = options.rounds or scenario.rounds
     check(scenario, len(members), rounds)
+    recipe = read_proposal(scenario.folder, job=job_of(scenario), count=len(members), protocol=LATEST).terms.recipe
+    await asyncio.to_thread(check_files, scenario, [file for _, file in members], recipe)
     root = root_of(options.dir, scenario.name)
     if options.json is not None:
         require_writable(options.json)
@@ -68,6 +73,7 @@ async def _run(options: SpawnOptions) -> int:
             screen.step("Creating the network")
             scenario, job_file = write_job(scenario, root, options.seed)
             shares = await asyncio.to_thread(partition_rows, scenario, members, root, options.seed)
+            await asyncio.to_thread(check_shares, shares, recipe)
             await asyncio.to_thread(cluster.found, scenario.name)
             if custom_program_in(json.dumps(scenario.recipe).encode()) is not None:
                 allow_unsandboxed_programs(cluster, scenario.folder)
@@ -83,6 +89,8 @@ async def _run(options: SpawnOptions) -> int:
             await watch(cluster, job, rounds, screen)
             ended = await settle(cluster, job)
             screen.say(f"Finished {counted(ended.job['training_round'], 'round')} of federated training.")
+            if ended.job["patience"] and ended.job["training_round"] < rounds:
+                screen.say(f"Stopped early, after {counted(ended.job['patience'], 'round')} without improvement.")
             comparison = await asyncio.to_thread(
                 measure, baseline, shares, baseline.rounds, ended.model, screen.step, screen.say
             )

@@ -21,7 +21,7 @@ from node.tables.matching import match_names
 
 SCENARIOS = Path(__file__).parent / "scenarios"
 HELD_OUT = 1 / 4
-SETTINGS = ("minimum", "deadline_ms", "aggregation", "privacy")
+SETTINGS = ("minimum", "deadline_ms", "patience", "aggregation", "privacy")
 _STRATUM = "\0stratum"
 _INVALID_NAME = "is not a valid organisation name: use 1 to 63 characters from a-z, 0-9, '-' and '_'"
 
@@ -48,9 +48,11 @@ class Scenario:
 
     @property
     def stratum(self) -> str:
-        """The column to stratify splits by: a survival label's event, or else the label."""
+        """The column to stratify splits by: the label's classes, or a survival label's event. Empty for regression."""
         label = self.recipe.get("label")
-        return str(label.get("event", self.label)) if isinstance(label, dict) else self.label
+        if not isinstance(label, dict):
+            return self.label
+        return "" if label["kind"] == "numeric" else str(label.get("event", self.label))
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,7 +195,7 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
             continue
         table = read_table(scenario.folder / file)
         inputs = [str(column["name"]) for column in scenario.recipe.get("columns", ())]
-        columns = list(dict.fromkeys([scenario.label, scenario.stratum, *inputs])) if scenario.label else inputs
+        columns = list(dict.fromkeys(filter(None, [scenario.label, scenario.stratum, *inputs])))
         renames = match_names(columns, table.column_names)
         table = table.rename_columns([renames.get(name, name) for name in table.column_names])
         if absent := [name for name in columns if name not in table.column_names]:
@@ -205,6 +207,8 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
             shares.append(_whole_share(org, scenario.folder / file, root / org))
             continue
         train, held_out = split(partitions[file].pop(0), _STRATUM, HELD_OUT, seed)
+        if not len(held_out):
+            raise ClusterError(f"{org} has too few rows of {file} to hold any out for testing: {len(train)}")
         suffix = Path(file).suffix
         paths = root / org / "data" / f"train{suffix}", root / "held_out" / f"{org}{suffix}"
         for table, path in zip((train, held_out), paths, strict=True):
@@ -215,7 +219,7 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
 
 
 def _with_stratum(table: pa.Table, label: str) -> pa.Table:
-    """Add the column to stratify by: the label, or a constant if the job has none."""
+    """Add the column to stratify by, or a constant if there is none."""
     return table.append_column(_STRATUM, table[label] if label else pa.nulls(len(table)))
 
 

@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 
 import node
+from node.app.formats.jobfile import read_proposal
 from node.base.errors import ExplainedError
-from node.local.command import clusters_folder
+from node.local.command import SpawnOptions, clusters_folder, spawn
 from node.local.plan import member_names, partition_rows, read_scenario, scenario_names, write_job
 
 JOB = {
@@ -133,3 +134,41 @@ def test_more_members_than_files_get_names_of_their_own(own):
 
 def test_from_a_checkout_networks_are_kept_in_its_clusters_folder():
     assert clusters_folder() == Path(node.__file__).parents[1] / "clusters"
+
+
+def test_a_quarter_of_the_rows_is_held_out_for_a_continuous_label(own):
+    recipe = JOB["recipe"] | {"label": {"kind": "numeric", "name": "late"}}
+    (own / "job.json").write_text(json.dumps(JOB | {"recipe": recipe}))
+    (own / "north.csv").write_text("km,late\n" + "".join(f"{km},{km * 1.7:.1f}\n" for km in range(40)))
+    scenario = read_scenario(str(own))
+
+    north, _ = partition_rows(scenario, member_names(scenario, None), own.parent / "net", seed=0)
+
+    assert [len(path.read_text().splitlines()) - 1 for path in (north.train, north.held_out)] == [30, 10]
+
+
+def test_the_jobs_patience_is_proposed(own):
+    (own / "job.json").write_text(json.dumps(JOB | {"patience": 3}))
+
+    _, file = write_job(read_scenario(str(own)), own.parent, seed=0)
+
+    assert read_proposal(file, count=2, protocol=2).patience == 3
+
+
+@pytest.mark.parametrize(
+    ("rows", "message"),
+    [
+        ("1,0\n9,1\n" * 8 + "far,1\n", "south.csv: Column km, row 17: not a finite number"),
+        ("1,0\n9,1\n" * 3, "south cannot train on its rows: Too few rows"),
+        ("1,0\n9,1\n", "south has too few rows of south.csv to hold any out"),
+    ],
+    ids=["bad cell", "too few to train", "too few to test"],
+)
+def test_a_bad_file_is_reported_before_any_member_is_created(own, rows, message):
+    (own / "south.csv").write_text("km,late\n" + rows)
+    root = own.parent / "net"
+
+    with pytest.raises(ExplainedError, match=message):
+        spawn(SpawnOptions(str(own), None, None, 0, False, root, None))
+
+    assert {path.name for path in root.glob("north/*")} <= {"data"}
