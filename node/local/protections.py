@@ -33,6 +33,8 @@ def protect(scenario: Scenario, options: Protections) -> Scenario:
     settings = dict(scenario.settings)
     if options.epsilon is not None:
         settings["privacy"] = {**settings.get("privacy", {}), "epsilon": options.epsilon}
+        settings.pop("patience", None)
+        scenario = _with_fixed_categories(scenario)
     aggregation = ({"secure": "auto"} if is_builtin else {}) | settings.get("aggregation", {})
     if options.secure is not None:
         aggregation["secure"] = options.secure
@@ -53,6 +55,15 @@ def check(scenario: Scenario, count: int, rounds: int) -> None:
     except JobFileError as error:
         # The cause may be an option, so don't blame the file.
         raise JobFileError(str(error).removeprefix(f"{scenario.folder}: ")) from error
+
+
+def _with_fixed_categories(scenario: Scenario) -> Scenario:
+    """A private job shares no category names, so its open columns keep only the listed ones."""
+    columns = scenario.recipe.get("columns")
+    if not isinstance(columns, list) or not all(isinstance(column, dict) for column in columns):
+        return scenario
+    fixed = [{key: value for key, value in column.items() if key != "open"} for column in columns]
+    return replace(scenario, recipe=scenario.recipe | {"columns": fixed})
 
 
 def _with_private_settings(scenario: Scenario) -> Scenario:

@@ -9,7 +9,7 @@ from node.tables.diagnostics import cause_of
 from node.tables.drafting import DraftColumn, draft_columns
 from node.tables.errors import TableError
 from node.tables.layout import NA_VALUES, is_na
-from node.tables.matching import category_patterns, literal, padded, with_categories
+from node.tables.matching import category_patterns, fold, literal, padded, with_categories
 from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
 from node.tables.raw import Batch
 from node.tables.read_as import parse_read_as
@@ -41,6 +41,7 @@ __all__ = [
     "describe_ranges",
     "draft_columns",
     "file_source",
+    "fold",
     "is_na",
     "literal",
     "open_rows",

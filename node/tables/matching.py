@@ -24,12 +24,12 @@ _FORMULA_SIGNS = ("=", "+", "-", "@")
 
 def match_names(wanted: Sequence[str], actual: Sequence[str]) -> dict[str, str]:
     """The wanted spelling of each name in `actual` that matches one in `wanted`."""
-    return _match(wanted, actual, lambda name: re.sub(r"[\s_.-]+", " ", _fold(name)).strip(), one_each=True)
+    return _match(wanted, actual, lambda name: re.sub(r"[\s_.-]+", " ", fold(name)).strip(), one_each=True)
 
 
 def match_categories(wanted: Sequence[str], actual: Sequence[str]) -> dict[str, str]:
     """The wanted spelling of each category in `actual` that matches one in `wanted`."""
-    return _match(wanted, actual, _fold)
+    return _match(wanted, actual, fold)
 
 
 def with_categories(cells: Any, categories: Sequence[str]) -> Any:
@@ -47,10 +47,10 @@ def category_patterns(categories: Sequence[str]) -> list[str]:
 
     Unicode compatibility forms are covered only for the category's own spelling and full-width ASCII.
     """
-    spellings = Counter(map(_fold, categories))
+    spellings = Counter(map(fold, categories))
     patterns = []
     for category in categories:
-        folded = _fold(category)
+        folded = fold(category)
         # No cell is exactly equal to a category with blanks around it: the reader removes them.
         forms = ["".join(map(_composed_or_not, category))] if category == category.strip(BLANKS) else []
         if spellings[folded] == 1:
@@ -92,7 +92,8 @@ def _composed_or_not(character: str) -> str:
     return literal(character) if decomposed == character else f"(?:{literal(character)}|{literal(decomposed)})"
 
 
-def _fold(text: str) -> str:
+def fold(text: str) -> str:
+    """The form in which the spellings of one category are equal."""
     folded = " ".join(unicodedata.normalize("NFKC", text).casefold().split())
     # A model may know a category with the apostrophe that escapes a formula, which the CSV reader removes.
     return folded.lstrip("'") if folded.lstrip("'").startswith(_FORMULA_SIGNS) else folded

@@ -46,6 +46,8 @@ class Input:
     categories: tuple[str, ...] = ()
     rare: tuple[str, ...] = ()
     """Rare categories, which are listed only in a comment."""
+    open: bool = False
+    """Whether other members may have categories that these rows lack."""
     missing: tuple[int | float | str, ...] = ()
     transform: str = ""
     range: tuple[str, str] | None = None
@@ -162,7 +164,7 @@ def categorical(column: DraftColumn, counts: dict[str, int]) -> Input:
         return Input(column.name, why_not=f"probably free text (values longer than {TEXT_CHARACTERS_MAX} characters)")
     common = tuple(category for category, rows in counts.items() if rows >= RARE_ROWS)
     rare = tuple(category for category in counts if category not in common)
-    return Input(column.name, "categorical", categories=common, rare=rare, remarks=_missing_remarks(column))
+    return Input(column.name, "categorical", categories=common, rare=rare, open=True, remarks=_missing_remarks(column))
 
 
 def _numeric(column: DraftColumn, cells: Any) -> Input:

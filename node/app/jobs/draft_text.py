@@ -24,6 +24,7 @@ def job_text(
     """The content of the job file."""
     privacy = templates.NOT_PRIVATE if event is None else ""
     if epsilon is not None:
+        inputs = [replace(column, open=False) for column in inputs]
         warning = templates.PUBLIC_KNOWLEDGE.replace(". ", ".\n# ")
         privacy = templates.PRIVACY.format(epsilon=repr(epsilon), warning=warning)
     head = templates.HEAD.format(
@@ -50,7 +51,7 @@ def _label_lines(label: Input, event: str | None) -> str:
     elif label.kind == "boolean":
         lines = [f"label = {quoted(label.name)}    # the column to predict (0 or 1)"]
     else:
-        fields = _lines(replace(label, rare=(), transform="", remarks=()))[1:]
+        fields = _lines(replace(label, rare=(), open=False, transform="", remarks=()))[1:]
         fields += [f"transform = {quoted(label.transform)}"] * bool(label.transform)
         lines = [f"label = {{ {', '.join(fields)} }}    # the column to predict"]
     if label.rare:
@@ -73,11 +74,14 @@ def _lines(column: Input) -> list[str]:
     lines = ["[[recipe.columns]]", f"kind = {quoted(column.kind)}", f"name = {quoted(column.name)}"]
     if column.unit:
         lines.append(f"unit = {quoted(column.unit)}")
-    if column.categories:
+    if column.categories or column.open:
         lines.append(f"categories = [{', '.join(map(quoted, column.categories))}]")
+    if column.open:
+        lines.append("open = true    # participants add their own categories, and share the names with each other")
     if column.rare:
         rare = ", ".join(map(quoted, column.rare))
         lines.append(f"# rare categories (fewer than {RARE_ROWS} rows): {rare}")
+    if column.rare and not column.open:
         lines.append(
             "# Add those that are not sensitive. A member cannot take part if most of its values are unlisted."
         )

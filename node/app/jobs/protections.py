@@ -5,7 +5,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from node.base.accounting import DEFAULT_DELTA, epsilon_of
+from node.learning.spec.open_categories import ADDED_PER_COLUMN_MAX
 from node.learning.spec.recipe import privacy_in
+from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.ledger.contracts.training import Aggregation, JobView, Rule
 from node.operator import shapes
 
@@ -45,6 +47,10 @@ LEARN_ROWS_AND_SCORES: Final = (
 )
 LEARN_MODELS: Final = "Participants also get every round's model."
 LEARN_MODELS_AND_STATISTICS: Final = "Participants also get every round's model and coarse statistics of your columns."
+LEARN_CATEGORIES: Final = (
+    "The job has open columns: participants see the names of your categories with at least {rows} rows, up to "
+    "{categories} per column, even with secure aggregation. The names are also stored in the model."
+)
 LEARN_UPDATES: Final = "Other participants see parts of your raw updates."
 LEARN_NOISY_UPDATES: Final = "Other participants see parts of your updates, but only after you have added noise."
 BUDGET: Final = (
@@ -152,4 +158,12 @@ def _learned(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
         public = LEARN_ROWS_AND_SCORES if recipe.get("held_out") else LEARN_ROWS
         models, updates = LEARN_MODELS_AND_STATISTICS if recipe.get("columns") else LEARN_MODELS, LEARN_UPDATES
     hides_updates = job["aggregation"]["secure"] or len(job["participants"]) == 1
-    return Protection("learned", (public, models) if hides_updates else (public, models, updates))
+    sentences = [public, models, *[LEARN_CATEGORIES] * _adds_categories(recipe), *[updates] * (not hides_updates)]
+    return Protection("learned", tuple(sentences), {"rows": CATEGORY_ROWS_MIN, "categories": ADDED_PER_COLUMN_MAX})
+
+
+def _adds_categories(recipe: Mapping[str, Any]) -> bool:
+    columns = recipe.get("columns")
+    if not isinstance(columns, list) or recipe.get("start") is not None:
+        return False
+    return any(isinstance(column, dict) and column.get("open") for column in columns)

@@ -16,6 +16,7 @@ from node.base.types import OrgId
 from node.core.averaging import flat, limit_norm
 from node.engine.exchange import Served
 from node.engine.training.requests import ModelRequest
+from node.learning.spec.open_categories import has_open_columns
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import JobView
@@ -38,6 +39,8 @@ class EgressPolicy:
     delta: float = DEFAULT_DELTA
     contributors_min: int = 1
     """The smallest allowed `minimum` of a job. The ledger finalizes no sum with fewer contributors than that."""
+    allow_open_columns: bool = True
+    """Whether jobs may share the names of categories that their recipe does not list."""
 
     def violations(self, job: JobView) -> list[str]:
         """Describe each requirement that the job's terms don't meet."""
@@ -56,6 +59,8 @@ class EgressPolicy:
             violations.append(
                 f"egress.contributors_min is {self.contributors_min}, but the job's minimum is {job.terms.minimum}"
             )
+        if not self.allow_open_columns and has_open_columns(job.terms.recipe):
+            violations.append("egress.allow_open_columns is false, but the job has columns with open = true")
         return violations
 
     def why_not(self, job: JobView) -> str | None:
@@ -82,7 +87,7 @@ class EgressPolicy:
                 return NOT_SERVED
             return handler.why_not(peer, request)
 
-        if not self.require_secure and self.epsilon_max is None and self.contributors_min == 1:
+        if replace(self, norm_max=None, values_max=None) == NO_LIMITS:
             return list(served)
         return [replace(handler, why_not=partial(why_not, handler)) for handler in served]
 

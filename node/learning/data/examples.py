@@ -9,6 +9,7 @@ from node.learning.data import table
 from node.learning.data.datasets import concatenate
 from node.learning.data.loading import load_rows
 from node.learning.data.table import Rows
+from node.learning.data.undeclared import merge_undeclared
 from node.learning.program.instance import restart_program
 from node.learning.spec.recipe import Recipe
 
@@ -30,12 +31,17 @@ def read_all_rows(recipe: Recipe, paths: Sequence[Path]) -> Rows:
     labels = [rows.labels for rows in tables if rows.labels is not None]
     weights = [rows.weights for rows in tables if rows.weights is not None]
     examples = [rows.examples for rows in tables if rows.examples is not None]
+    codes = {name: np.concatenate([rows.codes[name] for rows in tables]) for name in tables[0].codes}
+    undeclared = {}
+    for name in tables[0].undeclared:
+        undeclared[name], codes[name] = merge_undeclared([(rows.undeclared[name], rows.codes[name]) for rows in tables])
     return Rows(
         sum(rows.count for rows in tables),
         {name: np.concatenate([rows.numeric[name] for rows in tables]) for name in tables[0].numeric},
-        {name: np.concatenate([rows.codes[name] for rows in tables]) for name in tables[0].codes},
+        codes,
         np.concatenate(labels) if labels else None,
         (),
         weights=np.concatenate(weights) if weights else None,
         examples=concatenate(examples) if examples else None,
+        undeclared=undeclared,
     )

@@ -10,6 +10,7 @@ from typing import Any, Final
 import numpy as np
 
 from node.base.ports import LearnerError
+from node.learning.data.additions import additions_of
 from node.learning.data.datasets import Examples, Indices, TargetScaling
 from node.learning.data.survival import rows_to_hide_among
 from node.learning.data.table import MISSING, Floats, Rows
@@ -55,9 +56,8 @@ def _encode(preprocessing: Preprocessing, rows: Rows) -> Matrix:
         else:
             codes = rows.codes[column.name]
             is_missing = codes == MISSING
-            declared = categories_of(column)
             for category in preprocessing.categories[column.name]:
-                matches = codes == declared.index(category)
+                matches = codes == rows.code_of(column, category)
                 if column.kind == "boolean":
                     matrix[matches, index] = _BOOLEAN_VALUES[category]
                 else:
@@ -203,7 +203,7 @@ def statistics_of(recipe: Recipe, rows: Rows, *, withhold: bool = True) -> bytes
             codes = rows.codes[column.name]
             declared = categories_of(column)
             counts = np.bincount(codes[codes >= 0], minlength=len(declared)).tolist()
-            categories[column.name] = dict(zip(declared, counts, strict=True))
+            categories[column.name] = dict(zip(declared, counts[: len(declared)], strict=True))
     if isinstance(recipe.label, Numeric) and rows.labels is not None:
         numeric[recipe.label.name] = rows.labels.tolist()
-    return write_blob(numeric, categories, withhold=withhold)
+    return write_blob(numeric, categories, additions_of(recipe, rows), withhold=withhold)

@@ -5,6 +5,7 @@ from typing import Any
 
 import numpy as np
 
+from node.learning.data.additions import notes_on_additions
 from node.learning.data.examples import read_rows
 from node.learning.data.features import require_enough_examples, rows_to_train_on, statistics_of
 from node.learning.data.holdout import split_holdout
@@ -25,7 +26,7 @@ def summarize(
     recipe = parse_recipe(recipe_json)
     all_rows = read_rows(recipe, data, labelled=True) if loaded is None else loaded
     rows, held_out = split_holdout(recipe, all_rows, data, split_key)
-    notes = [*all_rows.notes, *waived_protections(recipe)]
+    notes = [*all_rows.notes, *notes_on_additions(recipe, rows), *waived_protections(recipe)]
     if recipe.uses_load_data and held_out is not None and not held_out.count:
         notes.append("no examples are held out, so you cannot evaluate the job's models: add examples or groups")
     if rows.labels is None:

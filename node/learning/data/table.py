@@ -5,9 +5,10 @@ because they end up in logs. This module runs in the worker and in commands, nev
 """
 
 import contextlib
+import json
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, assert_never
 
@@ -17,8 +18,9 @@ import pyarrow.compute as pc
 
 from node.base.ports import LearnerError
 from node.learning.data.survival import signed_times
-from node.learning.spec.recipe import VALUE_MAX, Categorical, Numeric, Recipe, Survival
-from node.learning.spec.statistics import BOOLEAN_CATEGORIES
+from node.learning.data.undeclared import Undeclared, number_undeclared
+from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Recipe, Survival
+from node.learning.spec.statistics import BOOLEAN_CATEGORIES, categories_of
 from node.tables import TableError, cause_of, file_source, open_rows, parse_read_as, plain, typed, with_categories
 
 if TYPE_CHECKING:
@@ -31,6 +33,7 @@ MISSING: Final = -1
 UNKNOWN: Final = -2
 SHOWN_ROWS_MIN: Final = 5
 """Errors quote an unknown category only if it has this many rows. A rarer value could identify a person."""
+_SHOWN_CLASSES_MAX: Final = 20
 
 Floats = np.ndarray[tuple[int], np.dtype[np.float64]]
 Codes = np.ndarray[tuple[int], np.dtype[np.int32]]
@@ -55,6 +58,13 @@ class Rows:
     """Sample weights, if the recipe has a weight column."""
     examples: "Examples | None" = None
     """The examples from a program's `load_data`, which replace the columns."""
+    undeclared: Mapping[str, Undeclared] = field(default_factory=dict)
+    """For each open column, the categories whose codes follow the declared ones."""
+
+    def code_of(self, column: Categorical | Boolean, category: str) -> int:
+        """Return the code of a declared category, or of one that was added to an open column."""
+        declared = categories_of(column)
+        return declared.index(category) if category in declared else self.undeclared[column.name].code_of(category)
 
     def part(self, selection: Sequence[int] | np.ndarray[Any, Any]) -> "Rows":
         """Return the rows at these indices, without the notes."""
@@ -67,6 +77,7 @@ class Rows:
             (),
             weights=None if self.weights is None else self.weights[selection],
             examples=None if self.examples is None else self.examples[selection],
+            undeclared=self.undeclared,
         )
 
 
@@ -109,6 +120,7 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
         raise LearnerError(f"{path.name} has no rows.")
     numeric: dict[str, Floats] = {}
     codes: dict[str, Codes] = {}
+    undeclared: dict[str, Undeclared] = {}
     notes: list[str] = []
     for declared in recipe.columns:
         column = _Column(declared.name, _normalize_cells(table[declared.name]), rows)
@@ -116,7 +128,10 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
             numeric[declared.name] = _numbers(declared, column)
             empty = bool(np.isnan(numeric[declared.name]).all())
         else:
-            column_codes = _categories(declared, column) if isinstance(declared, Categorical) else _booleans(column)
+            if isinstance(declared, Categorical) and declared.open:
+                undeclared[declared.name], column_codes = _open_categories(declared, column)
+            else:
+                column_codes = _categories(declared, column) if isinstance(declared, Categorical) else _booleans(column)
             codes[declared.name] = column_codes
             empty = bool((column_codes == MISSING).all())
             unknown = int((column_codes == UNKNOWN).sum())
@@ -130,7 +145,7 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
         labels = _labels(recipe, table, rows)
         if recipe.weight is not None:
             weights = _weights(_Column(recipe.weight, _normalize_cells(table[recipe.weight]), rows))
-    return Rows(table.num_rows, numeric, codes, labels, tuple(notes), tuple(reading), weights)
+    return Rows(table.num_rows, numeric, codes, labels, tuple(notes), tuple(reading), weights, undeclared=undeclared)
 
 
 def read_table(path: Path) -> pa.Table:
@@ -205,6 +220,22 @@ def untransformed(declared: Numeric, values: Floats) -> Floats:
 
 
 def _categories(declared: Categorical, column: _Column) -> Codes:
+    cells, codes = _match_categories(declared, column)
+    if declared.unknown == "refuse":
+        column.reject_where(codes == UNKNOWN, "the category is not in the recipe")
+    _require_known(declared, cells, codes)
+    return codes
+
+
+def _open_categories(declared: Categorical, column: _Column) -> tuple[Undeclared, Codes]:
+    cells, codes = _match_categories(declared, column)
+    is_unknown = codes == UNKNOWN
+    undeclared, codes[is_unknown] = number_undeclared(declared, cells.filter(pa.array(is_unknown)), UNKNOWN)
+    return undeclared, codes
+
+
+def _match_categories(declared: Categorical, column: _Column) -> tuple[pa.Array, Codes]:
+    """Return the cells as text, and their codes among the declared categories."""
     cells = column.cells
     if pa.types.is_floating(cells.type):
         whole = pc.and_(pc.equal(cells, pc.floor(cells)), pc.less_equal(pc.abs(cells), _EXACT_INTEGER_MAX))
@@ -220,18 +251,15 @@ def _categories(declared: Categorical, column: _Column) -> Codes:
     declared_values = [*declared.categories, *declared.missing]
     cells = with_categories(cells, declared_values)
     whole = pc.replace_substring_regex(cells, r"^(-?[0-9]+)\.0+$", r"\1")
-    cells = pc.if_else(pc.is_in(cells, pa.array(declared_values)), cells, whole)
+    cells = pc.if_else(pc.is_in(cells, pa.array(declared_values, pa.string())), cells, whole)
     if declared.missing:
         cells = pc.if_else(pc.is_in(cells, pa.array(declared.missing)), pa.scalar(None, pa.string()), cells)
-    codes = _to_numpy(pc.index_in(cells, pa.array(declared.categories)).cast(pa.float64()), UNKNOWN)
+    codes = _to_numpy(pc.index_in(cells, pa.array(declared.categories, pa.string())).cast(pa.float64()), UNKNOWN)
     codes[cells.is_null().to_numpy(zero_copy_only=False)] = MISSING
-    if declared.unknown == "refuse":
-        column.reject_where(codes == UNKNOWN, "the category is not in the recipe")
-    _require_known(declared, cells, codes)
-    return codes.astype(np.int32)
+    return cells, codes.astype(np.int32)
 
 
-def _require_known(declared: Categorical, cells: pa.Array, codes: Floats) -> None:
+def _require_known(declared: Categorical, cells: pa.Array, codes: Codes) -> None:
     """Reject a column of mostly unknown categories, which usually means that they are spelled differently."""
     unknown = codes == UNKNOWN
     if unknown.sum() < SHOWN_ROWS_MIN or 2 * unknown.sum() <= (codes != MISSING).sum():
@@ -243,7 +271,7 @@ def _require_known(declared: Categorical, cells: pa.Array, codes: Floats) -> Non
         + (f", such as {', '.join(common)}" if common else "")
         + f". Expected {', '.join(map(repr, declared.categories[:3]))}"
         + (f" and {len(declared.categories) - 3} more" if len(declared.categories) > 3 else "")
-        + ". Map them with lepton data convert."
+        + ". Map them with lepton data convert. If they are new categories, a job must list them or set open = true."
     )
 
 
@@ -280,17 +308,38 @@ def _labels(recipe: Recipe, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floa
             values = _numbers(recipe.label, column)
             column.reject_where(np.isnan(values), "the label is missing; remove unlabelled rows")
         case Categorical():
-            values = _categories(recipe.label, column).astype(np.float64)
-            column.reject_where(values == MISSING, "the label is missing; remove unlabelled rows")
-            column.reject_where(values == UNKNOWN, f"the label must be one of {_format_names(recipe.classes)}")
+            undeclared, codes = _open_categories(recipe.label, column)
+            column.reject_where(codes == MISSING, "the label is missing; remove unlabelled rows")
+            if (is_unknown := (codes == UNKNOWN) | (codes >= len(recipe.classes))).any():
+                advice = _advice_on_classes(recipe.label_name, recipe.classes, undeclared.counts(codes))
+                column.reject_where(is_unknown, f"the label must be one of {_format_names(recipe.classes)}{advice}")
+            values = codes.astype(np.float64)
         case str():
             values = _floats(column, [], "the label must be 0 or 1, or the recipe must list its classes")
-            column.reject_where((values != 0) & (values != 1), "the label must be 0 or 1")
+            is_other = (values != 0) & (values != 1)
+            counts = Counter(f"{value:.0f}" for value in values[is_other & (values == np.floor(values))])
+            advice = _advice_on_classes(recipe.label, ("0", "1"), counts) if counts else ""
+            column.reject_where(is_other, f"the label must be 0 or 1{advice}")
         case None:
             raise AssertionError("a recipe with columns has a label")
         case other:
             assert_never(other)
     return values
+
+
+def _advice_on_classes(label: str, classes: Sequence[str], unlisted: Mapping[str, int]) -> str:
+    """Say what to add to the job file, given the row counts of the classes that it lacks."""
+    common = sorted(name for name, rows in unlisted.items() if rows >= SHOWN_ROWS_MIN and name.isprintable())
+    if not common or len(common) > _SHOWN_CLASSES_MAX:
+        return ". Correct or remove such rows, or ask the proposer to add their labels to the label's `categories`"
+    name, added, listed = (json.dumps(value, ensure_ascii=False) for value in (label, common, [*classes, *common]))
+    line = f': label = {{ kind = "categorical", name = {name}, categories = {listed} }}'
+    rare = f". Remove the rows of other labels, which have fewer than {SHOWN_ROWS_MIN} rows each"
+    return (
+        f". Map other spellings with lepton data convert, or ask the proposer to add {added[1:-1]} to the job"
+        + (line if len(classes) <= _SHOWN_CLASSES_MAX else "'s label `categories`")
+        + (rare if len(common) < len(unlisted) else "")
+    )
 
 
 def _to_numpy(cells: pa.Array, fill: float) -> Floats:

@@ -21,7 +21,7 @@ from node.learning.spec.modelfile import finite_parameters, open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.privacy import describe_privacy
 from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Program, Survival
-from node.tables import DATABASE_NULLS, MISSING_MARKERS, category_patterns, literal, padded
+from node.tables import DATABASE_NULLS, MISSING_MARKERS, category_patterns, fold, literal, padded
 
 OPSET: Final = 20
 """The first opset with RegexFullMatch."""
@@ -129,7 +129,12 @@ class _Graph:
         return [self._float(self.add("Where", [is_missing, self.constant(0), values]))], self._float(is_missing)
 
     def _categorical(self, preprocessing: Preprocessing, column: Categorical) -> tuple[list[str], str]:
-        patterns, codes = zip(*_patterns_of(column), strict=True)
+        selected = preprocessing.categories[column.name]
+        added = [category for category in selected if category not in column.categories]
+        # Added spellings of one category share a code.
+        added_codes = {fold(category): code for code, category in enumerate(added, len(column.categories))}
+        code_of = {category: added_codes[fold(category)] for category in added}
+        patterns, codes = zip(*_patterns_of(column, code_of), strict=True)
         matches = [self.add("RegexFullMatch", [column.name], pattern=pattern) for pattern in patterns]
         first = self.add("ArgMax", [self._float(self.add("Concat", matches, axis=1))], axis=1)
         code = self.add("Gather", [self.constant(codes, np.int64), first])
@@ -145,7 +150,7 @@ class _Graph:
                 equals(_AMBIGUOUS),
                 f"Column {column.name}: a value such as NA, nan or ? is ambiguous. Pass '' for a missing value.",
             )
-        feature_codes = [column.categories.index(category) for category in preprocessing.categories[column.name]]
+        feature_codes = [code_of[name] if name in code_of else column.categories.index(name) for name in selected]
         return [self._float(equals(*feature_codes))] if feature_codes else [], self._float(equals(_MISSING))
 
     def _boolean(self, preprocessing: Preprocessing, column: Boolean) -> tuple[list[str], str]:
@@ -219,7 +224,7 @@ class _Graph:
         return self.add("Cast", [name], to=TensorProto.FLOAT)
 
 
-def _patterns_of(column: Categorical) -> list[tuple[str, int]]:
+def _patterns_of(column: Categorical, added: dict[str, int]) -> list[tuple[str, int]]:
     """(RE2 pattern, code) in the order in which `table.read_rows` tries them. The last one matches the rest."""
     declared_values = [*column.categories, *column.missing]
     codes = [*range(len(column.categories)), *(_MISSING for _ in column.missing)]
@@ -237,6 +242,8 @@ def _patterns_of(column: Categorical) -> list[tuple[str, int]]:
         *zip(category_patterns(declared_values), codes, strict=True),
         *((padded(rf"{text}\.0+"), code) for text, code in integers),
         (padded("|".join(ambiguous_patterns)), _AMBIGUOUS),
+        *((category_patterns([text])[0], code) for text, code in added.items()),
+        *((padded(rf"{text}\.0+"), code) for text, code in added.items() if re.fullmatch("-?[0-9]+", text)),
         ("(?s:.*)", _UNKNOWN),
     ]
 

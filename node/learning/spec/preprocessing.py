@@ -15,6 +15,7 @@ from pydantic import Field, ValidationError, model_validator
 from node.base.errors import describe_errors
 from node.base.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
 from node.base.ports import LearnerError
+from node.learning.spec.open_categories import are_valid_additions
 from node.learning.spec.recipe import (
     PARAMETERS_MAX,
     VALUE_MAX,
@@ -65,7 +66,7 @@ class Preprocessing(StrictModel):
     recipe: Recipe
     numeric: dict[str, Standardization]
     categories: dict[str, tuple[str, ...]]
-    """For each categorical or boolean column, the categories that get a feature, in recipe order."""
+    """The features of each categorical or boolean column: declared categories in recipe order, then added ones."""
     tensors: Shapes
     epsilon_excludes_starting_model: bool = False
     """Tells readers of a private job's model file that the guarantee says nothing about the model it started from."""
@@ -83,8 +84,13 @@ class Preprocessing(StrictModel):
         declared = all_categories(self.recipe)
         if set(self.categories) != set(declared):
             raise ValueError("categories: must match the recipe's categorical and boolean columns")
+        opened = {column.name: column for column in self.recipe.columns if column.kind == "categorical" and column.open}
         for name, selected in self.categories.items():
-            if selected != tuple(category for category in declared[name] if category in selected):
+            listed = tuple(category for category in declared[name] if category in selected)
+            added = selected[len(listed) :] if name in opened else ()
+            if added and not are_valid_additions(opened[name], added):
+                raise ValueError(f"categories.{name}: the added categories must be valid, unique and sorted")
+            if selected != (*listed, *added):
                 raise ValueError(f"categories.{name}: must be a subset of the recipe's categories, in the same order")
         if isinstance(self.recipe.model, Program):
             _check_tensors(self.recipe, self.tensors)

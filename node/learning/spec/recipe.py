@@ -114,9 +114,12 @@ class Numeric(StrictModel):
 class Categorical(StrictModel):
     """A categorical column, one-hot encoded over the declared categories."""
 
+    added = ("open",)
     kind: Literal["categorical"]
     name: Text
-    categories: tuple[Text, ...] = Field(min_length=1, max_length=CATEGORIES_MAX)
+    categories: tuple[Text, ...] = Field(max_length=CATEGORIES_MAX)
+    open: bool = False
+    """Whether the participants add their own categories in round 0. See `open_categories`."""
     missing: tuple[Text, ...] = Field(default=(), max_length=16)
     unknown: Literal["count", "refuse"] = "count"
     """How to handle undeclared categories: `count` reports them and encodes them as zeros; `refuse` rejects the data.
@@ -125,6 +128,10 @@ class Categorical(StrictModel):
 
     @model_validator(mode="after")
     def _check(self) -> Self:
+        if not self.categories and not self.open:
+            raise ValueError("categories: at least one is required, unless the column has open = true")
+        if self.open and self.unknown == "refuse":
+            raise ValueError("open: an open column accepts any category; remove `open` or `unknown`")
         if len(set(self.categories)) != len(self.categories):
             raise ValueError("categories: must be unique")
         if set(self.categories) & set(self.missing):
@@ -365,6 +372,18 @@ class Recipe(StrictModel):
             raise ValueError(f"label: needs at least {CLASSES_MIN} classes; for a 0/1 label, give only the column name")
         if not isinstance(self.label, str) and self.training.positive_weight != 1:
             raise ValueError("training: positive_weight requires a 0/1 label")
+        return self
+
+    @model_validator(mode="after")
+    def _check_open(self) -> Self:
+        if isinstance(self.label, Categorical) and self.label.open:
+            raise ValueError("label: cannot be open; list all classes in `categories`")
+        names = ", ".join(column.name for column in self.columns if isinstance(column, Categorical) and column.open)
+        advice = f"list all categories and remove `open = true` from {names}"
+        if names and self.privacy is not None:
+            raise ValueError(f"privacy: a private job cannot share the names of categories; {advice}")
+        if names and isinstance(self.model, Program):
+            raise ValueError(f"columns: a program's inputs are fixed when the job is proposed; {advice}")
         return self
 
     @model_validator(mode="after")

@@ -18,6 +18,7 @@ from pydantic import Field, ValidationError
 from node.base.errors import describe_errors
 from node.base.ports import LearnerError
 from node.base.types import OrgId
+from node.learning.spec.open_categories import check_additions, union
 from node.learning.spec.privacy import public_scale
 from node.learning.spec.recipe import (
     VALUE_MAX,
@@ -64,6 +65,10 @@ class Blob(StrictModel):
     numeric: dict[str, Moments]
     categories: dict[str, tuple[str, ...]]
     """The categories that have enough rows, in recipe order."""
+    additions: dict[str, tuple[str, ...]] = {}
+    """The undeclared categories that the member adds to open columns, sorted by name."""
+
+    added = ("additions",)
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +96,11 @@ def moments(values: Sequence[float]) -> Moments:
 
 
 def write_blob(
-    numeric: Mapping[str, Sequence[float]], categories: Mapping[str, Mapping[str, int]], *, withhold: bool = True
+    numeric: Mapping[str, Sequence[float]],
+    categories: Mapping[str, Mapping[str, int]],
+    additions: Mapping[str, tuple[str, ...]] | None = None,
+    *,
+    withhold: bool = True,
 ) -> bytes:
     """Encode statistics from each numeric column's non-missing values and each category's row count.
 
@@ -110,6 +119,7 @@ def write_blob(
             name: tuple(category for category, count in counts.items() if count >= rows_min)
             for name, counts in categories.items()
         },
+        additions=dict(additions or {}),
     )
     return canonical_json(blob.model_dump())
 
@@ -136,6 +146,7 @@ def read_blob(recipe: Recipe, data: bytes) -> Blob:
     for name, reported in blob.categories.items():
         if name not in declared or not set(reported) <= set(declared[name]):
             raise ValueError("names a category that the recipe does not declare")
+    check_additions(recipe, blob.additions)
     return blob
 
 
@@ -161,6 +172,7 @@ def combine(recipe: Recipe, blobs: Mapping[OrgId, bytes], *, withheld: bool = Tr
             notes.append(f"Ignored the statistics of member {org}: the message {error}.")
     if not valid:
         raise LearnerError("Cannot compute the feature scaling: no member sent valid statistics.")
+    added = union([blob.additions for blob in valid])
     numeric: dict[str, tuple[float, float]] = {}
     categories: dict[str, tuple[str, ...]] = {}
     for column in dict.fromkeys((*recipe.columns, *recipe.numeric)):
@@ -170,8 +182,11 @@ def combine(recipe: Recipe, blobs: Mapping[OrgId, bytes], *, withheld: bool = Tr
             numeric[column.name] = mean_and_scale(member_moments)
         else:
             reported = {category for blob in valid for category in blob.categories.get(column.name, ())}
-            is_reported = bool(reported)
-            categories[column.name] = tuple(name for name in categories_of(column) if name in reported)
+            declared = tuple(name for name in categories_of(column) if name in reported)
+            categories[column.name] = (*declared, *added.get(column.name, ()))
+            # In a continued job, the members don't repeat the categories that they added.
+            is_continued = isinstance(column, Categorical) and column.open and recipe.start is not None
+            is_reported = bool(categories[column.name]) or is_continued
         if withheld and not is_reported:
             raise LearnerError(
                 f"No member has enough values in column {column.name}. Remove it from the recipe: at least one member "

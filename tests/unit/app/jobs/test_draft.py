@@ -6,6 +6,7 @@ import pytest
 
 from node.app.formats.jobfile import read_proposal, terms_from_file
 from node.app.jobs.draft import JobDraftError, draft_from_rows, draft_from_schema
+from node.learning.data.features import statistics_of
 from node.learning.data.table import read_rows
 from node.learning.spec.recipe import parse_recipe
 from node.ledger.contracts.schemas import SchemaColumn
@@ -79,7 +80,8 @@ def test_the_draft_can_be_trained_on_and_tells_the_others_nothing_of_single_rows
     rows = read_rows(parse_recipe(recipe), table, labelled=True)
 
     assert rows.count == 200
-    assert rows.notes == ("column sex: 1 row has a category that is not in the recipe",)
+    assert rows.undeclared["sex"].counts(rows.codes["sex"]) == {"Intersex": 1}
+    assert b"Intersex" not in statistics_of(parse_recipe(recipe), rows)
     assert "Intersex" in text
     assert "Intersex" not in recipe.decode()
     assert "range" not in recipe.decode()

@@ -43,6 +43,14 @@ def test_a_plain_job_says_what_it_exposes():
     assert "statistics" in lines["learned"]
 
 
+def test_open_columns_are_disclosed_also_in_a_secure_job_but_not_in_a_continued_one():
+    recipe = {"columns": [{}, {"open": True}]}
+
+    assert "names of your categories with at least 5 rows, up to 64" in summary(SECURE, recipe=recipe)["learned"]
+    assert "names" not in summary(recipe=recipe | {"start": {}})["learned"]
+    assert "names" not in summary(recipe={"columns": [{}]})["learned"]
+
+
 def test_a_secure_job_names_the_coalition_that_breaks_it():
     assert "at least 5 updates, unless 4 participants collude" in summary(SECURE, count=7, minimum=5)["secure"]
 

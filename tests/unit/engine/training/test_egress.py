@@ -1,5 +1,6 @@
 """What may leave an organisation: shortened or refused, whatever the learner gives."""
 
+import json
 from types import SimpleNamespace
 
 import numpy as np
@@ -63,3 +64,19 @@ def test_a_jobs_terms_are_compared_with_the_policy(secure, cost, minimum, violat
     job = SimpleNamespace(aggregation=Aggregation(secure), privacy_cost=cost, terms=SimpleNamespace(minimum=minimum))
 
     assert [text.split()[0] for text in policy.violations(job)] == [f"egress.{name}" for name in violated]
+
+
+@pytest.mark.parametrize(("is_open", "is_allowed"), [(True, False), (True, True), (False, False)])
+def test_open_columns_can_be_forbidden(is_open, is_allowed):
+    recipe = {
+        "label": "ill",
+        "columns": [{"kind": "categorical", "name": "town", "categories": ["York"], "open": is_open}],
+        "model": {"kind": "logistic"},
+        "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
+        "seed": 0,
+    }
+    job = SimpleNamespace(terms=SimpleNamespace(minimum=2, recipe=json.dumps(recipe).encode()))
+
+    violations = EgressPolicy(allow_open_columns=is_allowed).violations(job)
+
+    assert [text.split()[0] for text in violations] == ["egress.allow_open_columns"] * (is_open and not is_allowed)

@@ -1,0 +1,77 @@
+"""Chooses the categories that a member adds to a job's open columns, and explains the effect on its rows."""
+
+import numpy as np
+
+from node.learning.data.table import MISSING, Rows
+from node.learning.spec.open_categories import (
+    ADDED_PER_COLUMN_MAX,
+    ADDED_PER_MEMBER_MAX,
+    can_add,
+    open_columns,
+    union,
+)
+from node.learning.spec.preprocessing import Preprocessing
+from node.learning.spec.recipe import Categorical, Perceptron, Recipe
+from node.learning.spec.statistics import CATEGORY_ROWS_MIN
+
+_QUOTED_MAX = 3
+
+
+def additions_of(recipe: Recipe, rows: Rows) -> dict[str, tuple[str, ...]]:
+    """Return the most common undeclared categories that have enough rows, sorted by name to hide their frequencies."""
+    ranked = {}
+    for column in open_columns(recipe):
+        counts = rows.undeclared[column.name].counts(rows.codes[column.name])
+        common = [(-count, name) for name, count in counts.items() if count >= CATEGORY_ROWS_MIN]
+        ranked[column.name] = [name for _, name in sorted(common) if can_add(column, name)][:ADDED_PER_COLUMN_MAX]
+    return union([ranked], ADDED_PER_MEMBER_MAX)
+
+
+def notes_on_additions(recipe: Recipe, rows: Rows) -> list[str]:
+    """Tell the data's owner which names it shares, and how many rows have a category that it doesn't share."""
+    notes, additions = [], additions_of(recipe, rows)
+    for column in recipe.columns:
+        if not isinstance(column, Categorical) or not column.open:
+            continue
+        codes, added = rows.codes[column.name], additions.get(column.name, ())
+        counts = rows.undeclared[column.name].counts(codes)
+        left_out = sum(counts.values()) - sum(counts[name] for name in added)
+        parts = []
+        if added:
+            more = f" and {len(added) - _QUOTED_MAX} more" if len(added) > _QUOTED_MAX else ""
+            parts.append(f"the other participants will see that you have {str(list(added[:_QUOTED_MAX]))[1:-1]}{more}")
+        if added and column.categories and 2 * sum(counts.values()) > np.count_nonzero(codes != MISSING):
+            parts.append(
+                f"if these are other names for the job's categories, such as {column.categories[0]!r}, map them with "
+                "lepton data convert"
+            )
+        if left_out and recipe.start is None:
+            parts.append(
+                f"{_rows_have(left_out)} a category that you don't add (it needs {CATEGORY_ROWS_MIN} rows and a short, "
+                f"printable name; at most {ADDED_PER_COLUMN_MAX} per column and {ADDED_PER_MEMBER_MAX} in total), "
+                "which is ignored unless another participant adds it"
+            )
+        elif left_out:
+            parts.append(f"{_rows_have(left_out)} an unlisted category, which is ignored unless the model has it")
+        notes += [f"column {column.name}: {'; '.join(parts)}"] * bool(parts)
+    return notes
+
+
+def notes_on_unseen(preprocessing: Preprocessing, rows: Rows) -> list[str]:
+    """Count the rows whose category in an open column is neither declared nor was added in training."""
+    notes = []
+    for name, undeclared in rows.undeclared.items():
+        codes, known = rows.codes[name], [undeclared.code_of(category) for category in preprocessing.categories[name]]
+        if unseen := np.count_nonzero((codes >= undeclared.first_code) & ~np.isin(codes, known)):
+            notes.append(f"column {name}: {_rows_have(unseen)} a category that the model does not know, and ignores")
+    return notes
+
+
+def max_growth(recipe: Recipe) -> int:
+    """Return the most parameters that one member's additions can add to the model."""
+    first_layer = recipe.model.hidden[0] if isinstance(recipe.model, Perceptron) else max(1, len(recipe.classes))
+    return first_layer * min(ADDED_PER_COLUMN_MAX * len(open_columns(recipe)), ADDED_PER_MEMBER_MAX)
+
+
+def _rows_have(count: int | np.integer) -> str:
+    return "1 row has" if count == 1 else f"{count:,} rows have"
