@@ -87,6 +87,8 @@ class Egress(_Strict):
     """The δ at which jobs are compared with `epsilon_max`, whatever δ they state."""
     contributors_min: Annotated[int, Field(ge=1, le=PARTICIPANTS_MAX, strict=True)] = 1
     """Each job must require at least this many contributors per round."""
+    allow_open_columns: Annotated[bool, Field(strict=True)] = True
+    """Whether jobs may share the names of categories that their recipe does not list."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
