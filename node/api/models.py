@@ -1,25 +1,30 @@
-"""Trained models: inspection, prediction and export."""
+"""Trained models: inspection, prediction, evaluation, fine-tuning and export."""
 
 import hashlib
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
+from node.api.approved_rows import approved_rows
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
-from node.api.shapes import ModelVersion
+from node.api.shapes import Job, ModelVersion
+from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import local_learner
-from node.base.atomic_files import atomic_write
+from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
-from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
-from node.learning.spec.recipe import custom_program_in
+from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
+from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model, write_fine_tuned
+from node.learning.spec.recipe import custom_program_in, start_in
 
 FLOAT32_BYTES = 4
+ROUNDS_MAX = 100_000
+LEARNING_RATE_MAX = 100
 STATE_DICT_SUFFIXES = (".pt", ".pth", ".safetensors")
 
 
@@ -79,8 +84,9 @@ class Predictions:
 class Models:
     """Trained models.
 
-    `3f9a` names the result of the job with that id prefix, and `3f9a/7` its model from round 7. `show`, `predict` and
-    `export` also accept the path of a model file. Methods raise `InvalidArgument` if the model can't be found or read.
+    `3f9a` names the result of the job with that id prefix, and `3f9a/7` its model from round 7. `show`, `predict`,
+    `evaluate` and `export` also accept the path of a model file. Methods raise `InvalidArgument` if the model can't be
+    found or read.
 
     Example::
 
@@ -130,6 +136,95 @@ class Models:
             return Predictions(predictions, columns, meanings, source)
 
         return await run_in_thread(run_prediction)
+
+    async def evaluate(
+        self,
+        model: Path | str,
+        data: Path | str | None = None,
+        *,
+        accept_range: Sequence[str] = (),
+        read_as: Sequence[str] = (),
+    ) -> ModelReport:
+        """Compute a model's metrics with their standard errors, and a classifier's ROC and calibration curves.
+
+        Args:
+            model: The model's name or path.
+            data: A labelled file or folder, found as in `predict`. Defaults to this member's validation rows in the
+                model's job.
+            accept_range: Names of columns to allow even though their values are far outside the expected range.
+            read_as: Overrides for parsing the table, like the `--read-as` option.
+        """
+        # Imported lazily: the daemon and other calls must not load torch.
+        from node.learning.evaluation.scoring import report_on
+        from node.learning.worker import one_shot
+
+        path, version = await self._file_of(model)
+
+        def run_evaluation(source: Path, split: JobSplit | None) -> ModelReport:
+            content, report = _read(path), report_on
+            if _has_custom_program(content):
+                report = partial(one_shot.report_on, local_learner(self._session.folder))
+            return report(content, source, split, accepted=accept_range, read_as=read_as)
+
+        if data is not None:
+            return await run_in_thread(lambda: run_evaluation(self._find_data(Path(data)), None))
+        if version is None or read_as:
+            raise InvalidArgument("specify the labelled rows to evaluate on with --data FILE")
+        async with approved_rows(self._session, await self._job_of(str(model)), version) as (source, split):
+            return await run_in_thread(lambda: run_evaluation(source, split))
+
+    async def finetune(
+        self,
+        model: str,
+        out: Path | str | None = None,
+        *,
+        rounds: int | None = None,
+        learning_rate: float | None = None,
+        progress: Callable[[str], None] = lambda _line: None,
+    ) -> ModelComparison:
+        """Fine-tune a job's model on this member's approved rows, and compare it with the shared and a local-only one.
+
+        Nothing is sent to other members. The result is not the network's model, and is not differentially private.
+
+        Args:
+            model: The model's name. The job must have held out validation rows.
+            out: The .safetensors file for the fine-tuned model. If None, it is not saved.
+            rounds: The most rounds to train each model. Defaults to twice the job's, and at least 20.
+            learning_rate: The learning rate for fine-tuning. By default, it is tuned as for the local-only model.
+            progress: Called with a line of text after each round.
+        """
+        # Imported lazily: the daemon and other calls must not load torch.
+        from node.learning.evaluation.finetuning import default_rounds, finetune
+        from node.learning.worker import one_shot
+
+        if rounds is not None and not 1 <= rounds <= ROUNDS_MAX:
+            raise InvalidArgument(f"--rounds must be from 1 to {ROUNDS_MAX}, got {rounds}")
+        if learning_rate is not None and not 0 < learning_rate <= LEARNING_RATE_MAX:
+            raise InvalidArgument(
+                f"--learning-rate must be above 0 and at most {LEARNING_RATE_MAX}, got {learning_rate}"
+            )
+        if out is not None:
+            await run_in_thread(lambda: self._check_output(Path(out)))
+        path, version = await self._file_of(model)
+        if version is None:
+            raise InvalidArgument("fine-tuning needs a job, such as 3f9a, because a model file names no approved rows")
+        job = await self._job_of(model)
+        start = start_in(json.dumps(job["recipe"]).encode())
+        search = Search(rounds or default_rounds(job["rounds"] + (start.rounds if start else 0)), learning_rate)
+
+        def run_finetuning(source: Path, split: JobSplit) -> ModelComparison:
+            content, train = _read(path), finetune
+            if _has_custom_program(content):
+                train = partial(one_shot.finetune, local_learner(self._session.folder, show_output=True))
+            comparison, parameters = train(content, source, split, search, progress)
+            if out is not None:
+                # The metadata is written here, so that a program cannot change what the file claims.
+                with atomic_write(Path(out), mode=PRIVATE) as file:
+                    file.write(write_fine_tuned(content, parameters))
+            return comparison
+
+        async with approved_rows(self._session, job, version) as (source, split):
+            return await run_in_thread(lambda: run_finetuning(source, split))
 
     async def export(self, model: Path | str, out: Path | str, *, data: Path | str | None = None) -> None:
         """Export a model as a PyTorch state dict, or to ONNX with its preprocessing.
@@ -195,6 +290,18 @@ class Models:
             state = write_state_dict(content)
         with atomic_write(out, mode=0o666) as file:
             file.write(state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
+
+    def _check_output(self, out: Path) -> None:
+        """Reject a bad destination before training starts."""
+        if out.suffix != ".safetensors" or out.is_dir():
+            raise InvalidArgument(f"--out must be a .safetensors file, got {out}; convert it with: lepton model export")
+        if not out.parent.is_dir():
+            raise InvalidArgument(f"cannot write {out}: there is no folder {out.parent}")
+        if out.resolve().is_relative_to(Folder(self._session.folder).models.resolve()):
+            raise InvalidArgument(f"{out} is among the network's models; save the fine-tuned model in another folder")
+
+    async def _job_of(self, model: str) -> Job:
+        return await self._session.client.job(await self._session.find("job", model.partition("/")[0]))
 
     def _find_data(self, data: Path) -> Path:
         for path in (data, self._session.folder / data):

@@ -10,7 +10,6 @@ from node.api.models import Predictions
 from node.api.shapes import ModelVersion
 from node.app.common.units import counted
 from node.cli.common import (
-    CommandError,
     Json,
     call_member,
     console,
@@ -21,28 +20,15 @@ from node.cli.common import (
     sanitize,
     write_out,
 )
+from node.cli.evaluation import FINE_TUNED_WARNING, evaluate, finetune
 from node.cli.metrics import number
+from node.cli.model_card import card
+from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
 from node.cli.table import ReadAs
 from node.learning.spec.privacy import describe_privacy
 from node.learning.spec.recipe import canonical_json, parse_recipe
 
-commands = typer.Typer(no_args_is_help=True, help="Run, inspect and export trained models.")
-
-ModelFile = Annotated[
-    Path | None, typer.Option("--model", help="A safetensors file to use instead of a job. Needs no daemon.")
-]
-
-VersionArgument = Annotated[
-    str,
-    typer.Argument(
-        help="A job id or prefix, for the job's final model. Add /ROUND for the model of one round, such as 3f9a/7."
-    ),
-]
-
-AcceptedRanges = Annotated[
-    list[str] | None,
-    typer.Option(help="Accept this column even though its values are far outside the expected range. May be repeated."),
-]
+commands = typer.Typer(no_args_is_help=True, help="Run, evaluate, fine-tune and export trained models.")
 
 SHOWN_ROWS = 10
 SHOWN_COLUMNS = 5
@@ -89,7 +75,7 @@ def predict(
     # Imported here because it loads NumPy, which would slow down every other command.
     from node.learning.evaluation.outputs import ARRAY_SUFFIXES, as_json, describe
 
-    formats, source = read_as or [], _model_source(model, version)
+    formats, source = read_as or [], model_source(model, version)
     predictions = call_member(
         context.obj,
         lambda member: member.models.predict(source, data, accept_range=accept_range or (), read_as=formats),
@@ -112,6 +98,11 @@ def predict(
     elif json is None and out is None:
         _print_first_rows(predictions)
         _print_meanings(predictions)
+
+
+commands.command()(evaluate)
+commands.command()(finetune)
+commands.command()(card)
 
 
 @commands.command(name="list")
@@ -164,7 +155,7 @@ def show(
 
     Example: lepton model show --model model.safetensors
     """
-    info = call_member(context.obj, lambda member: member.models.show(_model_source(model, version)))
+    info = call_member(context.obj, lambda member: member.models.show(model_source(model, version)))
     record = info.version
     described: dict[str, object] = {
         **({} if record is None else record),
@@ -178,6 +169,8 @@ def show(
     rows = [("digest", info.digest), ("parameters", info.parameters)]
     if privacy := describe_privacy(parse_recipe(canonical_json(info.preparation["recipe"]))):
         rows.append(("differential privacy", privacy))
+    if base := info.preparation.get("fine_tuned_from"):
+        rows.append(("fine-tuned locally", f"from model {base}. {FINE_TUNED_WARNING}"))
     print_table(
         str(info.path),
         ["", ""],
@@ -224,7 +217,7 @@ def export(
 
     Example: lepton model export 3f9a --out model.pt
     """
-    call_member(context.obj, lambda member: member.models.export(_model_source(model, version), out, data=data))
+    call_member(context.obj, lambda member: member.models.export(model_source(model, version), out, data=data))
     console.print(f"Exported the model to {out}", soft_wrap=True, markup=False)
 
 
@@ -293,9 +286,3 @@ def _version_row(version: ModelVersion) -> tuple[str, ...]:
 def _relative_path(path: str | None) -> str:
     """A model's path relative to the member folder, or an empty string for None."""
     return "" if path is None else "/".join(Path(path).parts[-3:])
-
-
-def _model_source(model: Path | None, version: str) -> Path | str:
-    if (model is None) == (not version):
-        raise CommandError("specify either a job's model (such as 3f9a or 3f9a/7) or --model FILE")
-    return model or version

@@ -322,6 +322,7 @@ def test_a_job_from_proposal_to_predictions(pair):
     assert probabilities[0] < probabilities[1]
     assert "sex" in predicted.stderr, "an unknown category is told"
     assert pair.tools.lepton_json("model", "show", "--model", done["model_path"])["digest"] == done["model"]
+    assert "held out no validation rows" in pair.raised("west", "model", "finetune", job)
     asked.write_text("age\n31\n")
     assert "sex" in pair.tools.raised("model", "predict", "--model", done["model_path"], "--data", asked)
 
@@ -366,6 +367,32 @@ def test_from_rows_to_a_model_without_writing_a_column(pair):
     assert "\nTraining finished. Model SHA-256: " in watched
     assert after["recipe"]["start"]["sha256"] == before["model"]
     assert (after["rounds"], after["patience"], before["rounds"]) == (3, 10, 1)
+    assert_fine_tunes(pair, job, table)
+
+
+def assert_fine_tunes(pair, job, table):
+    """East approved a copy of `table` in its vault, and west a plain file."""
+    out = pair.root / "ours.safetensors"
+    (version,) = pair.tools.wait_for(
+        lambda: [one for one in pair.json("east", "model", "list", job) if one["is_result"] and one["here"]],
+        "east to evaluate the model",
+    )
+
+    comparison = pair.json("east", "model", "finetune", job, "--out", out, "--rounds", "2")
+
+    assert comparison["federated"]["rows"] == version["here"]["rows"] == 200 - comparison["training_rows"]
+    assert comparison["federated"]["metrics"]["log_loss"]["value"] == pytest.approx(version["here"]["log_loss"])
+    assert pair.json("east", "model", "evaluate", job)["metrics"] == comparison["federated"]["metrics"]
+    assert pair.json("east", "model", "evaluate", "--model", out, "--data", table)["rows"] == 200
+    assert pair.json("east", "model", "show", "--model", out)["preparation"]["fine_tuned_from"] == version["model"]
+    assert out.stat().st_mode & 0o777 == 0o600
+    approved = pair.folder("west") / "data" / "rows.csv"
+    original = approved.read_text()
+    try:
+        approved.write_text(original + "50,f,1\n")
+        assert "has changed since it was approved" in pair.raised("west", "model", "finetune", job, "--out", out)
+    finally:
+        approved.write_text(original)
 
 
 def test_a_program_of_another_member_is_read_and_allowed_before_it_runs(pair):

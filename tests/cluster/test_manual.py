@@ -35,6 +35,7 @@ PRACTISED = (
     "data",
     "contracts",
     "training",
+    "evaluation",
     "privacy",
     "python",
     "programs",

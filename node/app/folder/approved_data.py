@@ -10,7 +10,8 @@ import os
 import shutil
 import tempfile
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -53,6 +54,10 @@ class SelectedDataSet:
 class _DecryptedFile:
     descriptor: int
     link: Path
+
+    def close(self) -> None:
+        os.close(self.descriptor)
+        shutil.rmtree(self.link.parent, ignore_errors=True)
 
 
 class ApprovedRows:
@@ -142,61 +147,76 @@ class ApprovedRows:
             path = path.resolve()
         try:
             status = path.stat()
-            signature = (status.st_ino, status.st_size, status.st_mtime_ns)
-            if path.is_dir() or self._checked.get(job) != signature:
-                if commit_data(path, committed.path, committed.salt) != committed:
-                    raise LearnerError(f"{committed.path} has changed since it was approved for this job: restore it")
-                self._checked[job] = signature
         except OSError as error:
             raise LearnerError(f"cannot read {path}: {error.strerror}") from error
-        except DataFolderError as error:
-            raise LearnerError(str(error)) from error
+        signature = (status.st_ino, status.st_size, status.st_mtime_ns)
+        if path.is_dir() or self._checked.get(job) != signature:
+            require_unchanged(path, committed)
+            self._checked[job] = signature
         return path
 
     def _decrypted_path(self, job: Digest, chosen: SelectedDataSet) -> Path:
         with self._lock:
             opened = self._open.get(job)
             if opened is None:
-                opened = self._open[job] = self._decrypt(chosen)
+                opened = self._open[job] = _decrypt(self._vault, chosen)
             return opened.link
-
-    def _decrypt(self, chosen: SelectedDataSet) -> _DecryptedFile:
-        """Decrypt the data set to a file in memory. Raises `LearnerError`, `OSError`."""
-        try:
-            vault = self._vault()
-            records, name = vault.records_of(chosen.data)
-            version = records.version(name, chosen.number) if chosen.root is None else records.find(name, chosen.root)
-            if version is None:
-                raise LearnerError(f"the version of {chosen.data} that was approved for this job is not in the vault")
-            _require_table(version)
-            descriptor = memory_file(name)
-            if descriptor is None:
-                raise LearnerError(
-                    "cannot decrypt the data set: this system has no in-memory files. Approve the job with a plain "
-                    "file in the member's folder, or run the member on Linux"
-                )
-            try:
-                with vault.open(version) as source, os.fdopen(os.dup(descriptor), "wb") as rows:
-                    shutil.copyfileobj(source, rows, 1 << 20)
-                seal_memory_file(descriptor)
-                directory = Path(tempfile.mkdtemp(prefix="lepton-rows-"))
-                link = directory / f"{name}.{version.kind}"
-                # Only processes that may read the daemon's memory can open this, and it closes when the daemon exits.
-                link.symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}")
-            except BaseException:
-                os.close(descriptor)
-                raise
-        except VaultError as error:
-            raise LearnerError(str(error)) from error
-        return _DecryptedFile(descriptor, link)
 
     def _release(self, job: Digest) -> None:
         self._checked.pop(job, None)
         with self._lock:
             opened = self._open.pop(job, None)
         if opened is not None:
-            os.close(opened.descriptor)
-            shutil.rmtree(opened.link.parent, ignore_errors=True)
+            opened.close()
+
+
+@contextmanager
+def decrypted(vault: Vault, chosen: SelectedDataSet) -> Iterator[Path]:
+    """Yield the path of a data set that is decrypted to memory. Raises `LearnerError`, `OSError`."""
+    with closing(_decrypt(lambda: vault, chosen)) as opened:
+        yield opened.link
+
+
+def require_unchanged(path: Path, committed: FileCommitment) -> None:
+    """Raise `LearnerError` unless the file or folder is readable and as it was when the job was approved."""
+    try:
+        if commit_data(path, committed.path, committed.salt) != committed:
+            raise LearnerError(f"{committed.path} has changed since it was approved for this job: restore it")
+    except OSError as error:
+        raise LearnerError(f"cannot read {path}: {error.strerror}") from error
+    except DataFolderError as error:
+        raise LearnerError(str(error)) from error
+
+
+def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _DecryptedFile:
+    """Decrypt the data set to a file in memory. Raises `LearnerError`, `OSError`."""
+    try:
+        vault = open_vault()
+        records, name = vault.records_of(chosen.data)
+        version = records.version(name, chosen.number) if chosen.root is None else records.find(name, chosen.root)
+        if version is None:
+            raise LearnerError(f"the version of {chosen.data} that was approved for this job is not in the vault")
+        _require_table(version)
+        descriptor = memory_file(name)
+        if descriptor is None:
+            raise LearnerError(
+                "cannot decrypt the data set: this system has no in-memory files. Approve the job with a plain "
+                "file in the member's folder, or run the member on Linux"
+            )
+        try:
+            with vault.open(version) as source, os.fdopen(os.dup(descriptor), "wb") as rows:
+                shutil.copyfileobj(source, rows, 1 << 20)
+            seal_memory_file(descriptor)
+            directory = Path(tempfile.mkdtemp(prefix="lepton-rows-"))
+            link = directory / f"{name}.{version.kind}"
+            # Only processes that may read the daemon's memory can open this, and it closes when the daemon exits.
+            link.symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}")
+        except BaseException:
+            os.close(descriptor)
+            raise
+    except VaultError as error:
+        raise LearnerError(str(error)) from error
+    return _DecryptedFile(descriptor, link)
 
 
 def split_key(path: Path, entropy: Entropy) -> bytes:

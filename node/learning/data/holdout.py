@@ -5,6 +5,7 @@ evaluated an earlier model.
 """
 
 import hashlib
+from array import array
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -23,6 +24,7 @@ HOLDOUT_DIVISOR: Final = 5
 """A fifth of the rows is held out."""
 
 Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]
+Hashes = np.ndarray[tuple[int], np.dtype[np.uint64]]
 
 
 def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> tuple[Rows, Rows | None]:
@@ -33,25 +35,46 @@ def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> t
     """
     if not recipe.held_out:
         return rows, None
+    is_held_out = held_out_mask(recipe, rows, data, split_key)
+    held_out = rows.part(np.flatnonzero(is_held_out).tolist())
+    if recipe.privacy is not None:
+        weights = np.where(is_held_out, 0.0, 1.0 if rows.weights is None else rows.weights)
+        return replace(rows, weights=weights), held_out
+    return rows.part(np.flatnonzero(~is_held_out).tolist()), held_out
+
+
+def held_out_mask(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> Mask:
+    """Return a mask of the rows that the job holds out. Raises `LearnerError`."""
     setting = recipe.held_out
-    if rows.examples is None:
-        if isinstance(setting, Latest):
-            is_held_out = latest_rows(data, setting.latest)
-        else:
-            is_held_out = _hashed_rows(data, split_key, setting if isinstance(setting, str) else None)
-    elif setting is not True:
+    if not setting:
+        return np.zeros(rows.count, np.bool_)
+    if rows.examples is not None and setting is not True:
         raise LearnerError(
             "held_out cannot name a column when the program uses load_data. Set held_out = true, and define "
             "group_ids(data, config) to keep related examples together."
         )
+    if isinstance(setting, Latest):
+        is_held_out = latest_rows(data, setting.latest)
     else:
-        is_held_out = np.array([_is_held_out(group, split_key) for group in rows.examples.group_ids()])
+        is_held_out = group_hashes(recipe, rows, data, split_key) % HOLDOUT_DIVISOR == 0
     assert len(is_held_out) == rows.count, "both passes read the same rows"
-    if recipe.privacy is not None:
-        weights = np.where(is_held_out, 0.0, 1.0 if rows.weights is None else rows.weights)
-        return replace(rows, weights=weights), rows.part(np.flatnonzero(is_held_out).tolist())
-    is_held_out = _clear_if_all(is_held_out)
-    return rows.part(np.flatnonzero(~is_held_out).tolist()), rows.part(np.flatnonzero(is_held_out).tolist())
+    return is_held_out if recipe.privacy is not None else _clear_if_all(is_held_out)
+
+
+def tuning_mask(recipe: Recipe, data: Path, groups: Hashes, is_training: Mask) -> Mask:
+    """Return a mask of a fifth of the training rows, chosen by the same rule as the job's held-out rows."""
+    if isinstance(recipe.held_out, Latest):
+        return latest_rows(data, recipe.held_out.latest, among=is_training)
+    # The next digit of the hash is independent of the one that chose the held-out rows.
+    is_tuning: Mask = is_training & (groups // HOLDOUT_DIVISOR % HOLDOUT_DIVISOR == 0)
+    return is_tuning
+
+
+def group_hashes(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> Hashes:
+    """Return a keyed hash of each row. It is equal for rows that a split must keep together. Raises `LearnerError`."""
+    if rows.examples is not None:
+        return np.array([_hash(group, split_key) for group in rows.examples.group_ids()], np.uint64)
+    return _hashed_rows(data, split_key, recipe.held_out if isinstance(recipe.held_out, str) else None)
 
 
 def held_out_rows(path: Path, key: bytes, group: str | None = None) -> Mask:
@@ -60,11 +83,11 @@ def held_out_rows(path: Path, key: bytes, group: str | None = None) -> Mask:
     With `group`, only that column is hashed, unless its cell is empty. `key` is a secret of at most 64 bytes that keeps
     others from predicting the split. If every row would be held out, none is. Raises `LearnerError`.
     """
-    return _clear_if_all(_hashed_rows(path, key, group))
+    return _clear_if_all(_hashed_rows(path, key, group) % HOLDOUT_DIVISOR == 0)
 
 
-def _hashed_rows(path: Path, key: bytes, group: str | None) -> Mask:
-    is_held_out: list[bool] = []
+def _hashed_rows(path: Path, key: bytes, group: str | None) -> Hashes:
+    hashes = array("Q")
     try:
         source = file_source(path)
         names = column_names(source)
@@ -77,14 +100,14 @@ def _hashed_rows(path: Path, key: bytes, group: str | None) -> Mask:
                 rows = [
                     group_value or row for group_value, row in zip(_join_cells(batch.cells, [group]), rows, strict=True)
                 ]
-            is_held_out += [_is_held_out(row.encode(), key) for row in rows]
+            hashes.extend(_hash(row.encode(), key) for row in rows)
     except TableError as error:
         raise LearnerError(f"{error}.") from error
-    return np.array(is_held_out, np.bool_)
+    return np.array(hashes, np.uint64)
 
 
-def latest_rows(path: Path, column: str) -> Mask:
-    """Return a mask of the latest fifth of the rows, ordered by `column`.
+def latest_rows(path: Path, column: str, among: Mask | None = None) -> Mask:
+    """Return a mask of the latest fifth of the rows, or of those in `among`, ordered by `column`.
 
     Ties stay together, and rows without a value are used for training. Raises `LearnerError`.
     """
@@ -102,6 +125,14 @@ def latest_rows(path: Path, column: str) -> Mask:
         raise LearnerError(
             f"{path.name}: cannot order rows by column {column}. held_out.latest needs a date, time or numeric column."
         )
+    if among is None:
+        return _latest_fifth(times)
+    is_latest = np.zeros_like(among)
+    is_latest[among] = _latest_fifth(times.filter(pa.array(among)))
+    return is_latest
+
+
+def _latest_fifth(times: pa.ChunkedArray) -> Mask:
     present_times = times.drop_null()
     if not len(present_times):
         return np.zeros(len(times), np.bool_)
@@ -126,6 +157,5 @@ def _join_cells(cells: Any, names: Sequence[str]) -> list[str]:
     return texts
 
 
-def _is_held_out(row: bytes, key: bytes) -> bool:
-    digest = hashlib.blake2b(row, digest_size=8, key=key).digest()
-    return int.from_bytes(digest, "big") % HOLDOUT_DIVISOR == 0
+def _hash(row: bytes, key: bytes) -> int:
+    return int.from_bytes(hashlib.blake2b(row, digest_size=8, key=key).digest(), "big")

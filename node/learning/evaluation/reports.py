@@ -6,7 +6,7 @@ A program's worker sends these as JSON, so every field is bounded. This module m
 from dataclasses import dataclass
 from typing import Annotated, Final, Literal
 
-from pydantic import ConfigDict, Field, StringConstraints, with_config
+from pydantic import ConfigDict, Field, StringConstraints, TypeAdapter, with_config
 
 from node.base.metrics import BUILT_IN_METRICS, METRICS_MAX
 from node.base.selection import METRIC_NAME
@@ -28,6 +28,27 @@ MODEL_TITLES: Final[dict[ModelName, str]] = {
     "federated": "federated",
     "fine_tuned": "fine-tuned",
 }
+
+
+@dataclass(frozen=True, slots=True)
+class JobSplit:
+    """Reproduces the validation split that a member used in a job."""
+
+    key: str
+    """The member's split key, in hexadecimal."""
+    approved_rows: int
+    """The row count on the ledger."""
+    validation_rows: int | None
+    """The number of rows on which the daemon evaluated the model, if it did."""
+
+
+@dataclass(frozen=True, slots=True)
+class Search:
+    """The search that trains the local-only and the fine-tuned model."""
+
+    rounds_max: int
+    learning_rate: float | None = None
+    """The only rate to try for fine-tuning. By default, both models try the same ones."""
 
 
 @with_config(_FINITE)
@@ -62,7 +83,7 @@ class ModelReport:
     maximize: bool
     """Whether a higher value of that metric is better."""
     has_enough_rows: bool
-    """False with fewer than 50 rows, 10 rows of some class (or events), or 20 groups."""
+    """Whether there are at least 50 rows in 20 groups, and for AUC, F1 or the C-index, 10 of each class or events."""
     metrics: Annotated[dict[_Name, Estimate], Field(max_length=METRICS_MAX + len(BUILT_IN_METRICS) + 1)]
     """The metrics that are defined on these rows, by name."""
     roc: Annotated[tuple[tuple[_Proportion, _Proportion], ...], Field(max_length=ROC_POINTS_MAX)] = ()
@@ -132,3 +153,7 @@ class ModelComparison:
         """The reports of the models that exist."""
         shared: dict[ModelName, ModelReport] = {"federated": self.federated, "fine_tuned": self.fine_tuned}
         return shared if self.local_only is None else {"local_only": self.local_only, **shared}
+
+
+MODEL_REPORT: Final = TypeAdapter(ModelReport)
+MODEL_COMPARISON: Final = TypeAdapter(ModelComparison)

@@ -4,7 +4,7 @@ import inspect
 import math
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from numbers import Real
 from typing import Any, Final
 
@@ -37,8 +37,31 @@ ELEMENTS_MAX: Final = 2**20
 """The built-in metrics of masks and other tensor targets use a random sample of about this many elements."""
 
 
+@dataclass(frozen=True, slots=True)
+class LabelledOutputs:
+    """Labels and predictions: one pair per row, or for tensor targets, per sampled element."""
+
+    labels: Floats
+    predictions: Floats
+
+    def evaluate(self, recipe: Recipe) -> Evaluation:
+        """Compute the label's built-in metrics."""
+        if isinstance(recipe.label, Survival):
+            return evaluate_survival(self.labels, self.predictions)
+        if isinstance(recipe.label, Numeric):
+            return evaluate_numbers(untransformed(recipe.label, self.labels), self.predictions)
+        return (evaluate_classes if recipe.classes else evaluate)(self.labels, self.predictions)
+
+
 def evaluate_rows(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> Evaluation:
     """Evaluate parameters on rows that were read with their labels. Raises `LearnerError`."""
+    return evaluate_with_outputs(preprocessing, parameters, rows)[0]
+
+
+def evaluate_with_outputs(
+    preprocessing: Preprocessing, parameters: bytes, rows: Rows
+) -> tuple[Evaluation, LabelledOutputs | None]:
+    """Like `evaluate_rows`, but also return the model's outputs if the job has a label."""
     recipe = preprocessing.recipe
     network = load(preprocessing, parameters).eval()
     if isinstance(recipe.model, Program):
@@ -49,10 +72,11 @@ def evaluate_rows(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -
     batches = ValidationBatches(recipe, features, labels, device, chunk_rows(preprocessing))
     selected = recipe.selected_metric
     with torch.no_grad():
-        if recipe.label is None:
-            evaluation = Evaluation(None, None, rows.count, None)
-        else:
-            evaluation = _label_metrics(preprocessing, network, batches, rows.labels)
+        outputs = None if recipe.label is None else _labelled_outputs(preprocessing, network, batches, rows.labels)
+        evaluation = Evaluation(None, None, rows.count, None) if outputs is None else outputs.evaluate(recipe)
+        if rows.labels is None:
+            # The row minimum for publishing a metric counts examples, not their elements.
+            evaluation = replace(evaluation, positives=rows.count, negatives=None)
         metrics = {**evaluation.metrics, **_program_metrics(recipe, network, batches)}
         if selected == LOSS and LOSS not in metrics:
             metrics[LOSS] = _mean_loss(recipe, network.eval(), batches)
@@ -64,12 +88,12 @@ def evaluate_rows(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -
             f"returned these metrics: {format_names(list(metrics))}."
         )
     finite = {name: value for name, value in metrics.items() if math.isfinite(value)}
-    return replace(evaluation, metrics=finite, selected=selected)
+    return replace(evaluation, metrics=finite, selected=selected), outputs
 
 
-def _label_metrics(
+def _labelled_outputs(
     preprocessing: Preprocessing, network: nn.Module, batches: ValidationBatches, labels: Floats | None
-) -> Evaluation:
+) -> LabelledOutputs:
     recipe, sampler = preprocessing.recipe, np.random.default_rng(0)
     all_targets, all_outputs = [], []
     for indices, inputs, targets in batches.unscaled():
@@ -84,14 +108,7 @@ def _label_metrics(
         is_table = labels is not None and not recipe.uses_load_data
         all_targets.append(labels[indices] if labels is not None and is_table else targets.cpu().double().numpy())
         del inputs
-    expected, outputs = np.concatenate(all_targets), np.concatenate(all_outputs)
-    if isinstance(recipe.label, Survival):
-        return evaluate_survival(expected, outputs)
-    if isinstance(recipe.label, Numeric):
-        return evaluate_numbers(untransformed(recipe.label, expected), outputs)
-    evaluation = (evaluate_classes if recipe.classes else evaluate)(expected, outputs)
-    # The row minimum for publishing a metric counts examples, not their elements.
-    return evaluation if labels is not None else replace(evaluation, positives=batches.rows, negatives=None)
+    return LabelledOutputs(np.concatenate(all_targets), np.concatenate(all_outputs))
 
 
 def _sample_elements(

@@ -15,7 +15,14 @@ import safetensors.numpy
 from node.base.documents import read_object
 from node.base.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
 from node.base.ports import LearnerError
-from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX, Preprocessing, Shapes, Tensor, read_preprocessing
+from node.learning.spec.preprocessing import (
+    PREPROCESSING_BYTES_MAX,
+    Preprocessing,
+    Shapes,
+    Tensor,
+    read_preprocessing,
+    write_preprocessing,
+)
 from node.learning.spec.recipe import PARAMETERS_MAX, Start
 
 METADATA_KEY: Final = "lepton"
@@ -40,6 +47,17 @@ def write_model(preprocessing_json: bytes, parameters: bytes) -> bytes:
         tensors[tensor.name] = flat[start : start + tensor.length].reshape(tensor.shape)
         start += tensor.length
     return safetensors.numpy.save(tensors, {METADATA_KEY: preprocessing_json.decode("ascii")})
+
+
+def write_fine_tuned(base: bytes, parameters: bytes) -> bytes:
+    """Serialize a locally fine-tuned model. It names the file `base`, and claims no differential privacy."""
+    preprocessing = read_preprocessing(open_model(base)[0])
+    changes = {
+        "recipe": preprocessing.recipe.model_copy(update={"privacy": None}),
+        "epsilon_excludes_starting_model": False,
+        "fine_tuned_from": hashlib.sha256(base).hexdigest(),
+    }
+    return write_model(write_preprocessing(preprocessing.model_copy(update=changes)), parameters)
 
 
 @lru_cache(maxsize=4)

@@ -124,11 +124,18 @@ class EvaluateReply(StrictModel):
 
 
 class JsonReply(StrictModel):
-    """Reply to `try` or `predict`. The body is JSON."""
+    """Reply to `try`, `predict` or `report`. The body is JSON."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=JSON_BYTES_MAX)]]
     notes: tuple[str, ...] = ()
+
+
+class FinetuneReply(StrictModel):
+    """Reply to `finetune`. The body is the comparison as JSON, followed by the fine-tuned parameters."""
+
+    kind: Literal["done"]
+    parts: tuple[Annotated[int, Field(ge=0, le=JSON_BYTES_MAX)], Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX)]]
 
 
 class ExportReply(StrictModel):
@@ -148,6 +155,7 @@ FinalReply = TypeVar(
     TrainReply,
     EvaluateReply,
     JsonReply,
+    FinetuneReply,
 )
 
 

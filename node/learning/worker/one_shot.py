@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -13,10 +14,18 @@ from node.base.ports import LearnerError
 from node.base.types import Digest
 from node.learning.evaluation import outputs
 from node.learning.evaluation.dry_run import TRIAL, Trial
+from node.learning.evaluation.reports import (
+    MODEL_COMPARISON,
+    MODEL_REPORT,
+    JobSplit,
+    ModelComparison,
+    ModelReport,
+    Search,
+)
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.worker.learner import ProcessLearner
-from node.learning.worker.messages import ExportReply, JsonReply
+from node.learning.worker.messages import ExportReply, FinetuneReply, JsonReply
 
 _PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(
     list[float] | list[dict[str, float]] | list[np.ndarray] | list[dict[str, np.ndarray]],
@@ -71,6 +80,33 @@ def predict(
         return _PREDICTIONS.validate_python(predictions)
     except ValidationError as error:
         raise LearnerError("The model's predictions are not all finite numbers. Check the data for NaN.") from error
+
+
+def report_on(
+    learner: ProcessLearner,
+    file: bytes,
+    data: Path,
+    split: JobSplit | None = None,
+    *,
+    accepted: Collection[str] = (),
+    read_as: Sequence[str] = (),
+) -> ModelReport:
+    """Run `scoring.report_on` in a worker."""
+    preprocessing, _ = open_model(file)
+    request = {"do": "report", "split": split and asdict(split), "accepted": list(accepted), "read_as": list(read_as)}
+    _, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data))
+    return _validate(MODEL_REPORT, body)
+
+
+def finetune(
+    learner: ProcessLearner, file: bytes, data: Path, split: JobSplit, search: Search, progress: Callable[[str], None]
+) -> tuple[ModelComparison, bytes]:
+    """Run `finetuning.finetune` in a worker."""
+    preprocessing, _ = open_model(file)
+    request = {"do": "finetune", "split": asdict(split), "search": asdict(search)}
+    reply = learner.call(_JOB, request, [preprocessing, file], FinetuneReply, progress, data)
+    _, (body, parameters) = _run(learner, reply)
+    return _validate(MODEL_COMPARISON, body), parameters
 
 
 def export(learner: ProcessLearner, file: bytes, data: Path | None) -> bytes:

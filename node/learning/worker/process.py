@@ -23,7 +23,10 @@ from node.learning.data.summary import summarize
 from node.learning.data.table import Floats, Rows
 from node.learning.evaluation import outputs
 from node.learning.evaluation.dry_run import TRIAL, try_job
+from node.learning.evaluation.finetuning import finetune
 from node.learning.evaluation.predict import predict
+from node.learning.evaluation.reports import MODEL_COMPARISON, MODEL_REPORT, JobSplit, Search
+from node.learning.evaluation.scoring import report_on
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.export.state_dict import write_state_dict
 from node.learning.program.loader import ProgramError
@@ -89,6 +92,10 @@ class Worker:
                     self._dry_run(header, parts[0])
                 case "predict":
                     self._predict(header, parts[1])
+                case "report":
+                    self._report(header, parts[1])
+                case "finetune":
+                    self._finetune(header, parts[1])
                 case "export":
                     self._export(header, parts[1])
                 case "state-dict":
@@ -151,6 +158,21 @@ class Worker:
                 "Predict fewer examples at a time, or return a smaller type from predict, such as uint8 for masks."
             )
         self._reply({"kind": "done", "notes": notes}, [body])
+
+    def _report(self, header: dict[str, Any], model: bytes) -> None:
+        split = header["split"] and JobSplit(**header["split"])
+        report = report_on(model, Path(header["data"]), split, accepted=header["accepted"], read_as=header["read_as"])
+        self._reply({"kind": "done"}, [MODEL_REPORT.dump_json(report)])
+
+    def _finetune(self, header: dict[str, Any], model: bytes) -> None:
+        comparison, parameters = finetune(
+            model,
+            Path(header["data"]),
+            JobSplit(**header["split"]),
+            Search(**header["search"]),
+            lambda line: self._reply({"kind": "progress", "line": line}, []),
+        )
+        self._reply({"kind": "done"}, [MODEL_COMPARISON.dump_json(comparison), parameters])
 
     def _export(self, header: dict[str, Any], model: bytes) -> None:
         # Imported here, because onnx is an optional dependency.

@@ -1,0 +1,51 @@
+"""Opens the rows that this member approved for a job, to evaluate or fine-tune its model locally."""
+
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager
+from pathlib import Path
+
+from node.api.errors import InvalidArgument
+from node.api.session import Session, run_in_thread
+from node.api.shapes import Job, ModelVersion
+from node.app.folder.settings import Folder
+from node.base.types import Digest
+from node.learning.evaluation.reports import JobSplit
+
+
+@asynccontextmanager
+async def approved_rows(session: Session, job: Job, version: ModelVersion) -> AsyncIterator[tuple[Path, JobSplit]]:
+    """Yield the approved file or folder, and its validation split. Raises `InvalidArgument` or `LearnerError`."""
+    # Imported lazily: loads the vault.
+    from node.app.folder import approved_data
+
+    org, folder, id_ = session.settings.org, Folder(session.folder), Digest(bytes.fromhex(job["id"]))
+    if org not in job["rows"]:
+        raise InvalidArgument(f"{org} did not take part in this job; to score the model: lepton model evaluate --data")
+    if not (job["recipe"] or {}).get("held_out"):
+        raise InvalidArgument(
+            "this job held out no validation rows, so its model was trained on all of yours. Run the job with "
+            "held_out = true, or score the model on other rows with: lepton model evaluate --data FILE"
+        )
+    used = [entry["data"] for entry in job["used"].get(org, ())]
+    if borrowed := [name for name in used if name.partition("/")[0] != org]:
+        raise InvalidArgument(
+            f"this job trained on {borrowed[0]}, which belongs to another member. Its grant covers jobs on the "
+            "ledger, where the owner can audit them, and not local use"
+        )
+    # The ledger's fingerprint identifies the approval if there were several.
+    records = (other["contributors"].get(org) for other in (version, *await session.client.models(id_)))
+    fingerprint = next((Digest(bytes.fromhex(record["data"])) for record in records if record), None)
+    selection = await run_in_thread(lambda: approved_data.read_selection(folder.approvals, id_, fingerprint))
+    if selection is None:
+        raise InvalidArgument(f"{folder.approvals} has no record of this job's data; restore it from a backup")
+    key = await run_in_thread(lambda: folder.split_key.read_bytes()[: approved_data.SPLIT_KEY_BYTES])
+    split = JobSplit(key.hex(), job["rows"][org], None if version["here"] is None else version["here"]["rows"])
+    with ExitStack() as stack:
+        if isinstance(selection, approved_data.SelectedDataSet):
+            rows = approved_data.decrypted(await session.vault(), selection)
+            path = await run_in_thread(lambda: stack.enter_context(rows))
+        else:
+            path = folder.root / selection.path
+            path = path.resolve() if path.is_dir() else path
+            await run_in_thread(lambda: approved_data.require_unchanged(path, selection))
+        yield path, split

@@ -1,0 +1,186 @@
+"""Scores a model with standard errors, and compares two models on the same rows.
+
+The rows are dealt into `BLOCKS` random blocks that keep groups together, and each block yields one replicate of each
+metric. For a label's built-in metrics, these are the pseudo-values of the delete-a-group jackknife (Kott 2001). Other
+metrics need a pass of the model, so they are computed on each block alone: the method of random groups (Wolter 2007,
+chapter 2). Either way, the standard error is that of the replicates' mean, and two models' replicates are paired.
+"""
+
+import math
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+import numpy as np
+
+from node.base.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
+from node.base.ports import LearnerError
+from node.base.selection import Selection, selection_of
+from node.learning.data.examples import read_rows
+from node.learning.data.holdout import Hashes, Mask, group_hashes, held_out_mask
+from node.learning.data.range_errors import require_ranges
+from node.learning.data.ranges import outside_model
+from node.learning.data.table import Floats, Rows
+from node.learning.evaluation.curves import calibration_bins, roc_points
+from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
+from node.learning.evaluation.validation import LabelledOutputs, evaluate_rows, evaluate_with_outputs
+from node.learning.program.loader import ProgramError
+from node.learning.spec.modelfile import open_model
+from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
+from node.learning.spec.recipe import Recipe
+
+BLOCKS: Final = 20
+T_95: Final = 2.093
+"""The 97.5th percentile of Student's t distribution with `BLOCKS` - 1 degrees of freedom."""
+_PER_CLASS_METRICS: Final = ("auc", "f1", C_INDEX)
+
+
+@dataclass(frozen=True, slots=True)
+class Scores:
+    """A model's report, with the replicates that a paired comparison needs."""
+
+    report: ModelReport
+    replicates: Floats | None
+    """The replicates of the selection metric, if every block has one."""
+
+
+def report_on(
+    file: bytes,
+    data: Path,
+    split: JobSplit | None = None,
+    *,
+    accepted: Collection[str] = (),
+    read_as: Sequence[str] = (),
+) -> ModelReport:
+    """Score a model file on all labelled rows of `data`, or on the validation rows of `split`. Raises `LearnerError`.
+
+    `accepted` and `read_as` are as in `predict`.
+    """
+    preprocessing_json, parameters = open_model(file)
+    preprocessing = read_preprocessing(preprocessing_json)
+    recipe = preprocessing.recipe
+    # Metrics are unweighted, so a test file needs no weight column.
+    reading = recipe if split is not None else recipe.model_copy(update={"weight": None})
+    rows = read_rows(reading, data, labelled=True, read_as=read_as)
+    notes = [*rows.reading, *rows.notes]
+    if split is None:
+        require_ranges(outside_model(preprocessing, rows), accepted)
+        if (groups := _groups_in_file(recipe, rows, data, read_as)) is None:
+            groups = np.random.default_rng(0).permutation(rows.count).astype(np.uint64)
+            if isinstance(recipe.held_out, str):
+                notes.append(f"could not group the rows by {recipe.held_out}: standard errors assume independent rows")
+    else:
+        is_held_out = validation_mask(recipe, rows, data, split)
+        groups = group_hashes(recipe, rows, data, bytes.fromhex(split.key))[is_held_out]
+        rows = rows.part(np.flatnonzero(is_held_out))
+    return replace(score(preprocessing, parameters, rows, groups).report, notes=tuple(notes[:NOTES_MAX]))
+
+
+def validation_mask(recipe: Recipe, rows: Rows, data: Path, split: JobSplit) -> Mask:
+    """Return a mask of the job's validation rows. Raises `LearnerError` if there are none, or they have changed."""
+    is_held_out = held_out_mask(recipe, rows, data, bytes.fromhex(split.key))
+    count = int(is_held_out.sum())
+    approved = rows.count if recipe.privacy is not None else rows.count - count
+    if approved != split.approved_rows or split.validation_rows not in (None, count):
+        raise LearnerError(
+            "Cannot reproduce the job's validation rows: the split has different row counts than during the job. "
+            "Restore held-out.key in the member's folder from a backup, or check that load_data is deterministic."
+        )
+    if not count:
+        raise LearnerError(f"Too few rows or groups: the job held out none of your {rows.count} rows for validation.")
+    return is_held_out
+
+
+def score(preprocessing: Preprocessing, parameters: bytes, rows: Rows, groups: Hashes) -> Scores:
+    """Score parameters on labelled rows. `groups` has a random id for each row's group. Raises `LearnerError`."""
+    recipe, selection = preprocessing.recipe, selection_in(preprocessing.recipe)
+    evaluation, outputs = evaluate_with_outputs(preprocessing, parameters, rows)
+    values, replicates = _values(evaluation), {}
+    distinct, ranks = np.unique(groups, return_inverse=True)
+    if len(distinct) >= BLOCKS:
+        blocks = [ranks % BLOCKS == block for block in range(BLOCKS)]
+        if outputs is not None and rows.labels is not None:
+            replicates = _jackknife(recipe, outputs, blocks, values)
+        if values.keys() - replicates.keys():
+            replicates = _random_groups(preprocessing, parameters, rows, blocks, values) | replicates
+    fewest = evaluation.fewest if selection.name in _PER_CLASS_METRICS else None
+    has_enough_rows = (
+        rows.count >= REPORTED_ROWS_MIN
+        and len(distinct) >= BLOCKS
+        and selection.name in values
+        and (fewest is None or fewest >= REPORTED_CLASS_ROWS_MIN)
+    )
+    metrics = {name: Estimate(value, _standard_error(replicates.get(name))) for name, value in values.items()}
+    report = ModelReport(rows.count, selection.name, selection.maximize, has_enough_rows, metrics)
+    if outputs is not None and recipe.is_classification:
+        pairs = outputs.labels, outputs.predictions
+        report = replace(report, roc=roc_points(*pairs), calibration=calibration_bins(*pairs))
+    return Scores(report, replicates.get(selection.name))
+
+
+def compare(scores: Mapping[ModelName, Scores], model: ModelName, baseline: ModelName) -> Difference:
+    """Compare two models that were scored on the same rows and groups, with a paired t-test on their replicates."""
+    first, second = scores[model], scores[baseline]
+    if first.report.headline is None or second.report.headline is None:
+        return Difference(model, baseline, None, "too_few_rows")
+    paired = None if first.replicates is None or second.replicates is None else first.replicates - second.replicates
+    estimate = Estimate(first.report.headline.value - second.report.headline.value, _standard_error(paired))
+    if estimate.standard_error is None or not first.report.has_enough_rows:
+        return Difference(model, baseline, estimate, "too_few_rows")
+    if abs(estimate.value) <= T_95 * estimate.standard_error:
+        return Difference(model, baseline, estimate, "inconclusive")
+    return Difference(model, baseline, estimate, "better" if (estimate.value > 0) == first.report.maximize else "worse")
+
+
+def selection_in(recipe: Recipe) -> Selection:
+    """The job's selection metric."""
+    return selection_of(recipe.model_dump(mode="json"))
+
+
+def _groups_in_file(recipe: Recipe, rows: Rows, data: Path, read_as: Sequence[str]) -> Hashes | None:
+    """The groups of a file's rows, if the job has groups and the file identifies them."""
+    if rows.examples is not None:
+        return group_hashes(recipe, rows, data, b"")
+    if not isinstance(recipe.held_out, str) or read_as:
+        return None
+    try:
+        return group_hashes(recipe, rows, data, b"")
+    except LearnerError:
+        return None
+
+
+def _jackknife(
+    recipe: Recipe, outputs: LabelledOutputs, blocks: Sequence[Mask], values: Mapping[str, float]
+) -> dict[str, Floats]:
+    built_in = _values(outputs.evaluate(recipe))
+    rests = [LabelledOutputs(outputs.labels[~block], outputs.predictions[~block]).evaluate(recipe) for block in blocks]
+    # A program's `evaluate` may return its own metric under the name of a built-in one.
+    names = [name for name, value in values.items() if built_in.get(name) == value]
+    return {name: BLOCKS * values[name] - (BLOCKS - 1) * rest for name, rest in _by_metric(rests, names).items()}
+
+
+def _random_groups(
+    preprocessing: Preprocessing, parameters: bytes, rows: Rows, blocks: Sequence[Mask], names: Collection[str]
+) -> dict[str, Floats]:
+    try:
+        parts = [evaluate_rows(preprocessing, parameters, rows.part(np.flatnonzero(block))) for block in blocks]
+    except ProgramError:
+        # The program evaluated all rows, but a block may be too small for it or lack a class.
+        return {}
+    return _by_metric(parts, names)
+
+
+def _by_metric(evaluations: Sequence[Evaluation], names: Collection[str]) -> dict[str, Floats]:
+    """The values of each metric that is defined in every evaluation."""
+    columns = {name: np.array([one.value_of(name) for one in evaluations], np.float64) for name in names}
+    return {name: column for name, column in columns.items() if np.isfinite(column).all()}
+
+
+def _values(evaluation: Evaluation) -> dict[str, float]:
+    values = {name: evaluation.value_of(name) for name in (*evaluation.metrics, *BUILT_IN_METRICS)}
+    return {name: value for name, value in values.items() if value is not None and math.isfinite(value)}
+
+
+def _standard_error(replicates: Floats | None) -> float | None:
+    return None if replicates is None else float(replicates.std(ddof=1)) / math.sqrt(BLOCKS)
