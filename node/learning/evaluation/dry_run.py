@@ -17,6 +17,7 @@ from pydantic import TypeAdapter
 from node.base.ports import LearnerError
 from node.base.precision import TensorPrecision, precision_notes, precision_report
 from node.base.types import OrgId
+from node.learning.data.additions import max_growth
 from node.learning.data.examples import read_rows
 from node.learning.data.features import lazy_features_of, statistics_of, training_data
 from node.learning.data.split import split_rows
@@ -49,7 +50,7 @@ class Trial:
     told: Blob
     """The statistics that the other participants would receive."""
     update_values: int
-    """Number of values in an update if every category gets a feature."""
+    """Number of values in an update if every declared category gets a feature."""
     update_norm: float
     """The largest L2 norm of any round's update."""
     notes: tuple[str, ...]
@@ -60,6 +61,8 @@ class Trial:
     """For a private job, the metrics of the same training with clipping but no noise."""
     precision: tuple[TensorPrecision, ...] = ()
     """For a job with `max_update`, the tensors that are clipped or underflow, each in its worst round."""
+    values_per_participant: int = 0
+    """The most that each participant's categories in open columns can add to `update_values`."""
 
 
 TRIAL: Final = TypeAdapter(Trial)
@@ -124,6 +127,7 @@ def try_job(
         outside=summary["outside"],
         without_noise=without_noise,
         precision=precision,
+        values_per_participant=max_growth(recipe),
     )
 
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 import numpy as np
 import pyarrow
 
+from node.learning.data.additions import notes_on_unseen
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import lazy_features_of
 from node.learning.data.range_errors import require_ranges
@@ -66,7 +67,7 @@ def predict(
     """
     preprocessing, parameters = _open(file)
     rows = read_rows(preprocessing.recipe, data, labelled=False, read_as=read_as)
-    for line in (*rows.reading, *rows.notes):
+    for line in (*rows.reading, *rows.notes, *notes_on_unseen(preprocessing, rows)):
         note(line)
     require_ranges(outside_model(preprocessing, rows), accepted)
     recipe = preprocessing.recipe
