@@ -6,10 +6,10 @@ from pathlib import Path
 from node.base.types import OrgId
 from node.learning.data.examples import read_all_rows
 from node.learning.data.features import Features, features_of, labels_of, statistics_of, weights_of
-from node.learning.data.table import Floats
+from node.learning.data.table import Floats, Rows
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import Preprocessing, write_preprocessing
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.recipe import Recipe, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import train
 from node.learning.training.start_model import prepare_from, with_start_file
@@ -23,11 +23,16 @@ def train_baseline(recipe_json: bytes, data: Sequence[Path], rounds: int) -> byt
     """
     recipe, start = with_start_file(parse_recipe(recipe_json).model_copy(update={"privacy": None}))
     rows = read_all_rows(recipe, data)
-    blobs = {OrgId("alone"): statistics_of(recipe, rows, withhold=False)}
-    preprocessing, parameters = prepare_from(recipe, combine(recipe, blobs, withheld=False), start)
+    preprocessing, parameters = initial_model(recipe, start, rows)
     features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)
     *_, parameters = train_rounds(preprocessing, parameters, features, labels, rounds, weights_of(recipe, rows))
     return write_model(write_preprocessing(preprocessing), parameters)
+
+
+def initial_model(recipe: Recipe, start: bytes, rows: Rows) -> tuple[Preprocessing, bytes]:
+    """Return the preprocessing that these rows alone yield, and the initial parameters. Raises `LearnerError`."""
+    blobs = {OrgId("alone"): statistics_of(recipe, rows, withhold=False)}
+    return prepare_from(recipe, combine(recipe, blobs, withheld=False), start)
 
 
 def train_rounds(

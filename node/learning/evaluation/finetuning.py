@@ -14,12 +14,11 @@ import numpy as np
 import torch
 
 from node.base.ports import LearnerError
-from node.base.types import OrgId
 from node.learning.data.examples import read_rows
-from node.learning.data.features import features_of, labels_of, statistics_of, weights_of
+from node.learning.data.features import features_of, labels_of, weights_of
 from node.learning.data.holdout import group_hashes, tuning_mask
 from node.learning.data.table import Rows
-from node.learning.evaluation.baseline import train_rounds
+from node.learning.evaluation.baseline import initial_model, train_rounds
 from node.learning.evaluation.reports import (
     MODEL_TITLES,
     JobSplit,
@@ -34,8 +33,7 @@ from node.learning.program.instance import release_instance
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
-from node.learning.spec.statistics import combine
-from node.learning.training.start_model import prepare_from, with_start_file
+from node.learning.training.start_model import with_start_file
 
 RATE_FACTORS: Final = (1.0, 3.0, 0.2)
 """Multiples of the job's learning rate to try. The smallest also helps if a single round already overfits."""
@@ -90,7 +88,7 @@ def finetune(
     models["fine_tuned"], schedules["fine_tuned"] = trainer.train("fine_tuned", shared, chosen_rates)
     try:
         if untrained is not None:
-            initial = _initial_model(*untrained, training)
+            initial = initial_model(*untrained, training)
             models["local_only"], schedules["local_only"] = trainer.train("local_only", initial, rates)
     except LearnerError as error:
         notes.append(f"could not train a local-only model: {error}")
@@ -185,12 +183,6 @@ def _local_recipe(recipe: Recipe) -> Recipe:
     training = recipe.training.model_copy(update={"proximal_mu": 0.0})
     start = recipe.start and recipe.start.model_copy(update={"rounds": 0})
     return recipe.model_copy(update={"privacy": None, "training": training, "start": start})
-
-
-def _initial_model(recipe: Recipe, start: bytes, rows: Rows) -> _Model:
-    """An untrained model with the member's own scaling and categories. It keeps a program's pretrained weights."""
-    scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, rows, withhold=False)}, withheld=False)
-    return prepare_from(recipe, scaling, start)
 
 
 def _schedule_notes(schedules: dict[ModelName, Schedule], rounds_max: int) -> Iterator[str]:

@@ -17,6 +17,7 @@ import numpy as np
 from node.base.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
 from node.base.ports import LearnerError
 from node.base.selection import Selection, selection_of
+from node.learning.data.additions import notes_on_unseen
 from node.learning.data.examples import read_rows
 from node.learning.data.holdout import Hashes, Mask, group_hashes, held_out_mask
 from node.learning.data.range_errors import require_ranges
@@ -63,7 +64,7 @@ def report_on(
     # Metrics are unweighted, so a test file needs no weight column.
     reading = recipe if split is not None else recipe.model_copy(update={"weight": None})
     rows = read_rows(reading, data, labelled=True, read_as=read_as)
-    notes = [*rows.reading, *rows.notes]
+    notes = [*rows.reading, *rows.notes, *notes_on_unseen(preprocessing, rows)]
     if split is None:
         require_ranges(outside_model(preprocessing, rows), accepted)
         if (groups := _groups_in_file(recipe, rows, data, read_as)) is None:
