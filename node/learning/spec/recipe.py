@@ -17,6 +17,7 @@ from pydantic import (
     SerializerFunctionWrapHandler,
     StringConstraints,
     ValidationError,
+    ValidationInfo,
     model_serializer,
     model_validator,
 )
@@ -26,6 +27,7 @@ from node.base.errors import describe_errors
 from node.base.metrics import BUILT_IN_METRICS, C_INDEX
 from node.base.ports import LearnerError
 from node.base.selection import LOSS, METRIC_NAME
+from node.base.text import unsafe_character
 from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
 from node.programs.extra_files import CODE_SUFFIXES
 
@@ -56,9 +58,11 @@ SURVIVAL_NOT_PRIVATE: Final = (
 )
 
 
-def _require_printable(text: str) -> str:
-    if any(not char.isprintable() for char in text):
-        raise ValueError("must not contain control characters")
+def _require_printable(text: str, info: ValidationInfo) -> str:
+    if character := unsafe_character(text):
+        column = (info.data or {}).get("name")
+        where = f"{text!r}" if column is None else f"{text!r} in column {column}"
+        raise ValueError(f"must not contain control characters, but {where} has {character}")
     return text
 
 
