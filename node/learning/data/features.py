@@ -11,11 +11,13 @@ import numpy as np
 
 from node.base.ports import LearnerError
 from node.learning.data.additions import additions_of
+from node.learning.data.binning import merge_sparse_bins
 from node.learning.data.datasets import Examples, Indices, TargetScaling
+from node.learning.data.dates import date_part
 from node.learning.data.survival import rows_to_hide_among
 from node.learning.data.table import MISSING, Floats, Rows
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Numeric, Recipe, Survival
+from node.learning.spec.recipe import PART_SIZES, Date, Numeric, Recipe, Survival
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, categories_of, write_blob
 
 WEIGHT_MAX: Final = 10.0
@@ -53,6 +55,12 @@ def _encode(preprocessing: Preprocessing, rows: Rows) -> Matrix:
             scaled = np.clip((values - scaling.mean) / scaling.scale, -clip, clip)
             matrix[:, index] = np.where(is_missing, 0.0, scaled)
             index += 1
+        elif isinstance(column, Date):
+            seconds = rows.numeric[column.name]
+            is_missing = np.isnan(seconds)
+            for part in column.parts:
+                matrix[~is_missing, index + date_part(part, seconds[~is_missing])] = 1.0
+                index += PART_SIZES[part]
         else:
             codes = rows.codes[column.name]
             is_missing = codes == MISSING
@@ -135,15 +143,20 @@ def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Features, F
         assert not isinstance(features, Examples), "a survival job has columns"
         require_enough_examples(rows.count)
         # Events are all kept: they are the only signal. Rows that are in no risk set cannot hide a rare value.
-        suppress_rare_values(features)
+        _suppress(preprocessing, features)
         if not (counted := rows_to_hide_among(labels)).all():
-            features[counted] = suppress_rare_values(features[counted])
+            features[counted] = _suppress(preprocessing, features[counted])
         return features, labels, weights
     is_trainable = rows_to_train_on(preprocessing.recipe, labels)
     if not is_trainable.all():
         features, labels = features[is_trainable], labels[is_trainable]
         weights = None if weights is None else weights[is_trainable]
-    return (features if isinstance(features, Examples) else suppress_rare_values(features)), labels, weights
+    return (features if isinstance(features, Examples) else _suppress(preprocessing, features)), labels, weights
+
+
+def _suppress(preprocessing: Preprocessing, features: Matrix) -> Matrix:
+    merge_sparse_bins(preprocessing, features)
+    return suppress_rare_values(features)
 
 
 def require_enough_examples(count: int) -> None:
@@ -199,7 +212,7 @@ def statistics_of(recipe: Recipe, rows: Rows, *, withhold: bool = True) -> bytes
         if isinstance(column, Numeric):
             values = rows.numeric[column.name]
             numeric[column.name] = values[~np.isnan(values)].tolist()
-        else:
+        elif not isinstance(column, Date):
             codes = rows.codes[column.name]
             declared = categories_of(column)
             counts = np.bincount(codes[codes >= 0], minlength=len(declared)).tolist()

@@ -19,7 +19,7 @@ import pyarrow.compute as pc
 from node.base.ports import LearnerError
 from node.learning.data.survival import signed_times
 from node.learning.data.undeclared import Undeclared, number_undeclared
-from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Recipe, Survival
+from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Date, Numeric, Recipe, Survival
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES, categories_of
 from node.tables import TableError, cause_of, file_source, open_rows, parse_read_as, plain, typed, with_categories
 
@@ -45,7 +45,7 @@ class Rows:
 
     count: int
     numeric: Mapping[str, Floats]
-    """Values of each numeric column, transformed but not standardized. NaN means missing."""
+    """Each numeric column, transformed but not standardized, and each date column in seconds. NaN means missing."""
     codes: Mapping[str, Codes]
     """Category indices of each categorical or boolean column, or `MISSING` or `UNKNOWN`."""
     labels: Floats | None
@@ -124,8 +124,8 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
     notes: list[str] = []
     for declared in recipe.columns:
         column = _Column(declared.name, _normalize_cells(table[declared.name]), rows)
-        if isinstance(declared, Numeric):
-            numeric[declared.name] = _numbers(declared, column)
+        if isinstance(declared, Numeric | Date):
+            numeric[declared.name] = _numbers(declared, column) if isinstance(declared, Numeric) else _seconds(column)
             empty = bool(np.isnan(numeric[declared.name]).all())
         else:
             if isinstance(declared, Categorical) and declared.open:
@@ -193,6 +193,14 @@ def _numbers(declared: Numeric, column: _Column) -> Floats:
             values[(values == number) | (values == float(np.float32(number)))] = np.nan
     column.reject_where(np.abs(values) > VALUE_MAX, f"the magnitude exceeds {VALUE_MAX:g}")
     return transformed(declared, values)
+
+
+def _seconds(column: _Column) -> Floats:
+    """Parse dates and times as whole seconds since 1970-01-01 in UTC."""
+    times, invalid = typed("time", column.cells)
+    column.reject_where(invalid, "not a date; write it as 2024-01-31 or 2024-01-31 14:30, or leave the cell empty")
+    seconds = pc.floor_temporal(times, unit="second").cast(pa.timestamp("s", "UTC")).cast(pa.int64())
+    return _to_numpy(seconds.cast(pa.float64()), np.nan)
 
 
 def transformed(declared: Numeric, values: Floats) -> Floats:

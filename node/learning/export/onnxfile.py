@@ -1,8 +1,8 @@
 """Exports a model and its preprocessing as a self-contained ONNX graph. Requires the `onnx` extra.
 
 The graph has one input of shape (rows, 1) per column: doubles for numbers, strings for categories, and doubles (1 or 0)
-for booleans. NaN or an empty string marks a missing value. A program with `load_data` instead has the single input
-`examples`, in the format that `load_data` returns.
+for booleans. A date is a double too: the seconds since 1970-01-01 in UTC. NaN or an empty string marks a missing value.
+A program with `load_data` instead has the single input `examples`, in the format that `load_data` returns.
 
 Values are interpreted as in `table.read_rows`, and a run fails on any value that it would reject.
 """
@@ -16,11 +16,23 @@ import numpy as np
 import onnx
 from onnx import TensorProto, compose, helper, numpy_helper
 
+from node.learning.data.binning import bins_of
+from node.learning.data.dates import DAY_S, EPOCH_WEEKDAY, HOUR_S
 from node.learning.export.tracing import trace
 from node.learning.spec.modelfile import finite_parameters, open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.privacy import describe_privacy
-from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Numeric, Program, Survival
+from node.learning.spec.recipe import (
+    PART_SIZES,
+    VALUE_MAX,
+    Boolean,
+    Categorical,
+    Column,
+    Date,
+    Numeric,
+    Program,
+    Survival,
+)
 from node.tables import DATABASE_NULLS, MISSING_MARKERS, category_patterns, fold, literal, padded
 
 OPSET: Final = 20
@@ -30,6 +42,8 @@ IR_VERSION: Final = 10
 EXAMPLES: Final = "examples"
 _MISSING, _AMBIGUOUS, _UNKNOWN = -1, -2, -3
 """Codes for strings that match no category. Category codes start at 0."""
+_YEAR_1_S: Final = -62_135_596_800
+_YEAR_10000_S: Final = 253_402_300_800
 
 
 def write_onnx(file: bytes, data: Path | None = None) -> bytes:
@@ -54,7 +68,11 @@ def write_onnx(file: bytes, data: Path | None = None) -> bytes:
         ir_version=IR_VERSION,
         producer_name="lepton",
     )
-    properties = {"classes": "\n".join(preprocessing.recipe.classes), "privacy": describe_privacy(preprocessing.recipe)}
+    properties = {
+        "classes": "\n".join(preprocessing.recipe.classes),
+        "privacy": describe_privacy(preprocessing.recipe),
+        "fine_tuned_from": preprocessing.fine_tuned_from,
+    }
     helper.set_model_props(model, {name: text for name, text in properties.items() if text})
     onnx.checker.check_model(model)
     content: bytes = model.SerializeToString()
@@ -95,7 +113,7 @@ class _Graph:
         self._checks.append(self.add("Gather", [self.constant([0], np.float32), index]))
         self.nodes[-1].name = reason
 
-    def column(self, preprocessing: Preprocessing, column: Numeric | Categorical | Boolean) -> list[str]:
+    def column(self, preprocessing: Preprocessing, column: Column) -> list[str]:
         """Add a column's input and its features, matching `features.features_of`."""
         kind = TensorProto.STRING if isinstance(column, Categorical) else TensorProto.DOUBLE
         self.inputs.append(helper.make_tensor_value_info(column.name, kind, ["rows", 1]))
@@ -106,6 +124,8 @@ class _Graph:
                 features, is_missing = self._categorical(preprocessing, column)
             case Boolean():
                 features, is_missing = self._boolean(preprocessing, column)
+            case Date():
+                features, is_missing = self._date(column)
         return [*features, is_missing] if column.indicate_missing else features
 
     def _numeric(self, preprocessing: Preprocessing, column: Numeric) -> tuple[list[str], str]:
@@ -166,6 +186,53 @@ class _Graph:
         zeros = self.add("Where", [self.add("IsNaN", [column.name]), self.constant(0), self.constant(0)])
         return [self._float(self.add("Add", [feature, zeros]))], self._float(self.add("IsNaN", [column.name]))
 
+    def _date(self, column: Date) -> tuple[list[str], str]:
+        is_missing = self.add("IsNaN", [column.name])
+        is_early = self.add("Less", [column.name, self.constant(_YEAR_1_S)])
+        is_late = self.add("GreaterOrEqual", [column.name, self.constant(_YEAR_10000_S)])
+        self._reject(
+            self.add("Or", [is_early, is_late]),
+            f"Column {column.name}: a date is out of range. Pass the seconds since 1970, or NaN for a missing value.",
+        )
+
+        def divide(values: str, divisor: int) -> str:
+            return self.add("Floor", [self.add("Div", [values, self.constant(divisor)])])
+
+        def modulo(values: str, divisor: int) -> str:
+            return self.add("Sub", [values, linear(divide(values, divisor), divisor, 0)])
+
+        def linear(values: str, factor: int, offset: int) -> str:
+            return self.add("Add", [self.add("Mul", [values, self.constant(factor)]), self.constant(offset)])
+
+        def month(days: str) -> str:
+            # Neri and Schneider 2022, "Euclidean affine functions and their application to calendar algorithms".
+            # Days count from March 1 of the year 0, so that the leap day is the last day of a year.
+            day_of_century = divide(modulo(linear(days, 4, 4 * 719_468 + 3), 146_097), 4)
+            day_of_year = divide(modulo(linear(day_of_century, 4, 3), 1_461), 4)
+            return modulo(divide(linear(day_of_year, 5, 2 + 2 * 153), 153), 12)
+
+        # NaN passes through the arithmetic and equals no code, so a missing date sets no feature.
+        features = []
+        for part in column.parts:
+            if part == "hour":
+                code = modulo(divide(column.name, HOUR_S), 24)
+            else:
+                days = divide(column.name, DAY_S)
+                code = month(days) if part == "month" else modulo(linear(days, 1, EPOCH_WEEKDAY), 7)
+            features.append(self._float(self.add("Equal", [code, self.constant(range(PART_SIZES[part]))])))
+        return features, self._float(is_missing)
+
+    def _embedding(self, preprocessing: Preprocessing, features: str) -> str:
+        """Append the bins of the numeric features, matching `embedding.PiecewiseLinear`."""
+        bins = bins_of(preprocessing.recipe.bins)
+        scale, offsets, lows, highs = (
+            self.constant(value, np.float32) for value in (bins.scale, bins.offsets, bins.lows, bins.lows + 1)
+        )
+        indices = self.constant([[index] for index in preprocessing.numeric_features], np.int64)
+        positions = self.add("Mul", [self.add("Gather", [features, indices], axis=1), scale])
+        encoded = self.add("Min", [self.add("Max", [self.add("Sub", [positions, offsets]), lows]), highs])
+        return self.add("Concat", [features, self.add("Flatten", [encoded])], axis=1)
+
     def network(self, preprocessing: Preprocessing, parameters: bytes, features: str) -> str:
         """Add the layers of a logistic or MLP model. The result has shape (rows, outputs)."""
         flat = finite_parameters(preprocessing, parameters, "The model")
@@ -173,6 +240,8 @@ class _Graph:
         for tensor in preprocessing.layout:
             tensors[tensor.name] = flat[start : start + tensor.length].reshape(tensor.shape)
             start += tensor.length
+        if preprocessing.recipe.bins and preprocessing.numeric_features:
+            features = self._embedding(preprocessing, features)
         count = len(tensors) // 2
         for layer in range(count):
             weight, bias = (tensors[f"layers.{layer}.{part}"] for part in ("weight", "bias"))

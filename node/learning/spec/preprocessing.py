@@ -18,8 +18,11 @@ from node.base.ports import LearnerError
 from node.learning.spec.open_categories import are_valid_additions
 from node.learning.spec.recipe import (
     PARAMETERS_MAX,
+    PART_SIZES,
     VALUE_MAX,
     Categorical,
+    Column,
+    Date,
     Logistic,
     Numeric,
     Program,
@@ -103,11 +106,19 @@ class Preprocessing(StrictModel):
     @property
     def width(self) -> int:
         """Number of features per row."""
-        width = 0
-        for column in self.recipe.columns:
-            width += len(self.categories[column.name]) if isinstance(column, Categorical) else 1
-            width += column.indicate_missing
-        return width
+        return sum(map(self._width_of, self.recipe.columns))
+
+    @property
+    def numeric_features(self) -> list[int]:
+        """The index of each numeric column's value among the features."""
+        columns = self.recipe.columns
+        starts = itertools.accumulate(map(self._width_of, columns), initial=0)
+        return [start for column, start in zip(columns, starts, strict=False) if isinstance(column, Numeric)]
+
+    def _width_of(self, column: Column) -> int:
+        if isinstance(column, Date):
+            return sum(PART_SIZES[part] for part in column.parts) + column.indicate_missing
+        return (len(self.categories[column.name]) if isinstance(column, Categorical) else 1) + column.indicate_missing
 
     @property
     def layout(self) -> tuple[Tensor, ...]:
@@ -135,7 +146,8 @@ def layout_of(recipe: Recipe, width: int) -> tuple[Tensor, ...]:
     """Return a logistic or MLP model's tensors, sorted by name. Raises `ValueError` if the model is too large."""
     assert not isinstance(recipe.model, Program), "a program defines its own layout"
     hidden = () if isinstance(recipe.model, Logistic) else recipe.model.hidden
-    widths = (width, *hidden, max(1, len(recipe.classes)))
+    encoded = recipe.bins * sum(isinstance(column, Numeric) for column in recipe.columns)
+    widths = (width + encoded, *hidden, max(1, len(recipe.classes)))
     tensors = []
     for index, (inputs, outputs) in enumerate(itertools.pairwise(widths)):
         tensors.append(Tensor(f"layers.{index}.bias", (outputs,)))
@@ -179,7 +191,7 @@ def prepare(recipe: Recipe, scaling: Scaling, tensors: Shapes | None = None) -> 
 
 def all_categories(recipe: Recipe) -> dict[str, tuple[str, ...]]:
     """Return the declared categories of each categorical and boolean column."""
-    return {column.name: categories_of(column) for column in recipe.columns if not isinstance(column, Numeric)}
+    return {column.name: categories_of(column) for column in recipe.discrete}
 
 
 def width_of(recipe: Recipe) -> int:

@@ -151,7 +151,26 @@ class Boolean(StrictModel):
     indicate_missing: bool = True
 
 
-Column = Annotated[Numeric | Categorical | Boolean, Field(discriminator="kind")]
+DatePart = Literal["month", "weekday", "hour"]
+PART_SIZES: Final[dict[DatePart, int]] = {"month": 12, "weekday": 7, "hour": 24}
+
+
+class Date(StrictModel):
+    """A column of dates or times, whose calendar parts are one-hot encoded. Times with a zone are converted to UTC."""
+
+    kind: Literal["date"]
+    name: Text
+    parts: tuple[DatePart, ...] = Field(min_length=1, max_length=len(PART_SIZES))
+    indicate_missing: bool = True
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if len(set(self.parts)) != len(self.parts):
+            raise ValueError("parts: must be unique")
+        return self
+
+
+Column = Annotated[Numeric | Categorical | Boolean | Date, Field(discriminator="kind")]
 
 
 class Logistic(StrictModel):
@@ -163,8 +182,11 @@ class Logistic(StrictModel):
 class Perceptron(StrictModel):
     """A multilayer perceptron with ReLU hidden layers of the given widths."""
 
+    added = ("bins",)
     kind: Literal["mlp"]
     hidden: tuple[Annotated[int, Field(ge=1, le=16_384)], ...] = Field(min_length=1, max_length=8)
+    bins: int = Field(default=0, ge=0, le=256, multiple_of=2)
+    """Number of bins in the piecewise-linear encoding of each numeric column (Gorishniy et al. 2022); 0 for none."""
 
 
 class Program(StrictModel):
@@ -483,6 +505,16 @@ class Recipe(StrictModel):
         """The columns that are standardized, including the label if it is numeric."""
         label = (self.label,) if isinstance(self.label, Numeric) else ()
         return (*(column for column in self.columns if isinstance(column, Numeric)), *label)
+
+    @property
+    def discrete(self) -> tuple[Categorical | Boolean, ...]:
+        """The input columns that have categories."""
+        return tuple(column for column in self.columns if isinstance(column, Categorical | Boolean))
+
+    @property
+    def bins(self) -> int:
+        """Number of bins that the model adds for each numeric input."""
+        return self.model.bins if isinstance(self.model, Perceptron) else 0
 
 
 def parse_recipe(data: bytes) -> Recipe:

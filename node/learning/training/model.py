@@ -38,6 +38,7 @@ from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Numeric, Program, Recipe, Survival
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, has_small_batches
 from node.learning.training.batchnorm import adjusted_for_pooling
+from node.learning.training.embedding import PiecewiseLinear
 from node.learning.training.forward import free_outputs, scores_of
 from node.learning.training.losses import loss_function
 from node.learning.training.optimizers import Adam, MasterWeights, Optimizer, Sgd
@@ -58,6 +59,7 @@ class Network(nn.Module):
     def __init__(self, preprocessing: Preprocessing) -> None:
         super().__init__()
         shapes = [tensor.shape for tensor in preprocessing.layout if len(tensor.shape) == 2]
+        self.embedding = PiecewiseLinear(preprocessing) if preprocessing.recipe.bins else None
         # The parameters come from the flat vector, so skip torch's random initialization.
         self.layers = nn.ModuleList(
             nn.utils.skip_init(nn.Linear, inputs, outputs)  # type: ignore[no-untyped-call]
@@ -69,6 +71,8 @@ class Network(nn.Module):
 
     def forward(self, inputs: torch.Tensor) -> torch.Tensor:
         """Map inputs of shape (rows, width) to (rows,) or (rows, classes)."""
+        if self.embedding is not None:
+            inputs = self.embedding(inputs)
         for layer in self.layers[:-1]:
             inputs = torch.relu(layer(inputs))
         outputs: torch.Tensor = self.layers[-1](inputs)
