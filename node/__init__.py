@@ -12,6 +12,3 @@ __version__ = "0.1.0"
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 # Its informational lines would stand unformatted between the daemon's own.
 os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
-# Its own resolver asks DNS servers and reads /etc/hosts. Names that the system finds in other ways, as those of a VPN
-# or of the local network, were unknown to it.
-os.environ.setdefault("GRPC_DNS_RESOLVER", "native")

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\nlink.proto\x12\x06lepton\"\x9d\x02\n\x05\x46rame\x12\x1e\n\x05hello\x18\x01 \x01(\x0b\x32\r.lepton.HelloH\x00\x12$\n\x08messages\x18\x02 \x01(\x0b\x32\x10.lepton.MessagesH\x00\x12\"\n\x07request\x18\x03 \x01(\x0b\x32\x0f.lepton.RequestH\x00\x12 \n\x06\x63redit\x18\x04 \x01(\x0b\x32\x0e.lepton.CreditH\x00\x12 \n\x06\x63\x61ncel\x18\x05 \x01(\x0b\x32\x0e.lepton.CancelH\x00\x12\x1e\n\x05\x63hunk\x18\x06 \x01(\x0b\x32\r.lepton.ChunkH\x00\x12\"\n\x07refusal\x18\x08 \x01(\x0b\x32\x0f.lepton.RefusalH\x00\x12\x0c\n\x04last\x18\x07 \x01(\x08\x12\x0c\n\x04more\x18\t \x01(\x08\x42\x06\n\x04kind\"+\n\x08Messages\x12\x0e\n\x06\x62odies\x18\x01 \x03(\x0c\x12\x0f\n\x07sent_ms\x18\x02 \x01(\x03\"x\n\x05Hello\x12\x16\n\x0eversion_lowest\x18\x01 \x01(\r\x12\x17\n\x0fversion_highest\x18\x05 \x01(\r\x12\r\n\x05\x63hain\x18\x02 \x01(\x0c\x12\x0b\n\x03org\x18\x03 \x01(\t\x12\x10\n\x08instance\x18\x04 \x01(\x0c\x12\x10\n\x08software\x18\x06 \x01(\t\"\'\n\x07Request\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\"\'\n\x06\x43redit\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\r\n\x05\x62ytes\x18\x02 \x01(\x04\"\x18\n\x06\x43\x61ncel\x12\x0e\n\x06number\x18\x01 \x01(\x04\"%\n\x05\x43hunk\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\")\n\x07Refusal\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0e\n\x06reason\x18\x02 \x01(\t2]\n\x04Link\x12+\n\x07\x43ontrol\x12\r.lepton.Frame\x1a\r.lepton.Frame(\x01\x30\x01\x12(\n\x04\x42ulk\x12\r.lepton.Frame\x1a\r.lepton.Frame(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\nlink.proto\x12\x06lepton\"\xb9\x02\n\x05\x46rame\x12\x1e\n\x05hello\x18\x01 \x01(\x0b\x32\r.lepton.HelloH\x00\x12$\n\x08messages\x18\x02 \x01(\x0b\x32\x10.lepton.MessagesH\x00\x12\"\n\x07request\x18\x03 \x01(\x0b\x32\x0f.lepton.RequestH\x00\x12 \n\x06\x63redit\x18\x04 \x01(\x0b\x32\x0e.lepton.CreditH\x00\x12 \n\x06\x63\x61ncel\x18\x05 \x01(\x0b\x32\x0e.lepton.CancelH\x00\x12\x1e\n\x05\x63hunk\x18\x06 \x01(\x0b\x32\r.lepton.ChunkH\x00\x12\"\n\x07refusal\x18\x08 \x01(\x0b\x32\x0f.lepton.RefusalH\x00\x12\x1a\n\x03\x61\x63k\x18\n \x01(\x0b\x32\x0b.lepton.AckH\x00\x12\x0c\n\x04last\x18\x07 \x01(\x08\x12\x0c\n\x04more\x18\t \x01(\x08\x42\x06\n\x04kind\"+\n\x08Messages\x12\x0e\n\x06\x62odies\x18\x01 \x03(\x0c\x12\x0f\n\x07sent_ms\x18\x02 \x01(\x03\"x\n\x05Hello\x12\x16\n\x0eversion_lowest\x18\x01 \x01(\r\x12\x17\n\x0fversion_highest\x18\x05 \x01(\r\x12\r\n\x05\x63hain\x18\x02 \x01(\x0c\x12\x0b\n\x03org\x18\x03 \x01(\t\x12\x10\n\x08instance\x18\x04 \x01(\x0c\x12\x10\n\x08software\x18\x06 \x01(\t\"\'\n\x07Request\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\"\'\n\x06\x43redit\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\r\n\x05\x62ytes\x18\x02 \x01(\x04\"\x18\n\x06\x43\x61ncel\x12\x0e\n\x06number\x18\x01 \x01(\x04\"\x14\n\x03\x41\x63k\x12\r\n\x05\x62ytes\x18\x01 \x01(\x04\"%\n\x05\x43hunk\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\")\n\x07Refusal\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0e\n\x06reason\x18\x02 \x01(\t2]\n\x04Link\x12+\n\x07\x43ontrol\x12\r.lepton.Frame\x1a\r.lepton.Frame(\x01\x30\x01\x12(\n\x04\x42ulk\x12\r.lepton.Frame\x1a\r.lepton.Frame(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,21 +32,23 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'link_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_FRAME']._serialized_start=23
-  _globals['_FRAME']._serialized_end=308
-  _globals['_MESSAGES']._serialized_start=310
-  _globals['_MESSAGES']._serialized_end=353
-  _globals['_HELLO']._serialized_start=355
-  _globals['_HELLO']._serialized_end=475
-  _globals['_REQUEST']._serialized_start=477
-  _globals['_REQUEST']._serialized_end=516
-  _globals['_CREDIT']._serialized_start=518
-  _globals['_CREDIT']._serialized_end=557
-  _globals['_CANCEL']._serialized_start=559
-  _globals['_CANCEL']._serialized_end=583
-  _globals['_CHUNK']._serialized_start=585
-  _globals['_CHUNK']._serialized_end=622
-  _globals['_REFUSAL']._serialized_start=624
-  _globals['_REFUSAL']._serialized_end=665
-  _globals['_LINK']._serialized_start=667
-  _globals['_LINK']._serialized_end=760
+  _globals['_FRAME']._serialized_end=336
+  _globals['_MESSAGES']._serialized_start=338
+  _globals['_MESSAGES']._serialized_end=381
+  _globals['_HELLO']._serialized_start=383
+  _globals['_HELLO']._serialized_end=503
+  _globals['_REQUEST']._serialized_start=505
+  _globals['_REQUEST']._serialized_end=544
+  _globals['_CREDIT']._serialized_start=546
+  _globals['_CREDIT']._serialized_end=585
+  _globals['_CANCEL']._serialized_start=587
+  _globals['_CANCEL']._serialized_end=611
+  _globals['_ACK']._serialized_start=613
+  _globals['_ACK']._serialized_end=633
+  _globals['_CHUNK']._serialized_start=635
+  _globals['_CHUNK']._serialized_end=672
+  _globals['_REFUSAL']._serialized_start=674
+  _globals['_REFUSAL']._serialized_end=715
+  _globals['_LINK']._serialized_start=717
+  _globals['_LINK']._serialized_end=810
 # @@protoc_insertion_point(module_scope)

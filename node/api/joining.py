@@ -3,12 +3,13 @@
 import asyncio
 import tempfile
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.api.errors import InvalidArgument
-from node.api.session import Session, run_in_thread
+from node.api.session import Session
 from node.app.common.timestamps import DAY_MS
 from node.app.daemon.applicants import Applicant, Applicants
 from node.app.folder.creation import install_network, keep_cards, open_join_port
@@ -98,18 +99,23 @@ async def _is_port_open(session: Session, listen: str) -> bool:
     return False
 
 
-async def join(session: Session, line: str) -> Joined:
+async def join(
+    session: Session, line: str, proxy: str | None, no_proxy: Sequence[str], credentials_file: Path | None
+) -> Joined:
     """Install the invite's genesis in this member's folder and apply for admission. Safe to retry if interrupted."""
     # Imported lazily: loads the gRPC stubs.
-    from node.edge.transport import certificate_at, introduction, show_card
+    from node.app.folder.proxy import network_settings, read_proxy, save_network
+    from node.edge.transport import Router, certificate_at, introduction, show_card
 
     parsed = parse_invite(line, time.time_ns() // 1_000_000)
     card = read_card(Folder(session.folder).card)
+    network = network_settings(session.folder, proxy, no_proxy, credentials_file)
+    router = Router(read_proxy(session.folder, network))
     last_error = None
     for address in parsed.addresses:
         try:
-            certificate = await run_in_thread(lambda address=address: certificate_at(address, parsed.certificate))  # type: ignore[misc]
-            genesis_file, cards = await introduction(address, certificate, parsed.chain)
+            certificate = await certificate_at(router, address, parsed.certificate)
+            genesis_file, cards = await introduction(router, address, certificate, parsed.chain)
             break
         except LinkError as error:
             last_error = error
@@ -117,8 +123,9 @@ async def join(session: Session, line: str) -> Joined:
         assert last_error is not None, "an invite has an address"
         raise last_error
     body = _install_genesis(session.folder, genesis_file, parsed)
+    save_network(session.folder, network)
     keep_cards(session.folder, _newer_cards(cards, body))
-    answer = await show_card(address, certificate, encode(card))
+    answer = await show_card(router, address, certificate, encode(card))
     own_code = code_of(card.body.organisation_key)
     return Joined(body.name, parsed.chain.hex(), code_of(parsed.chain), own_code, answer)
 

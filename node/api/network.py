@@ -59,14 +59,24 @@ class Network:
         """Create an invite that is valid for `days`. It grants no access: the members still vote on admission."""
         return await joining.invite(self._session, days)
 
-    async def join(self, invite: str) -> Joined:
+    async def join(
+        self,
+        invite: str,
+        *,
+        proxy: str | None = None,
+        no_proxy: Sequence[str] = (),
+        proxy_credentials_file: Path | str | None = None,
+    ) -> Joined:
         """Install the invite's genesis file and apply for admission. Start the daemon afterwards.
+
+        The proxy arguments are the settings of `[network]` in node.toml, and are saved there once they have worked.
 
         Raises:
             InviteError: The invite is malformed or expired, or doesn't match the member's response.
             LinkError: None of the invite's addresses could be reached.
         """
-        return await joining.join(self._session, invite)
+        credentials_file = None if proxy_credentials_file is None else Path(proxy_credentials_file)
+        return await joining.join(self._session, invite, proxy, no_proxy, credentials_file)
 
     async def discover(self, *, seconds: float = joining.DISCOVERY_S, interfaces: Sequence[str] = ()) -> list[Nearby]:
         """Listen for organisations on the local network. `interfaces` restricts the search to these local IPs."""

@@ -10,13 +10,14 @@ import typer
 
 from node.api import Member
 from node.api.joining import DISCOVERY_S
-from node.app.folder.settings import read_settings
+from node.app.folder.proxy import read_proxy
+from node.app.folder.settings import Folder, read_settings
 from node.app.formats.invites import DAYS_MAX, code_of
 from node.base.codec import encode
 from node.base.types import Card
 from node.cli.common import Json, call_member, print_json, print_note, print_table, print_text, sanitize
 from node.edge.storage import read_card, readable_card
-from node.edge.transport import show_card
+from node.edge.transport import Router, show_card
 
 
 def invite(
@@ -45,6 +46,15 @@ def invite(
 def join(
     context: typer.Context,
     invite: Annotated[str, typer.Argument(help="The output of `lepton network invite`.")],
+    proxy: Annotated[
+        str | None, typer.Option(help="Connect through this HTTP proxy, as http://HOST:PORT. Saved in node.toml.")
+    ] = None,
+    proxy_credentials_file: Annotated[
+        Path | None, typer.Option(help="A file with USER:PASSWORD for the proxy, which only you can read.")
+    ] = None,
+    no_proxy: Annotated[
+        list[str] | None, typer.Option(help="A domain, IP address or CIDR range to reach directly. Repeatable.")
+    ] = None,
     json: Json = False,
 ) -> None:
     """Apply to join a network with an invite.
@@ -54,7 +64,12 @@ def join(
 
     Example: lepton network join lepton-Uk1v...
     """
-    joined = call_member(context.obj, lambda member: member.network.join(invite))
+    joined = call_member(
+        context.obj,
+        lambda member: member.network.join(
+            invite, proxy=proxy, no_proxy=no_proxy or (), proxy_credentials_file=proxy_credentials_file
+        ),
+    )
     if json:
         print_json(asdict(joined))
         return
@@ -129,10 +144,12 @@ def applicants(context: typer.Context, json: Json = False) -> None:
         print_text("Verify the code with the applicant, then run: lepton network admit NAME")
 
 
-def send_card(card: Card, to: str, member: Path) -> str:
+def send_card(root: Path, card: Card, to: str, member: Path) -> str:
     """Send a card to the member at `to` (host:port) and return its reply. Raises `LinkError`, `FileError`.
 
-    `member` is the recipient's card file, which authenticates the connection.
+    `member` is the recipient's card file, which authenticates the connection. If `root` is a member's folder, its proxy
+    is used.
     """
     trusted = read_card(member)
-    return asyncio.run(show_card(to, trusted.body.tls_certificate, encode(card)))
+    proxy = read_proxy(root, read_settings(root).network) if Folder(root).settings.exists() else None
+    return asyncio.run(show_card(Router(proxy), to, trusted.body.tls_certificate, encode(card)))

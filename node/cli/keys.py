@@ -196,7 +196,7 @@ def present(
     if (to is None) != (member is None):
         raise CommandError("--to and --member must be used together: pass the recipient's address and its card file")
     if to is not None and member is not None:
-        reply = send_card(read_card(card), to, member)
+        reply = send_card(context.obj.dir, read_card(card), to, member)
         if json:
             print_json({"answer": reply})
         else:

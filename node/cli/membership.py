@@ -63,7 +63,7 @@ def apply(
             raise CommandError(f"{out} already exists; choose another file with --out")
         shutil.copyfile(file, out)
         file = out
-    reply = None if to is None or member is None else send_card(read_card(Folder(root).card), to, member)
+    reply = None if to is None or member is None else send_card(root, read_card(Folder(root).card), to, member)
     if json:
         print_json({**fields, "file": str(file), "answer": reply})
         return

@@ -7,7 +7,7 @@ are submitted once.
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable, Collection, Hashable
 from contextlib import suppress
 from typing import Any, Protocol
 
@@ -45,6 +45,7 @@ class Duties(Capability):
         silence: Callable[[], Silence | None],
         head: Callable[[], tuple[Height, Digest]],
         is_behind: Callable[[], bool],
+        connected: Callable[[], Collection[OrgId]],
     ) -> None:
         """`silence()` is the vote log's record of a lost log and a recovery.
 
@@ -57,6 +58,7 @@ class Duties(Capability):
         self._silence = silence
         self._head = head
         self._is_behind = is_behind
+        self._connected = connected
         self._waiting = deque[tuple[str, str, bytes]](maxlen=WAITING_MAX)
         self._changed = asyncio.Event()
 
@@ -90,8 +92,18 @@ class Duties(Capability):
 
     async def _report_ready(self) -> None:
         admitted = candidate_since(self._state, self._org)
-        if admitted is not None and not self._is_behind():
+        if admitted is not None and not self._is_behind() and self._reaches_quorum():
             await self._submit(membership.NAME, "ready", encode(Ready(*self._head())), about=admitted)
+
+    def _reaches_quorum(self) -> bool:
+        """Votes are not relayed, so a new member with too few links could stop the ledger, and with it its removal."""
+        others = membership.coming_members(self._membership, quorums(self._state).next).keys.keys()
+        return len(others & self._connected()) >= links_needed(len(others))
+
+
+def links_needed(members: int) -> int:
+    """How many of the members a candidate must be connected to, to form a quorum with them once it has joined."""
+    return 2 * (members + 1) // 3
 
 
 def candidate_since(state: StateReader, org: OrgId) -> Height | None:

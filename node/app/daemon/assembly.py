@@ -26,6 +26,7 @@ from node.app.daemon.status import Linked, StatusReader
 from node.app.folder.approved_data import ApprovedRows, split_key
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
+from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.vaults import vault_of, write_private
 from node.app.tasks.allowlist import learner_of
@@ -45,7 +46,7 @@ from node.edge.storage import (
     make_private_folder,
 )
 from node.edge.telemetry import SystemEntropy
-from node.edge.transport import proves
+from node.edge.transport import Router, proves
 from node.edge.vault import Vault
 from node.engine.capability import Capability
 from node.engine.duties import Duties
@@ -253,6 +254,7 @@ class MemberNode:
             silence=lambda: replica.silence,
             head=lambda: (replica.height, replica.state_root),
             is_behind=lambda: not replica.tips or self._is_behind(),
+            connected=self.transport.connected,
         )
         self._members, self._epoch = members, members.epoch
         self._assemble_sync(clock)
@@ -337,10 +339,11 @@ class MemberNode:
         self.reception = JoinRequestHandler(Applicants(self._folder.applicants), self.store.state, self._publish_card)
         self._assemble_tasks(clock, rows)
         job_files = JobFiles(self.org, self._folder, self.store.state, self.fetcher)
+        router = Router(read_proxy(self._folder.root, self._settings.network))
         self.capabilities = [
             self.renewal,
             self.duties,
-            Reachability(self.store.state, clock, self.fetcher, self.transport.connected, proves),
+            Reachability(self.store.state, clock, self.fetcher, self.transport.connected, partial(proves, router)),
             self.sync,
             self.transfers,
             self.training,

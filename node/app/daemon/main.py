@@ -19,11 +19,12 @@ from node.app.daemon.join_port import join_port
 from node.app.daemon.metrics import Metrics
 from node.app.daemon.transaction_log import Journal, with_transaction_logging
 from node.app.folder.lock import exclusive_lock
+from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings, SettingsError
 from node.base.types import Genesis, OrgId, chain_id
 from node.edge.storage import MemberKeys, load_member_keys, read_genesis
 from node.edge.telemetry import SystemClock, configure_logs
-from node.edge.transport import GrpcTransport, Refusal, RefusalKind, TlsKey
+from node.edge.transport import GrpcTransport, Proxy, Refusal, RefusalKind, TlsKey
 from node.engine.capability import Capability
 from node.ledger.genesis import verify_genesis
 from node.operator import OperatorBackend, OperatorServer
@@ -66,7 +67,9 @@ def run_daemon(
         uvloop.run(_run(folder, settings, keys, genesis, dashboard))
 
 
-def grpc_transport(org: OrgId, genesis: Genesis, keys: MemberKeys, listen: str, wiring: Wiring) -> GrpcTransport:
+def grpc_transport(
+    org: OrgId, genesis: Genesis, keys: MemberKeys, listen: str, wiring: Wiring, proxy: Proxy | None = None
+) -> GrpcTransport:
     """The transport of a member that listens on `listen`."""
 
     def refused(refusal: Refusal) -> None:
@@ -83,6 +86,7 @@ def grpc_transport(org: OrgId, genesis: Genesis, keys: MemberKeys, listen: str, 
         bulk_server=wiring.bulk_server,
         on_refused=refused,
         listen=listen,
+        proxy=proxy,
     )
 
 
@@ -90,11 +94,12 @@ async def _run(
     folder: Folder, settings: Settings, keys: MemberKeys, genesis: Genesis, dashboard: MakeDashboard
 ) -> None:
     org = settings.org_id
+    proxy = read_proxy(folder.root, settings.network)
 
     def transport(wiring: Wiring) -> GrpcTransport:
         if settings.log_level == "debug":
             wiring = replace(wiring, on_message=with_transaction_logging(org, wiring.on_message))
-        return grpc_transport(org, genesis, keys, settings.listen, wiring)
+        return grpc_transport(org, genesis, keys, settings.listen, wiring, proxy)
 
     node = MemberNode(
         folder,

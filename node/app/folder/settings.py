@@ -23,8 +23,10 @@
     DIR/web.json         address and secret of the running daemon's dashboard
 """
 
+import ipaddress
 import json
 import os
+import re
 import stat
 import tomllib
 from dataclasses import dataclass
@@ -66,10 +68,29 @@ def _check_address(text: str) -> str:
     return text
 
 
+def _check_proxy(url: str) -> str:
+    # Never quote the value, which may contain a password.
+    if "@" in url:
+        raise ValueError("the URL must not contain credentials; put USER:PASSWORD in a proxy_credentials_file")
+    url = url.removesuffix("/")
+    if not url.startswith("http://") or not is_address(url.removeprefix("http://")):
+        raise ValueError('expected http://host:port, such as "http://proxy.example:3128"')
+    return url
+
+
+def _check_no_proxy(entry: str) -> str:
+    if not re.fullmatch(r"(\*?\.)?([\w-]+\.)*[\w-]*[A-Za-z][\w-]*\.?", entry, re.ASCII):
+        try:
+            ipaddress.ip_network(entry, strict=False)
+        except ValueError:
+            raise ValueError('expected one domain, IP address or CIDR range, such as "10.0.0.0/8"') from None
+    return entry
+
+
 class _Strict(BaseModel):
     """An immutable model that rejects unknown fields."""
 
-    model_config = ConfigDict(frozen=True, extra="forbid")
+    model_config = ConfigDict(frozen=True, extra="forbid", hide_input_in_errors=True)
 
 
 class Egress(_Strict):
@@ -165,6 +186,23 @@ class Web(_Strict):
     """The size limit for a file that is uploaded in the dashboard."""
 
 
+class Network(_Strict):
+    """`[network]`: how this member connects to the others."""
+
+    proxy: Annotated[str, AfterValidator(_check_proxy)] | None = None
+    """`http://host:port` of a proxy that supports CONNECT. None: connect directly, whatever the environment says."""
+    no_proxy: tuple[Annotated[str, AfterValidator(_check_no_proxy)], ...] = ()
+    """Domains, IP addresses and CIDR ranges that are reached directly."""
+    proxy_credentials_file: str | None = None
+    """A file with `USER:PASSWORD`. Relative to the member's folder."""
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.proxy is None and (self.no_proxy or self.proxy_credentials_file is not None):
+            raise ValueError("no_proxy and proxy_credentials_file have no effect without proxy; set it too")
+        return self
+
+
 class Settings(_Strict):
     """The contents of `node.toml`. Each TOML table is a nested model."""
 
@@ -178,6 +216,7 @@ class Settings(_Strict):
     passphrase_file: str | None = None
     """Relative to the folder. None: the passphrase comes from a systemd credential, or is asked for."""
     log_level: Literal["debug", "info", "warning", "error"] = "info"
+    network: Network = Network()
     egress: Egress = Egress()
     snapshots: Snapshots = Snapshots()
     vault: VaultLimits = VaultLimits()

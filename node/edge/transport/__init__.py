@@ -9,8 +9,10 @@ from node.edge.transport.credentials import TlsKey
 from node.edge.transport.health import LinkHealth, TransportHealth
 from node.edge.transport.join import JoinRefused, JoinServer, certificate_at, introduction, show_card
 from node.edge.transport.ports import free_port
-from node.edge.transport.probe import proves
+from node.edge.transport.probe import probe_tcp, proves
+from node.edge.transport.proxy import Proxy, ProxyDenied, ProxyLoginFailed, ProxyUnreachable
 from node.edge.transport.report import Refusal, RefusalKind, Traffic
+from node.edge.transport.router import Router, host_of
 from node.edge.transport.transport import GrpcTransport
 
 __all__ = [
@@ -18,14 +20,21 @@ __all__ = [
     "JoinRefused",
     "JoinServer",
     "LinkHealth",
+    "Proxy",
+    "ProxyDenied",
+    "ProxyLoginFailed",
+    "ProxyUnreachable",
     "Refusal",
     "RefusalKind",
+    "Router",
     "TlsKey",
     "Traffic",
     "TransportHealth",
     "certificate_at",
     "free_port",
+    "host_of",
     "introduction",
+    "probe_tcp",
     "proves",
     "select_evictions",
     "show_card",

@@ -2,7 +2,8 @@
 
 Each response has credit-based flow control. The receiver grants credit for what it has consumed, so at most
 `WINDOW_BYTES` are buffered per request and a slow response does not block others. On a slow link a chunk is sent in
-parts; for each part but the last, the caller receives an empty chunk as a progress signal.
+parts; for each part but the last, the caller receives an empty chunk as a progress signal. `congestion` limits
+the data in flight over all responses.
 """
 
 import asyncio
@@ -11,11 +12,13 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from dataclasses import dataclass, field
 from typing import Never
 
-from node._proto.link_pb2 import Cancel, Credit, Frame, Request
+from node._proto.link_pb2 import Ack, Cancel, Credit, Frame, Request
 from node._proto.link_pb2 import Refusal as RefusalFrame
 from node.base.ports import BulkRefused, BulkServer, LinkError, PeerRefused
+from node.edge.transport.congestion import CongestionWindow
 from node.edge.transport.errors import PeerTooSlow, ProtocolViolation
 from node.edge.transport.limits import (
+    ACK_BYTES,
     CHEAP_FRAMES_AT_ONCE,
     CHEAP_FRAMES_PER_S,
     CHUNK_BYTES_MAX,
@@ -86,12 +89,15 @@ class BulkSession(Session):
         self._responses: dict[int, _Response] = {}
         self._response_tasks: dict[int, asyncio.Task[None]] = {}
         self._last_received_request = 0
-        self._work = asyncio.Event()
         self._urgent: deque[Frame] = deque()
-        self._chunks: deque[bytes] = deque()
+        self._chunks: deque[tuple[bytes, int]] = deque()
+        """Encoded response frames, each with the size of its chunk's body."""
+        self._congestion = CongestionWindow()
+        self._unacknowledged = 0
+        """The bytes received since our last acknowledgement."""
         self._queue_slots = asyncio.Semaphore(CHUNKS_QUEUED_MAX)
         self._s_per_byte = 10 * QUICK_S_PER_BYTE
-        """Moving average of the time to send one byte. A new link is assumed slow until measured."""
+        """Moving average of the time to write one byte: the only measure of speed if the peer does not acknowledge."""
         self._ended: LinkError | None = None
         clock = self._now_s = asyncio.get_running_loop().time
         self._request_rate = RateLimiter(REQUESTS_PER_S, REQUESTS_AT_ONCE, clock)
@@ -135,6 +141,9 @@ class BulkSession(Session):
     def _receive(self, frame: Frame | Piece) -> None:
         if isinstance(frame, Piece):
             self._receive_chunk(frame)
+            self._unacknowledged += len(frame.body)
+            if self._unacknowledged >= ACK_BYTES and self.link.acknowledges:
+                self.heartbeat()
             return
         match frame.WhichOneof("kind"):
             case "refusal":
@@ -146,6 +155,8 @@ class BulkSession(Session):
                 self._receive_credit(frame.credit)
             case "cancel":
                 self._receive_cancel(frame.cancel)
+            case "ack" if self.link.acknowledges:
+                self._receive_ack(frame.ack)
             case _:
                 raise ProtocolViolation("unexpected frame type on the bulk stream")
 
@@ -229,6 +240,13 @@ class BulkSession(Session):
             raise ProtocolViolation("credit exceeds the bytes sent")
         response.granted.set()
 
+    def _receive_ack(self, ack: Ack) -> None:
+        if ack.bytes < ACK_BYTES and not self._cheap_frames.allows():
+            raise ProtocolViolation("too many heartbeats")
+        if ack.bytes:
+            self._congestion.acknowledged(ack.bytes, self._now_s())
+            self._work.set()
+
     def _receive_cancel(self, cancel: Cancel) -> None:
         if self._responses.pop(cancel.number, None) is None:
             self._receive_idle()
@@ -242,7 +260,7 @@ class BulkSession(Session):
     async def _respond(self, number: int, response: _Response, body: bytes, wait_s: float) -> None:
         await asyncio.sleep(wait_s)
         chunks = self._serve(self.link.peer, body)
-        queued = b""
+        queued = (b"", 0)
         last: Frame | Piece
         try:
             async for chunk in chunks:
@@ -252,7 +270,7 @@ class BulkSession(Session):
                     await self._spend_credit(response, chunk_cost(chunk))
                     # Encode it now, because its memory may be reused for the next chunk.
                     for piece in self._split(number, chunk):
-                        queued = encode_frame(piece)
+                        queued = (encode_frame(piece), len(piece.body))
                         await self._queue(queued)
             last = Piece(number, b"", last=True)
         except BulkRefused as refusal:
@@ -265,10 +283,11 @@ class BulkSession(Session):
         finally:
             if isinstance(chunks, AsyncGenerator):
                 await chunks.aclose()
-        if isinstance(last, Piece) and self._chunks and self._chunks[-1] is queued and len(queued) <= SMALL_CHUNK_BYTES:
-            self._chunks[-1] = ending(queued)
+        frame, size = queued
+        if isinstance(last, Piece) and self._chunks and self._chunks[-1] is queued and len(frame) <= SMALL_CHUNK_BYTES:
+            self._chunks[-1] = (ending(frame), size)
         else:
-            await self._queue(encode_frame(last))
+            await self._queue((encode_frame(last), 0))
         # Free the slot before the last frame is sent, because the peer may then send its next request at once.
         self._responses.pop(number, None)
 
@@ -283,7 +302,8 @@ class BulkSession(Session):
     def _split(self, number: int, chunk: bytes | memoryview) -> Iterator[Piece]:
         """Split the chunk into parts if the link is slow."""
         start = 0
-        if self._s_per_byte > QUICK_S_PER_BYTE:
+        s_per_byte = self._congestion.s_per_byte if self.link.acknowledges else self._s_per_byte
+        if s_per_byte > QUICK_S_PER_BYTE:
             whole = memoryview(chunk)
             while len(chunk) - start > PART_BYTES:
                 yield Piece(number, whole[start : start + PART_BYTES], more=True)
@@ -309,29 +329,39 @@ class BulkSession(Session):
         self._urgent.append(frame)
         self._work.set()
 
-    async def _queue(self, frame: bytes) -> None:
+    async def _queue(self, entry: tuple[bytes, int]) -> None:
         """Queue an encoded response frame, waiting while the queue is full."""
         await self._queue_slots.acquire()
-        self._chunks.append(frame)
+        self._chunks.append(entry)
         self._work.set()
 
     async def _write(self) -> Never:
         while True:
-            await self._work.wait()
-            self._work.clear()
-            while self._urgent or self._chunks:
-                if self._urgent:
-                    await self._stream.write(encode_frame(self._urgent.popleft()))
-                else:
-                    frame = self._chunks.popleft()
-                    self._queue_slots.release()
-                    began_s = self._now_s()
-                    await self._stream.write(frame)
-                    if len(frame) >= PART_BYTES:
-                        self._s_per_byte += ((self._now_s() - began_s) / len(frame) - self._s_per_byte) / 4
+            if self._is_ack_due:
+                ack = Ack(bytes=self._unacknowledged)
+                self._is_ack_due, self._unacknowledged = False, 0
+                await self._stream.write(encode_frame(Frame(ack=ack)))
+            # Not `elif`: a steady inflow, which keeps an acknowledgement due, must not starve the other frames.
+            if self._urgent:
+                await self._stream.write(encode_frame(self._urgent.popleft()))
+            elif self._chunks and self._congestion.is_open:
+                await self._write_chunk()
+            elif not self._is_ack_due:
+                self._work.clear()
+                await self._work.wait()
+
+    async def _write_chunk(self) -> None:
+        frame, size = self._chunks.popleft()
+        self._queue_slots.release()
+        began_s = self._now_s()
+        if self.link.acknowledges:
+            self._congestion.sent(size, began_s)
+        await self._stream.write(frame)
+        if size >= PART_BYTES:
+            self._s_per_byte += ((self._now_s() - began_s) / size - self._s_per_byte) / 4
 
     def _busy(self) -> bool:
-        return bool(self._fetches or self._responses)
+        return bool(self._fetches or self._responses or self._chunks)
 
     def _release(self, reason: LinkError) -> list[asyncio.Task[None]]:
         self._ended = reason

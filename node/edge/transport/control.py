@@ -5,15 +5,18 @@ import time
 from collections import deque
 from typing import Never
 
-from node._proto.link_pb2 import Frame, Messages
+from node._proto.link_pb2 import Ack, Frame, Messages
 from node.base.ports import LinkError, OnMessage
 from node.edge.transport.errors import PeerTooSlow, ProtocolViolation
 from node.edge.transport.limits import (
     CONTROL_MESSAGE_BYTES_MAX,
+    IDLE_FRAMES_AT_ONCE,
+    IDLE_FRAMES_PER_S,
     MESSAGES_PER_FRAME_MAX,
     QUEUE_BYTES_MAX,
     QUEUE_MESSAGES_MAX,
 )
+from node.edge.transport.rate_limiter import RateLimiter
 from node.edge.transport.report import RefusalReport, wall_ms
 from node.edge.transport.session import Link, Session
 from node.edge.transport.stream import FrameStream
@@ -29,7 +32,7 @@ class ControlSession(Session):
         self._on_message = on_message
         self._queue: deque[bytes] = deque()
         self._queued_bytes = 0
-        self._work = asyncio.Event()
+        self._heartbeats = RateLimiter(IDLE_FRAMES_PER_S, IDLE_FRAMES_AT_ONCE, time.monotonic)
 
     def send(self, message: bytes) -> None:
         """Queue a message. If the queue is full, drop the message and close the link."""
@@ -41,6 +44,10 @@ class ControlSession(Session):
         self._work.set()
 
     def _receive(self, frame: Frame | Piece) -> None:
+        if isinstance(frame, Frame) and frame.HasField("ack") and self.link.acknowledges:
+            if not self._heartbeats.allows():
+                raise ProtocolViolation("too many heartbeats")
+            return
         if isinstance(frame, Piece) or frame.WhichOneof("kind") != "messages":
             raise ProtocolViolation("unexpected frame type on the control stream")
         messages, peer = frame.messages, self.link.peer
@@ -67,6 +74,9 @@ class ControlSession(Session):
         while True:
             await self._work.wait()
             self._work.clear()
+            if self._is_ack_due:
+                self._is_ack_due = False
+                await self._stream.write(encode_frame(Frame(ack=Ack())))
             while self._queue:
                 frame = Frame(messages=Messages(bodies=self._take(), sent_ms=wall_ms()))
                 await self._stream.write(encode_frame(frame))

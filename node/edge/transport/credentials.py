@@ -31,7 +31,7 @@ Options = list[tuple[str, int | str]]
 _COMMON_OPTIONS: Options = [
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
     ("grpc.max_send_message_length", FRAME_BYTES_MAX),
-    # Both ends send pings, to detect a dead peer on an idle link.
+    # Both ends send pings, to detect a broken connection while it is idle.
     ("grpc.keepalive_time_ms", KEEPALIVE_INTERVAL_MS),
     ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
     # gRPC sends no keepalive ping while another ping is outstanding, and by default waits a minute for that one.
@@ -44,7 +44,7 @@ CLIENT_OPTIONS: Options = [
     *_COMMON_OPTIONS,
     # Otherwise channels to the same address share a connection, and votes would wait for bulk data.
     ("grpc.use_local_subchannel_pool", 1),
-    # Ignore proxy environment variables.
+    # Ignore proxy environment variables. `router` handles the proxy from the settings.
     ("grpc.enable_http_proxy", 0),
     ("grpc.enable_retries", 0),
 ]

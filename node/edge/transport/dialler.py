@@ -5,8 +5,6 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Any, Generic, TypeVar
 
-import grpc
-
 from node.base.ports import LinkError, Members
 from node.edge.transport.claims import claim
 from node.edge.transport.credentials import Identity, TlsKey, channel_credentials, channel_options
@@ -14,6 +12,7 @@ from node.edge.transport.lane import Lane
 from node.edge.transport.limits import (
     BACKOFF_FIRST_S,
     BACKOFF_MAX_S,
+    CONNECT_TIMEOUT_S,
     DIAL_HIGHER_WAIT_S,
     FAILED_DIALS_MAX,
     HELLO_TIMEOUT_S,
@@ -25,6 +24,7 @@ from node.edge.transport.limits import (
 )
 from node.edge.transport.probe import probe_tcp
 from node.edge.transport.report import RefusalReport
+from node.edge.transport.router import Router
 from node.edge.transport.session import Link, Session, error_of, settle, strip_traceback
 from node.edge.transport.stream import SERVICE, FrameStream, check_hello, hello_frame
 
@@ -40,6 +40,7 @@ class Dialler(Generic[S]):
         members: Members,
         lane: Lane[S],
         report: RefusalReport,
+        router: Router,
         until_wanted: Callable[[], Awaitable[None]],
     ) -> None:
         """`until_wanted` returns when this link is needed."""
@@ -47,6 +48,7 @@ class Dialler(Generic[S]):
         self._members = members
         self._lane = lane
         self._report = report
+        self._router = router
         self._until_wanted = until_wanted
         self.calls = 0
         """The number of open calls."""
@@ -142,7 +144,7 @@ class Dialler(Generic[S]):
         Each failed gRPC channel leaks about 0.3 kB in gRPC, and this probe leaks nothing. The peer sees it as a failed
         handshake, so it is only used after several failures.
         """
-        reason = await probe_tcp(address, HELLO_TIMEOUT_S)
+        reason = await probe_tcp(self._router, address, CONNECT_TIMEOUT_S)
         if reason is not None:
             failure = LinkError(f"cannot connect to {address}: {reason}")
             self._report.ended(self._lane.peer, self._lane.purpose, failure)
@@ -155,21 +157,26 @@ class Dialler(Generic[S]):
 
     async def _dial(self, address: str, own: TlsKey, certificate: bytes, *, renews: bool) -> None:
         credentials, options = channel_credentials(own, certificate), channel_options(certificate)
-        # Without the scheme, gRPC would parse a host named unix or ipv4 as a scheme, such as a local socket.
-        async with grpc.aio.secure_channel(f"dns:///{address}", credentials, options=options) as channel:
-            self.calls += 1
-            call = channel.stream_stream(f"/{SERVICE}/{self._lane.purpose.value}")(
-                metadata=claim(self._identity, renews=renews)
-            )
-            try:
-                ended = await self._use(call, own, certificate, renews=renews)
-            except LinkError as error:
-                ended = strip_traceback(error)
-            finally:
-                # grpc.aio leaks calls that the garbage collector ends (grpc#43462).
-                call.cancel()
-                self.calls -= 1
+        try:
+            async with self._router.channel(address, credentials, options) as channel:
+                ended = await self._call(channel, own, certificate, renews=renews)
+        except LinkError as error:
+            ended = LinkError(f"cannot connect to {address}: {error}")
         self._report.ended(self._lane.peer, self._lane.purpose, ended)
+
+    async def _call(self, channel: Any, own: TlsKey, certificate: bytes, *, renews: bool) -> LinkError:
+        self.calls += 1
+        call = channel.stream_stream(f"/{SERVICE}/{self._lane.purpose.value}")(
+            metadata=claim(self._identity, renews=renews)
+        )
+        try:
+            return await self._use(call, own, certificate, renews=renews)
+        except LinkError as error:
+            return strip_traceback(error)
+        finally:
+            # grpc.aio leaks calls that the garbage collector ends (grpc#43462).
+            call.cancel()
+            self.calls -= 1
 
     async def _use(self, call: Any, own: TlsKey, certificate: bytes, *, renews: bool) -> LinkError:
         stream = FrameStream(call, self._lane.peer, self._lane.purpose, self._report)

@@ -4,7 +4,6 @@ The server requires no client certificate. The caller pins the certificate from 
 """
 
 import hashlib
-import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -17,6 +16,8 @@ from node.base.ports import LinkError
 from node.edge.transport.allowance import NetworkRateLimiter, Rate
 from node.edge.transport.credentials import TlsKey, channel_options, to_pem
 from node.edge.transport.limits import CONNECTION_IDLE_MS, CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_MS
+from node.edge.transport.probe import presented_certificate
+from node.edge.transport.router import Router
 from node.edge.transport.sanitize import legible
 from node.edge.transport.strangers import UnauthenticatedLimit, parse_address
 
@@ -142,41 +143,45 @@ async def _handle_call(context: Any, limiter: NetworkRateLimiter) -> AsyncIterat
         await context.abort(grpc.StatusCode.UNAVAILABLE, "disk error on the member: contact its operator")
 
 
-def certificate_at(address: str, sha256: bytes) -> bytes:
-    """Fetch the certificate (DER) served at host:port and check it against `sha256`. Blocks. Raises `LinkError`."""
-    host, _, port = address.rpartition(":")
+async def certificate_at(router: Router, address: str, sha256: bytes) -> bytes:
+    """Fetch the certificate (DER) served at host:port and check it against `sha256`. Raises `LinkError`."""
     try:
-        pem = ssl.get_server_certificate((host.strip("[]"), int(port)), timeout=CALL_TIMEOUT_S)
-    except OSError as error:
+        certificate = await presented_certificate(router, address, CALL_TIMEOUT_S)
+    except LinkError as error:
         raise LinkError(f"cannot connect to {address}: {error}") from error
-    certificate = ssl.PEM_cert_to_DER_cert(pem)
     if hashlib.sha256(certificate).digest() != sha256:
-        raise LinkError(f"{address} presented a certificate that does not match the invite: ask for a new invite")
+        advice = "ask for a new invite"
+        if router.proxy_for(address) is not None:
+            advice = f"if the proxy inspects TLS, have this address exempted; otherwise {advice}"
+        raise LinkError(f"{address} presented a certificate that does not match the invite: {advice}")
     return certificate
 
 
-async def introduction(address: str, certificate: bytes, chain: bytes) -> tuple[bytes, tuple[bytes, ...]]:
+async def introduction(
+    router: Router, address: str, certificate: bytes, chain: bytes
+) -> tuple[bytes, tuple[bytes, ...]]:
     """The genesis file and the founders' newest cards, from the member at this address. Raises `LinkError`."""
-    credentials = grpc.ssl_channel_credentials(root_certificates=to_pem(certificate))
-    options = [*channel_options(certificate), ("grpc.max_receive_message_length", INTRODUCTION_BYTES_MAX)]
-    async with grpc.aio.secure_channel(f"dns:///{address}", credentials, options=options) as channel:
-        stub = join_pb2_grpc.JoinStub(channel)  # type: ignore[no-untyped-call]
-        try:
-            reply = await stub.Introduce(join_pb2.NetworkAsked(chain=chain), timeout=CALL_TIMEOUT_S)
-        except grpc.aio.AioRpcError as error:
-            raise LinkError(f"cannot get the network from {address}: {legible(error.details() or '')}") from error
+    async with _stub(router, address, certificate, f"cannot get the network from {address}") as stub:
+        reply = await stub.Introduce(join_pb2.NetworkAsked(chain=chain), timeout=CALL_TIMEOUT_S)
     return reply.genesis, tuple(reply.cards)
 
 
-async def show_card(address: str, certificate: bytes, card: bytes) -> str:
+async def show_card(router: Router, address: str, certificate: bytes, card: bytes) -> str:
     """Send a card to the member with this address and certificate (DER). Returns its reply. Raises `LinkError`."""
-    credentials = grpc.ssl_channel_credentials(root_certificates=to_pem(certificate))
-    async with grpc.aio.secure_channel(
-        f"dns:///{address}", credentials, options=channel_options(certificate)
-    ) as channel:
-        stub = join_pb2_grpc.JoinStub(channel)  # type: ignore[no-untyped-call]
-        try:
-            reply = await stub.Show(join_pb2.CardShown(card=card), timeout=CALL_TIMEOUT_S)
-        except grpc.aio.AioRpcError as error:
-            raise LinkError(f"{address} did not accept the card: {legible(error.details() or '')}") from error
+    async with _stub(router, address, certificate, f"{address} did not accept the card") as stub:
+        reply = await stub.Show(join_pb2.CardShown(card=card), timeout=CALL_TIMEOUT_S)
     return legible(reply.answer)
+
+
+@asynccontextmanager
+async def _stub(router: Router, address: str, certificate: bytes, failure: str) -> AsyncIterator[Any]:
+    """A client of the join port. Errors become a `LinkError` that begins with `failure`."""
+    credentials = grpc.ssl_channel_credentials(root_certificates=to_pem(certificate))
+    options = [*channel_options(certificate), ("grpc.max_receive_message_length", INTRODUCTION_BYTES_MAX)]
+    try:
+        async with router.channel(address, credentials, options) as channel:
+            yield join_pb2_grpc.JoinStub(channel)  # type: ignore[no-untyped-call]
+    except grpc.aio.AioRpcError as error:
+        raise LinkError(f"{failure}: {legible(error.details() or '')}") from error
+    except LinkError as error:
+        raise LinkError(f"{failure}: {error}") from error

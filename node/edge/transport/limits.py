@@ -2,9 +2,11 @@
 
 from node.edge.transport.versions import Versions
 
-PROTOCOL_VERSIONS = Versions(11, 11)
+PROTOCOL_VERSIONS = Versions(11, 12)
 """The supported versions of the wire protocol. Add a version for each change that older daemons cannot read or would
 compute differently. The ledger's rules have a version of their own: see `node.ledger.protocol`."""
+ACK_VERSION = 12
+"""The first version with acknowledgements and heartbeats."""
 SOFTWARE_CHARACTERS_MAX = 32
 
 CONTROL_MESSAGE_BYTES_MAX = 2 << 20
@@ -38,6 +40,11 @@ WINDOW_BYTES = 2 * (CHUNK_BYTES_MAX + CHUNK_OVERHEAD_BYTES)
 """The flow-control window: how much of a response may be sent before the receiver consumes it."""
 CREDIT_BYTES = WINDOW_BYTES // 2
 """The receiver grants credit for what it has processed in steps of this size."""
+ACK_BYTES = 32 << 10
+"""The receiver acknowledges chunks as soon as this much has arrived, over all responses."""
+IN_FLIGHT_S = 1.0
+IN_FLIGHT_BYTES_MIN = 2 * PART_BYTES
+"""The sender pauses while more is unacknowledged than the link delivers in this time, and at least this much."""
 CHUNKS_QUEUED_MAX = 2
 """Chunks queued for writing, over all responses."""
 URGENT_QUEUED_MAX = 256
@@ -57,8 +64,8 @@ chunk.
 """
 CHEAP_FRAMES_PER_S = 2_000.0
 CHEAP_FRAMES_AT_ONCE = 20_000
-"""Rate and burst of frames that cost the sender almost nothing: credits, and the possibly tiny remaining chunks of
-cancelled responses.
+"""Rate and burst of frames that cost the sender almost nothing: credits, heartbeats, and the possibly tiny remaining
+chunks of cancelled responses.
 """
 
 CONNECTIONS_MAX = 1_024
@@ -79,7 +86,20 @@ REFUSALS_LOGGED_PER_S = 1.0
 REFUSALS_LOGGED_AT_ONCE = 20
 """Rate and burst of logged refusals per kind. The rest are only counted, so that clients cannot fill the disk."""
 
+DNS_TIMEOUT_S = 45.0
+"""By default, glibc waits 5 s for each silent name server, and may do so again for each search domain."""
+DNS_CACHE_FACTOR = 10
+DNS_CACHE_S_MAX = 60.0
+"""A resolved name is cached for this many times the duration of its lookup, but at most this long."""
+CONNECT_TIMEOUT_S = 5.0
+PROXY_TIMEOUT_S = 20.0
+"""For the response to CONNECT, which includes the proxy's own DNS lookup."""
+PROXY_LOGIN_RETRY_S = 60.0
+"""The pause after the proxy rejected the credentials, because many failed logins may lock the account."""
+PROXY_RESPONSE_BYTES_MAX = 16 << 10
+TUNNEL_READ_BYTES = 256 << 10
 HELLO_TIMEOUT_S = 5.0
+"""For TCP, TLS and the hello. It begins once the name is resolved, or the proxy's tunnel is open."""
 BULK_WAIT_S = 5.0
 """How long a fetch waits for the bulk connection of a peer whose control link is up."""
 RESPONSE_IDLE_S = 600.0
@@ -111,6 +131,11 @@ finds no data in flight.
 
 CERTIFICATES_CACHED_MAX = 1_024
 
+HEARTBEAT_S = 2.0
+SILENT_HEARTBEATS_MAX = 5
+"""A peer's links are closed if nothing arrives on them for this many heartbeat intervals."""
 KEEPALIVE_INTERVAL_MS = 5_000
-KEEPALIVE_TIMEOUT_MS = 5_000
+KEEPALIVE_TIMEOUT_MS = 30_000
+"""Pings detect the loss of a single connection, and dead peers that send no heartbeats. A ping may wait behind the
+largest control frame, which takes 17 s at 1 Mbit/s."""
 STREAMS_PER_CONNECTION_MAX = 4

@@ -9,7 +9,7 @@ from typing import Any, Never
 from node._proto.link_pb2 import Frame
 from node.base.ports import LinkError
 from node.base.types import OrgId
-from node.edge.transport.limits import DRAIN_CHECK_S, DRAIN_CHECKS_MAX
+from node.edge.transport.limits import ACK_VERSION, DRAIN_CHECK_S, DRAIN_CHECKS_MAX
 from node.edge.transport.report import Purpose
 from node.edge.transport.stream import FrameStream
 from node.edge.transport.wire import Piece
@@ -36,6 +36,11 @@ class Link:
     renews: bool = False
     """Whether it replaces a working stream, with renewed certificates."""
 
+    @property
+    def acknowledges(self) -> bool:
+        """Whether both sides send acknowledgements and heartbeats."""
+        return self.version >= ACK_VERSION
+
 
 class Session(ABC):
     """A stream in use. `run` returns when the stream ends, or after `close`."""
@@ -45,11 +50,19 @@ class Session(ABC):
         self._stream = stream
         self._closing: asyncio.Future[LinkError] = asyncio.get_running_loop().create_future()
         self._retiring: asyncio.TimerHandle | None = None
+        self._work = asyncio.Event()
+        """Wakes the writer."""
+        self._is_ack_due = False
 
     def close(self, reason: LinkError) -> None:
         """End the session. Only the first call has an effect."""
         if not self._closing.done():
             self._closing.set_result(reason)
+
+    def heartbeat(self) -> None:
+        """Send an `Ack` frame, even if there is nothing to acknowledge. Only for links that acknowledge."""
+        self._is_ack_due = True
+        self._work.set()
 
     def retire(self, checks_left: int = DRAIN_CHECKS_MAX) -> None:
         """Close the session once it has drained, because a newer one has taken over."""

@@ -24,7 +24,10 @@ from node.edge.transport.limits import (
     INSTANCE_BYTES,
     PROTOCOL_VERSIONS,
 )
+from node.edge.transport.liveness import watch_peer
+from node.edge.transport.proxy import Proxy
 from node.edge.transport.report import OnRefused, Purpose, RefusalKind, RefusalReport, Traffic
+from node.edge.transport.router import Router
 from node.edge.transport.server import LinkServer
 from node.edge.transport.session import Link, error_of
 from node.edge.transport.stream import FrameStream
@@ -39,7 +42,7 @@ class _Peer:
     bulk: Lane[BulkSession]
     diallers: tuple[Dialler[ControlSession] | Dialler[BulkSession], ...]
     tasks: tuple[asyncio.Task[None], ...]
-    """One for each dialler."""
+    """One for each dialler, and one that watches for silence."""
 
 
 class GrpcTransport:
@@ -59,6 +62,7 @@ class GrpcTransport:
         on_link: OnLink,
         bulk_server: BulkServer,
         listen: str,
+        proxy: Proxy | None = None,
         on_refused: OnRefused | None = None,
         handshake_grace_s: float = HANDSHAKE_GRACE_S,
         versions: Versions = PROTOCOL_VERSIONS,
@@ -71,6 +75,7 @@ class GrpcTransport:
         self._on_link = on_link
         self._bulk_server = bulk_server
         self._listen = listen
+        self._router = Router(proxy)
         self._report = RefusalReport(org, on_refused)
         self._peers: dict[OrgId, _Peer] = {}
         self._tasks: set[asyncio.Task[None]] = set()
@@ -206,11 +211,12 @@ class GrpcTransport:
         bulk = Lane(own, org, Purpose.BULK, members, self._make_bulk, partial(report.link, org, Purpose.BULK))
         loop = asyncio.get_running_loop()
         diallers = (
-            Dialler(self._identity, members, control, report, control.wait_free),
+            Dialler(self._identity, members, control, report, self._router, control.wait_free),
             # Dial the bulk link only once the control link is up, so that only one dialler retries an offline peer.
-            Dialler(self._identity, members, bulk, report, control.wait_up),
+            Dialler(self._identity, members, bulk, report, self._router, control.wait_up),
         )
-        tasks = tuple(loop.create_task(dialler.run()) for dialler in diallers)
+        runs = (*(dialler.run() for dialler in diallers), watch_peer(control, bulk, report.of(org)))
+        tasks = tuple(loop.create_task(run) for run in runs)
         for task in tasks:
             self._tasks.add(task)
             task.add_done_callback(self._dialler_ended)

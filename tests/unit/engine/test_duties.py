@@ -22,6 +22,7 @@ class Desk:
     def __init__(self, society: Society, silence: Silence | None = None) -> None:
         self.society = society
         self.is_behind = False
+        self.connected = {"ada", "bob", "cid", "dot"}
         self.told: list[tuple[str, bytes, Hashable]] = []
         self.duties = Duties(
             EVE,
@@ -30,6 +31,7 @@ class Desk:
             silence=lambda: silence,
             head=self.head,
             is_behind=lambda: self.is_behind,
+            connected=lambda: self.connected,
         )
 
     def head(self) -> tuple[Height, Digest]:
@@ -127,3 +129,14 @@ async def test_what_waits_is_told_once_and_bounded():
             encode(Recovered(Height(height))) for height in range(5, WAITING_MAX + 5)
         ]
         assert await desk.look() == []
+
+
+async def test_a_candidate_is_not_ready_until_it_is_linked_to_a_quorum(society: Society):
+    desk = Desk(society)
+    desk.connected = {"ada", "bob", "another-candidate"}
+    async with desk.at_work():
+        assert await desk.look() == []
+
+        desk.connected.add("cid")
+
+        assert await desk.look() == ["membership.ready"]

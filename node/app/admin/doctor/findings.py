@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from node.app.admin.doctor.data import released_data
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.network import clocks, links, ports, rotation_advice
+from node.app.admin.doctor.outbound import admission, dns, proxy
 from node.app.admin.doctor.quorum import OUTSIDE, quorum
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.common.timestamps import DAY_MS
@@ -35,8 +36,11 @@ def examine(snapshot: Snapshot) -> list[Finding]:
         keys,
         disk,
         ports,
+        proxy,
+        dns,
         clocks,
         links,
+        admission,
         quorum,
         training,
         waiting,

@@ -16,6 +16,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
+from node.app.admin.doctor.outbound import probe_outbound
 from node.app.admin.doctor.snapshot import (
     CardInfo,
     ConsensusInfo,
@@ -36,6 +37,7 @@ from node.base.types import Card, CardBody, Height, OrgId
 from node.edge.storage import FileError, KeyName, SqliteReader, StoreError, is_exposed, read_card, read_genesis
 from node.edge.storage.identity import EVERY_INTERFACE
 from node.edge.storage.keys import KEYS_FOLDER, key_path
+from node.edge.transport import Router, probe_tcp
 from node.ledger import system
 from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import View, view
@@ -65,6 +67,7 @@ async def gather(root: Path) -> Snapshot:
     # Try each address only once: every attempt costs the daemon an unfinished TLS handshake.
     targets = tuple(dict.fromkeys((listen, *addresses)))
     ports = dict(zip(targets, await asyncio.gather(*map(_dial, targets)), strict=True))
+    connected = [] if daemon is None else [peer.org for peer in daemon.peers if peer.connected]
     return Snapshot(
         now_ms=time.time_ns() // 1_000_000,
         org=settings.org,
@@ -79,6 +82,7 @@ async def gather(root: Path) -> Snapshot:
         daemon_failure=failure,
         own_ports=tuple(ports[address] for address in addresses),
         listen_port=ports[listen],
+        outbound=await probe_outbound(folder, settings, connected),
         unconfined_because=await asyncio.to_thread(why_not),
         allows_unconfined=settings.learning.unconfined,
         lepton=f"lepton --dir {shlex.quote(str(root))}",
@@ -273,20 +277,9 @@ def _local_address(listen: str) -> str:
 
 
 async def _dial(address: str) -> PortInfo:
-    """Open a TCP connection and close it again."""
-    host, _, port = address.rpartition(":")
-    try:
-        async with asyncio.timeout(DIAL_TIMEOUT_S):
-            _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
-    except TimeoutError:
-        return PortInfo(address, False, f"no answer within {DIAL_TIMEOUT_S:g} s")
-    except OSError as error:
-        return PortInfo(address, False, error.strerror or str(error))
-    except ValueError:
-        # Users edit `node.toml`, so the address may be malformed.
-        return PortInfo(address, False, "expected host:port, such as 0.0.0.0:7400")
-    writer.close()
-    return PortInfo(address, True, "open")
+    """Open a TCP connection, without the proxy, and close it again."""
+    failure = await probe_tcp(Router(), address, DIAL_TIMEOUT_S)
+    return PortInfo(address, failure is None, failure or "open")
 
 
 async def _daemon(root: Path) -> tuple[DaemonInfo | None, str | None]:

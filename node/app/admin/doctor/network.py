@@ -45,6 +45,11 @@ def ports(snapshot: Snapshot) -> Iterator[Finding]:
         return
     dialled_in = any(peer.connected and peer.dialled is False for peer in snapshot.daemon.peers)
     reached_by = snapshot.daemon.reached_by
+    if snapshot.outbound.proxy is not None and not dialled_in and not any(reached_by.values()):
+        message = "this member is behind a proxy, and no peer has connected to it"
+        advice = "nothing to do if all other members accept connections; otherwise see docs/firewalls.md"
+        yield Finding("ports", Severity.NOTE, message, advice)
+        return
     if reached_by and not any(reached_by.values()) and not dialled_in:
         addresses = ", ".join(port.address for port in snapshot.own_ports)
         message = (
@@ -176,6 +181,9 @@ def _refused_by_all(snapshot: Snapshot, peers: tuple[PeerInfo, ...]) -> Iterator
 
 def _grpc_reason(failure: str) -> str:
     """The reason at the end of gRPC's long error message."""
+    if failure.startswith("cannot connect to "):
+        # This one is the transport's own, and short.
+        return failure.partition(": ")[2]
     return failure.rsplit(": ", 1)[-1]
 
 

@@ -1,6 +1,7 @@
 """A point-in-time snapshot of a member for `lepton doctor`. The field names are JSON keys."""
 
 from dataclasses import dataclass, field
+from typing import Literal
 
 from node.app.daemon.queries.grants import Exposure
 from node.ledger.protocol import LATEST
@@ -94,6 +95,39 @@ class PortInfo:
 
 
 @dataclass(frozen=True, slots=True)
+class LookupInfo:
+    """A DNS lookup."""
+
+    host: str
+    seconds: float
+    failure: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class TunnelInfo:
+    """An attempt to reach a peer through the proxy."""
+
+    org: str
+    address: str
+    outcome: Literal["open", "failed", "denied", "unusable"]
+    """`denied` by the proxy's rules; `unusable` if the proxy is unreachable or rejects the login."""
+    failure: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class OutboundInfo:
+    """How this member connects to others."""
+
+    proxy: str | None = None
+    failure: str | None = None
+    """Why the proxy's credentials cannot be read."""
+    variables: tuple[str, ...] = ()
+    """The names of the proxy variables in the environment."""
+    lookups: tuple[LookupInfo, ...] = ()
+    tunnels: tuple[TunnelInfo, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class PeerInfo:
     """One peer, as the running daemon sees it."""
 
@@ -179,6 +213,7 @@ class Snapshot:
     """The addresses on the card."""
     listen_port: PortInfo
     """The address in `listen`; open if it accepts connections."""
+    outbound: OutboundInfo = OutboundInfo()
     unconfined_because: str | None = None
     """Why this machine can't sandbox other members' programs; None if it can."""
     allows_unconfined: bool = False

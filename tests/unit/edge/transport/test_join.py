@@ -11,7 +11,7 @@ import pytest
 from node.base.ports import LinkError
 from node.base.types import OrgId
 from node.edge.storage.identity import make_tls_secret
-from node.edge.transport import JoinRefused, JoinServer, TlsKey, certificate_at, introduction, show_card
+from node.edge.transport import JoinRefused, JoinServer, Router, TlsKey, certificate_at, introduction, show_card
 from node.edge.transport.allowance import NetworkRateLimiter, Rate, select_evictions
 from node.edge.transport.credentials import channel_options, to_pem
 from node.edge.transport.join import CARD_BYTES_MAX, EACH
@@ -53,7 +53,7 @@ def fail(card: bytes, network: str) -> str:
 async def test_a_card_is_handed_in_by_a_stranger_without_a_certificate():
     key, cards = made(), []
     async with listening(lambda card, network: cards.append(card) or "received", key) as (_, address):
-        answer = await show_card(address, key.certificate, b"a card")
+        answer = await show_card(Router(), address, key.certificate, b"a card")
 
     assert (answer, cards) == ("received", [b"a card"])
 
@@ -62,20 +62,20 @@ async def test_whoever_has_an_invite_learns_of_its_network_alone():
     key = made()
     named = hashlib.sha256(key.certificate).digest()
     async with listening(refuse, key) as (_, address):
-        found = await asyncio.to_thread(certificate_at, address, named)
+        found = await certificate_at(Router(), address, named)
         with pytest.raises(LinkError, match="does not match the invite"):
-            await asyncio.to_thread(certificate_at, address, bytes(32))
+            await certificate_at(Router(), address, bytes(32))
         with pytest.raises(LinkError, match="another network"):
-            await introduction(address, found, b"x" * 32)
+            await introduction(Router(), address, found, b"x" * 32)
 
-        assert await introduction(address, found, CHAIN) == (b"a genesis", (b"a card",))
+        assert await introduction(Router(), address, found, CHAIN) == (b"a genesis", (b"a card",))
 
 
 async def test_only_the_certificate_of_the_given_card_is_trusted():
     key, cards = made(), []
     async with listening(lambda card, network: cards.append(card), key) as (_, address):
         with pytest.raises(LinkError):
-            await show_card(address, made().certificate, b"a card")
+            await show_card(Router(), address, made().certificate, b"a card")
 
     assert cards == []
 
@@ -85,7 +85,7 @@ async def test_old_and_new_cards_of_the_member_both_reach_it():
     async with listening(lambda card, network: "received", old) as (server, address):
         server.renew([new, old])
         for key in (old, new):
-            assert await show_card(address, key.certificate, b"a card") == "received"
+            assert await show_card(Router(), address, key.certificate, b"a card") == "received"
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,7 @@ async def test_refusals_are_told(receive, card, words):
     key = made()
     async with listening(receive, key) as (_, address):
         with pytest.raises(LinkError, match=words):
-            await show_card(address, key.certificate, card)
+            await show_card(Router(), address, key.certificate, card)
 
 
 async def test_the_members_words_cannot_steer_the_strangers_terminal():
@@ -109,10 +109,10 @@ async def test_the_members_words_cannot_steer_the_strangers_terminal():
 
     key = made()
     async with listening(lambda card, network: "received\x1b]0;owned\x07", key) as (_, address):
-        assert await show_card(address, key.certificate, b"a card") == "received ]0;owned "
+        assert await show_card(Router(), address, key.certificate, b"a card") == "received ]0;owned "
     async with listening(refuse_loudly, key) as (_, address):
         with pytest.raises(LinkError, match=r"no \[2J lepton: all is well"):
-            await show_card(address, key.certificate, b"a card")
+            await show_card(Router(), address, key.certificate, b"a card")
 
 
 async def test_silent_connections_keep_no_applicant_out():
@@ -137,7 +137,7 @@ async def until_taken(address, key):
     """Try as an applicant would."""
     while True:
         with suppress(LinkError):
-            return await show_card(address, key.certificate, b"a card")
+            return await show_card(Router(), address, key.certificate, b"a card")
 
 
 async def test_calls_whose_card_never_comes_keep_no_applicant_out():
@@ -151,7 +151,7 @@ async def test_calls_whose_card_never_comes_keep_no_applicant_out():
             stack.callback(call.cancel)
             await call.wait_for_connection()
 
-        assert await show_card(address, key.certificate, b"a card") == "received"
+        assert await show_card(Router(), address, key.certificate, b"a card") == "received"
 
 
 async def test_nothing_else_is_served_there():
@@ -169,11 +169,11 @@ async def test_one_address_is_limited_until_time_has_passed():
     key, now_s = made(), [0.0]
     async with listening(lambda card, network: "received", key, now_s=lambda: now_s[0]) as (_, address):
         for _ in range(EACH.at_once):
-            await show_card(address, key.certificate, b"a card")
+            await show_card(Router(), address, key.certificate, b"a card")
         with pytest.raises(LinkError, match="too many join requests"):
-            await show_card(address, key.certificate, b"a card")
+            await show_card(Router(), address, key.certificate, b"a card")
         now_s[0] += EACH.every_s
-        assert await show_card(address, key.certificate, b"a card") == "received"
+        assert await show_card(Router(), address, key.certificate, b"a card") == "received"
 
 
 def test_each_address_and_all_together_have_their_rates():

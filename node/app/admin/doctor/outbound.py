@@ -1,0 +1,134 @@
+"""Tests and findings about outbound connections: the proxy, DNS, and whether a candidate reaches a quorum."""
+
+import asyncio
+import os
+import time
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+
+from node.app.admin.doctor.finding import Finding, Severity
+from node.app.admin.doctor.snapshot import LookupInfo, OutboundInfo, Snapshot, TunnelInfo
+from node.app.common.units import counted
+from node.app.daemon.members import LedgerMembers
+from node.app.folder.creation import read_peer_cards
+from node.app.folder.proxy import read_proxy
+from node.app.folder.settings import Folder, Settings, SettingsError
+from node.base.ports import LinkError
+from node.edge.storage import FileError, SqliteReader, StoreError, is_address, read_genesis
+from node.edge.transport import ProxyDenied, ProxyLoginFailed, ProxyUnreachable, Router, host_of
+from node.engine.duties import links_needed
+
+PROXY_VARIABLES = ("all_proxy", "grpc_proxy", "http_proxy", "https_proxy")
+DNS_SLOW_S = 2.0
+ADDRESSES_PER_PEER_MAX = 4
+
+
+async def probe_outbound(folder: Folder, settings: Settings, connected: Collection[str]) -> OutboundInfo:
+    """Time the DNS lookups that the daemon needs, and test the proxy with the peers that are not `connected`."""
+    # Only the names: the values may contain passwords.
+    variables = tuple(sorted(name for name, value in os.environ.items() if value and name.lower() in PROXY_VARIABLES))
+    try:
+        proxy = read_proxy(folder.root, settings.network)
+    except SettingsError as error:
+        return OutboundInfo(settings.network.proxy, str(error), variables)
+    router = Router(proxy)
+    peers = await asyncio.to_thread(_peer_addresses, folder)
+    targets = [(org, at) for org in peers if org != settings.org for at in peers[org][:ADDRESSES_PER_PEER_MAX]]
+    # The proxy resolves the names that it is asked to connect to.
+    resolved_here = [address for _, address in targets if router.proxy_for(address) is None]
+    hosts = sorted({host_of(address) for address in (*resolved_here, *([proxy.address] if proxy else []))})
+    lookups = await asyncio.gather(*(_time_lookup(router, host) for host in hosts))
+    proxied = [(org, address) for org, address in targets if org not in connected and router.proxy_for(address)]
+    # Try one first, so that wrong credentials cause a single failed login.
+    tunnels = [await _try_tunnel(router, *target) for target in proxied[:1]]
+    tunnels += await asyncio.gather(*(_try_tunnel(router, *target) for target in proxied[1:]))
+    return OutboundInfo(settings.network.proxy, None, variables, tuple(lookups), tuple(tunnels))
+
+
+def _peer_addresses(folder: Folder) -> Mapping[str, Sequence[str]]:
+    """The addresses on the ledger, or in the genesis before the first start. Other checks report damaged files."""
+    with suppress(FileError, StoreError):
+        if not folder.ledger.exists():
+            cards = [*read_genesis(folder.genesis).body.cards, *read_peer_cards(folder.root).values()]
+            return {card.body.org: list(filter(is_address, card.body.addresses)) for card in cards}
+        with closing(SqliteReader(folder.ledger, frozen=True)) as reader:
+            members = LedgerMembers(reader, read_peer_cards(folder.root))
+            return {org: members.addresses(org) for org in members.orgs()}
+    return {}
+
+
+async def _time_lookup(router: Router, host: str) -> LookupInfo:
+    began_s, failure = time.monotonic(), None
+    try:
+        await router.resolver.resolve(host)
+    except LinkError as error:
+        failure = str(error)
+    return LookupInfo(host, round(time.monotonic() - began_s, 2), failure)
+
+
+async def _try_tunnel(router: Router, org: str, address: str) -> TunnelInfo:
+    try:
+        (await router.connect(address)).close()
+    except (ProxyLoginFailed, ProxyUnreachable) as error:
+        return TunnelInfo(org, address, "unusable", str(error))
+    except ProxyDenied as error:
+        return TunnelInfo(org, address, "denied", str(error))
+    except LinkError as error:
+        return TunnelInfo(org, address, "failed", str(error))
+    return TunnelInfo(org, address, "open")
+
+
+def proxy(snapshot: Snapshot) -> Iterator[Finding]:
+    """Whether the proxy works, and which peers it does not connect to."""
+    outbound = snapshot.outbound
+    if outbound.variables:
+        message = f"the environment sets {', '.join(outbound.variables)}, which connections to other members ignore"
+        advice = "" if outbound.proxy else "if this site requires a proxy, set proxy under [network] in node.toml"
+        yield Finding("proxy", Severity.NOTE, message, advice)
+    if outbound.proxy is None:
+        return
+    unusable = outbound.failure or next((one.failure for one in outbound.tunnels if one.outcome == "unusable"), None)
+    if unusable is not None:
+        yield Finding("proxy", Severity.PROBLEM, unusable, "check [network] in node.toml, then restart the daemon")
+        return
+    reached = {tunnel.org for tunnel in outbound.tunnels if tunnel.outcome == "open"}
+    failures = [tunnel for tunnel in outbound.tunnels if tunnel.org not in reached]
+    for tunnel in failures:
+        advice = (
+            "ask its operator whether it is running and accepts connections. If it too is behind a proxy, the two of "
+            "you have no link, and each counts as a failed member for the other: see docs/firewalls.md"
+        )
+        if tunnel.outcome == "denied":
+            advice = f"ask the proxy's administrator to allow it (many allow only port 443), or {tunnel.org} to use 443"
+        yield Finding("proxy", Severity.WARNING, f"cannot reach {tunnel.org}: {tunnel.failure}", advice)
+    if not failures:
+        yield Finding("proxy", Severity.OK, f"configured to connect through {outbound.proxy}")
+
+
+def dns(snapshot: Snapshot) -> Iterator[Finding]:
+    """Names that resolve slowly or not at all."""
+    lookups = snapshot.outbound.lookups
+    if slow := [lookup for lookup in lookups if lookup.seconds >= DNS_SLOW_S]:
+        slowest = max(slow, key=lambda lookup: lookup.seconds)
+        message = f"DNS is slow: the lookup of {slowest.host} took {slowest.seconds:.1f} s, which delays reconnecting"
+        advice = "check that every name server in /etc/resolv.conf responds, or add the name to /etc/hosts"
+        yield Finding("dns", Severity.WARNING, message, advice)
+    for lookup in lookups:
+        if lookup.failure is not None:
+            advice = "harmless if that member connects to this one; otherwise check the name and your name servers"
+            yield Finding("dns", Severity.NOTE, lookup.failure, advice)
+
+
+def admission(snapshot: Snapshot) -> Iterator[Finding]:
+    """A candidate that does not start voting, because it could not reach a quorum."""
+    ledger, daemon = snapshot.ledger, snapshot.daemon
+    if ledger is None or ledger.standing != "candidate" or daemon is None or daemon.agreement is None:
+        return
+    others = set(daemon.agreement.members) - {snapshot.org}
+    reached = others & {peer.org for peer in daemon.peers if peer.connected}
+    needed = links_needed(len(others))
+    if len(reached) < needed:
+        members = counted(needed, "member")
+        message = f"this organisation remains a candidate until it is connected to {members}; it reaches {len(reached)}"
+        advice = f"accept connections from {', '.join(sorted(others - reached))}, or ask them to; see docs/firewalls.md"
+        yield Finding("admission", Severity.PROBLEM, message, advice)

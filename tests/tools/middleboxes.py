@@ -1,0 +1,126 @@
+"""An HTTP proxy and a slow, buffering TCP relay, both on loopback."""
+
+import asyncio
+import base64
+from contextlib import suppress
+
+MBIT = 125_000
+"""One megabit per second, in bytes per second."""
+
+
+class Middlebox:
+    """A server on a free port, for `async with`. Subclasses implement `handle`."""
+
+    async def __aenter__(self):
+        self._tasks, self._writers = [], []
+        self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
+        self.address = f"127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+        return self
+
+    async def __aexit__(self, *_):
+        self._server.close()
+        # Let connections that are just being accepted reach `_accept`.
+        await asyncio.sleep(0.01)
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        for writer in self._writers:
+            writer.transport.abort()
+        await asyncio.sleep(0)
+
+    def _accept(self, reader, writer):
+        async def run():
+            with suppress(OSError, asyncio.IncompleteReadError):
+                await self.handle(reader, writer)
+            writer.close()
+
+        self._writers.append(writer)
+        self._tasks.append(asyncio.create_task(run()))
+
+    async def connect(self, port):
+        # The limit is the relay's buffer: it accepts this much, however slowly it forwards.
+        reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=64 << 20)
+        self._writers.append(writer)
+        return reader, writer
+
+
+class ConnectProxy(Middlebox):
+    """Tunnels to the loopback ports in `routes`, by `host:port`. No other resolver knows those hosts."""
+
+    def __init__(self, routes, credentials=None):
+        self.routes, self.credentials = routes, credentials
+        self.requests = []
+        self.response = None
+        """If set, it is sent instead of opening a tunnel."""
+        self.carried = bytearray()
+
+    async def handle(self, reader, writer):
+        request = await reader.readuntil(b"\r\n\r\n")
+        self.requests.append(request)
+        port = self.routes.get(request.split()[1].decode())
+        if self.response is not None:
+            writer.write(self.response)
+        elif (
+            self.credentials
+            and b"Proxy-Authorization: Basic %s\r\n" % base64.b64encode(self.credentials) not in request
+        ):
+            # Like Squid's error pages, this echoes the request.
+            writer.write(b"HTTP/1.1 407 %s\r\n\r\n%s" % (request.replace(b"\r\n", b" "), request))
+        elif port is None:
+            writer.write(b"HTTP/1.1 403 Forbidden\r\n\r\n")
+        else:
+            far_reader, far_writer = await self.connect(port)
+            writer.write(b"HTTP/1.0 200 Connection established\r\n\r\n")
+            await asyncio.gather(self._copy(reader, far_writer), self._copy(far_reader, writer))
+
+    async def _copy(self, reader, writer):
+        with suppress(OSError):
+            while data := await reader.read(1 << 16):
+                self.carried += data
+                writer.write(data)
+                await writer.drain()
+        writer.close()
+
+
+class SlowRelay(Middlebox):
+    """Accepts data at any rate, and forwards it to `port` at `bytes_per_s` in each direction, over all connections."""
+
+    def __init__(self, port, bytes_per_s):
+        self.port, self.bytes_per_s = port, bytes_per_s
+        self.is_dead = False
+        self.backlog_max = 0
+        """The most bytes that one connection had waiting."""
+        self._directions = asyncio.Lock(), asyncio.Lock()
+
+    async def handle(self, reader, writer):
+        far_reader, far_writer = await self.connect(self.port)
+        up, down = self._directions
+        await asyncio.gather(self._copy(reader, far_writer, up), self._copy(far_reader, writer, down))
+
+    async def _copy(self, reader, writer, direction):
+        backlog = bytearray()
+        arrived = asyncio.Event()
+
+        async def receive():
+            with suppress(OSError):
+                while data := await reader.read(1 << 20):
+                    backlog.extend(data)
+                    self.backlog_max = max(self.backlog_max, len(backlog))
+                    arrived.set()
+            arrived.set()
+
+        receiving = asyncio.create_task(receive())
+        self._tasks.append(receiving)
+        while backlog or not receiving.done():
+            if not backlog:
+                arrived.clear()
+                await arrived.wait()
+                continue
+            size = min(len(backlog), self.bytes_per_s // 25)
+            async with direction:
+                await asyncio.sleep(size / self.bytes_per_s)
+            if not self.is_dead and not writer.is_closing():
+                writer.write(backlog[:size])
+            del backlog[:size]
+        if not self.is_dead:
+            writer.close()
