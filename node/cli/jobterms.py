@@ -17,7 +17,7 @@ def print_job(job: Job) -> None:
     print_waived_protections(job["recipe"])
     columns = ["member", "status", "training rows", "weight", "data sets"]
     print_table("participants", columns, [_participant(job, org) for org in job["participants"]])
-    print_table("recipe", ["", ""], _recipe(job["recipe"]))
+    print_table("recipe", ["", ""], _recipe(job["recipe"], job["id"]))
 
 
 def _terms(job: Job) -> list[tuple[str, object]]:
@@ -71,10 +71,15 @@ def _status(job: Job, org: str) -> str:
     return "approved" if org in job["approved"] else "not yet approved"
 
 
-def _recipe(recipe: Any) -> list[tuple[str, str]]:
+def _recipe(recipe: Any, job_id: str) -> list[tuple[str, str]]:
     """Every field of the recipe, so that an approver sees all that the job does. A proposal may contain any JSON."""
     if not isinstance(recipe, dict):
         return [("invalid recipe", _text(recipe))]
+    model = recipe.get("model")
+    if isinstance(model, dict) and model.get("kind") == "program" and isinstance(source := model.get("source"), str):
+        # As a JSON string, a program is unreadable and fills the screen.
+        summary = f"{counted(len(source.splitlines()), 'line')}; to review them, run: lepton program show {job_id[:16]}"
+        recipe = recipe | {"model": model | {"source": summary}}
     return [
         (name, "\n".join(map(_text, value)) if isinstance(value, list) else _text(value))
         for name, value in recipe.items()

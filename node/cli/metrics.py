@@ -68,9 +68,13 @@ def print_metrics(job: Mapping[str, Any]) -> None:
     ]
     total = sum(job["rows"][org] for org in orgs)
     rows.append(("overall", f"{total:,}", *(number(entry["together"]) for entry in shown.values())))
+    direction = "" if selection_of(job.get("recipe")).maximize else " (lower is better)"
+    title = f"{metric_name(job)} on held-out rows{direction}"
     if orgs:
-        direction = "" if selection_of(job.get("recipe")).maximize else " (lower is better)"
-        print_table(f"{metric_name(job)} on held-out rows{direction}", ["member", "training rows", *columns], rows)
+        print_table(title, ["member", "training rows", *columns], rows)
+    elif any(entry["here"] for entry in shown.values()):
+        own = ("your data only", *(number(metric_value(entry)) for entry in shown.values()))
+        print_table(title, ["no published scores", *columns], [own])
     if result["here"] is not None:
         title = f"round {result['training_round']} model on your {result['here']['rows']:,} held-out rows"
         print_table(title, ["", ""], local_metric_rows(result["here"]))

@@ -44,16 +44,20 @@ def load_data(path: str, config: dict[str, Any]) -> list[Example]:
     for file in sorted(Path(path).glob("*.jsonl")) if Path(path).is_dir() else [Path(path)]:
         with file.open(encoding="utf-8") as lines:
             rows = [json.loads(line) for line in lines if line.strip()]
+        skipped = 0
         for row in rows:
             messages = prompt_of(row, config)
             prompt = tokenizer.apply_chat_template(messages, add_generation_prompt=True, return_dict=False)
             if len(prompt) >= limit:
+                skipped += 1
                 continue
             messages.append({"role": "assistant", "content": row["response"]})
             input_ids = torch.tensor(tokenizer.apply_chat_template(messages, return_dict=False)[:limit])
             labels = input_ids.clone()
             labels[: len(prompt)] = IGNORED
             examples.append({"input_ids": input_ids, "labels": labels})
+        if skipped:
+            print(f"{file.name}: skipped {skipped} of {len(rows)} rows, whose prompts have {limit} tokens or more")
     return examples
 
 

@@ -36,6 +36,16 @@ def test_it_says_who_has_approved_and_names_columns_as_they_are_written():
     assert 'name = "Größe" seed 7' in text
 
 
+def test_a_programs_source_is_replaced_by_the_command_that_shows_it():
+    text = shown(
+        id="3f9a", recipe={"model": {"kind": "program", "source": "import torch\nx = 1\n", "config": {"a": 2}}}
+    )
+
+    assert "2 lines; to review them, run: lepton program show 3f9a" in text
+    assert 'config = {"a": 2}' in text
+    assert "import torch" not in text
+
+
 def test_it_names_whom_the_job_waits_for_and_advises_the_upgrade_only_if_it_helps():
     waiting = {"state": "training", "awaited": ["west"], "absent": ["west"]}
 

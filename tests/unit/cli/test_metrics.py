@@ -73,6 +73,14 @@ def test_the_result_is_shown_by_member_and_together_with_counts():
     assert not any("cid" in line for line in lines)
 
 
+def test_without_published_scores_the_members_own_progress_is_shown():
+    figures = [entry(0, None, here=OWN | {"headline": 0.5}), entry(2, None, here=OWN)]
+
+    text = " ".join(printed(print_metrics, JOB | {"figures": figures}).replace("│", " ").split())
+
+    assert "your data only 0.500 0.800" in text
+
+
 def test_a_job_without_figures_shows_none():
     assert printed(print_metrics, JOB | {"figures": []}) == ""
 
