@@ -150,5 +150,5 @@ def _split(recipe: Recipe, rows: Rows) -> tuple[Rows, Rows]:
 
 def _max_parameter_count(recipe: Recipe, scaling: Scaling) -> int:
     """Count the parameters with all declared categories, since other members may have those that are rare here."""
-    categories = {column.name: categories_of(column) for column in recipe.columns if column.kind != "numeric"}
+    categories = {column.name: categories_of(column) for column in recipe.discrete}
     return prepare(recipe, Scaling(scaling.numeric, categories)).length
