@@ -11,7 +11,7 @@ import torch
 
 from node.learning.data.collation import to_device
 from node.learning.data.datasets import Examples, Indices
-from node.learning.data.features import Features, LazyFeatures
+from node.learning.data.features import BLOCK_ROWS, Features, LazyFeatures, Matrix
 from node.learning.data.loading import describe_examples, in_order, rows_not_finite, split_batch
 from node.learning.data.table import Floats
 from node.learning.spec.recipe import Recipe
@@ -42,7 +42,7 @@ class _Reader:
     def __init__(
         self,
         recipe: Recipe,
-        features: Features | LazyFeatures,
+        features: Features,
         labels: Floats | None,
         weights: Floats | None,
         device: torch.device,
@@ -73,9 +73,8 @@ class _Reader:
                 yield indices, to_device(inputs, self._device), targets
             return
         assert self._labels is not None, "a table has a label"
-        for indices in batches:
-            targets = torch.from_numpy(self._labels[indices])
-            yield indices, torch.from_numpy(self._features[indices]).to(self._device), targets
+        for indices, inputs in zip(batches, _table_inputs(self._features, batches), strict=True):
+            yield indices, torch.from_numpy(inputs).to(self._device), torch.from_numpy(self._labels[indices])
 
     def _scale(self, targets: torch.Tensor) -> torch.Tensor:
         if isinstance(self._features, Examples) and (scaling := self._features.scaling) is not None:
@@ -146,7 +145,7 @@ class ValidationBatches(_Reader):
     def __init__(
         self,
         recipe: Recipe,
-        features: Features | LazyFeatures,
+        features: Features,
         labels: Floats | None,
         device: torch.device,
         batch_rows: int,
@@ -169,8 +168,19 @@ class ValidationBatches(_Reader):
         return len(self._batches)
 
 
+def _table_inputs(features: Matrix | LazyFeatures, batches: Sequence[Indices]) -> Iterator[Matrix]:
+    """Yield each batch's inputs. Lazy features are encoded for many batches at once, which is much faster."""
+    if not isinstance(features, LazyFeatures) or not batches:
+        yield from (features[indices] for indices in batches)
+        return
+    step = max(1, BLOCK_ROWS // len(batches[0]))
+    for start in range(0, len(batches), step):
+        group = batches[start : start + step]
+        yield from np.split(features[np.concatenate(group)], np.cumsum([len(indices) for indices in group[:-1]]))
+
+
 def inputs_in_order(
-    recipe: Recipe, features: Features | LazyFeatures, device: torch.device, batch_rows: int
+    recipe: Recipe, features: Features, device: torch.device, batch_rows: int
 ) -> Iterator[tuple[int, Any]]:
     """Yield (row count, inputs) for prediction, where a labelled job's examples need no targets."""
     batches = in_order(len(features), batch_rows)

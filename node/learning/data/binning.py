@@ -44,9 +44,13 @@ def merge_sparse_bins(preprocessing: Preprocessing, features: Vector) -> None:
     """
     if count := preprocessing.recipe.bins:
         for index in preprocessing.numeric_features:
-            column = features[:, index]
-            # Missing values are 0, which belongs to no bin.
-            column[column != 0] = _merged(column[column != 0], count)
+            merge_sparse_bins_of(features[:, index], count)
+
+
+def merge_sparse_bins_of(column: Vector, count: int) -> None:
+    """`merge_sparse_bins` for one feature with `count` bins."""
+    # Missing values are 0, which belongs to no bin.
+    column[column != 0] = _merged(column[column != 0], count)
 
 
 def _merged(values: Vector, count: int) -> Vector:

@@ -4,14 +4,15 @@ A missing value becomes 0 after standardization (mean imputation) and sets the c
 entirely empty column can therefore train without affecting the weights for that column's values.
 """
 
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 import numpy as np
 
 from node.base.ports import LearnerError
 from node.learning.data.additions import additions_of
-from node.learning.data.binning import merge_sparse_bins
+from node.learning.data.binning import merge_sparse_bins, merge_sparse_bins_of
 from node.learning.data.datasets import Examples, Indices, TargetScaling
 from node.learning.data.dates import date_part
 from node.learning.data.survival import rows_to_hide_among
@@ -22,14 +23,67 @@ from node.learning.spec.statistics import CATEGORY_ROWS_MIN, categories_of, writ
 
 WEIGHT_MAX: Final = 10.0
 """Cap on sample weights, after normalizing their mean to 1."""
+MATRIX_BYTES_MAX: Final = 256 << 20
+"""Larger training features are encoded again in each epoch instead of being kept in memory."""
+BLOCK_ROWS: Final = 8192
+"""How many rows of `LazyFeatures` to encode at once."""
 _BOOLEAN_VALUES: Final = {"false": -1.0, "true": 1.0}
 
 Matrix = np.ndarray[tuple[int, ...], np.dtype[np.float32]]
 """Model inputs, with examples along the first axis."""
-Features = Matrix | Examples
 
 
-def features_of(preprocessing: Preprocessing, rows: Rows) -> Features:
+@dataclass(frozen=True, slots=True)
+class LazyFeatures:
+    """A table's features, encoded when they are indexed. One-hot encoding can make them far larger than the table."""
+
+    preprocessing: Preprocessing
+    rows: Rows
+    overrides: Mapping[int, Matrix] = field(default_factory=dict)
+    """Every row's value of the features that suppression changes, by index."""
+
+    def __len__(self) -> int:
+        return self.rows.count
+
+    def __getitem__(self, indices: Indices | slice) -> Matrix:
+        selection = np.arange(*indices.indices(len(self))) if isinstance(indices, slice) else indices
+        matrix = _encode(self.preprocessing, self.rows.part(selection))
+        for index, column in self.overrides.items():
+            matrix[:, index] = column[selection]
+        return matrix
+
+    def blocks(self) -> Iterator[Matrix]:
+        """Yield all rows in order, `BLOCK_ROWS` at a time."""
+        return (self[start : start + BLOCK_ROWS] for start in range(0, len(self), BLOCK_ROWS))
+
+    def without_rare_values(self) -> "LazyFeatures":
+        """Apply `merge_sparse_bins` and `suppress_rare_values` without building the whole matrix."""
+        merged = replace(self, overrides=self._merged_bins())
+        # If nearly all rows have one value, it is also the median of the first block.
+        first = merged[:BLOCK_ROWS]
+        common = np.sort(first, axis=0)[len(first) // 2]
+        counts = np.zeros(len(common), np.int64)
+        for block in merged.blocks():
+            counts += np.count_nonzero(block == common, axis=0)
+        values = np.where(counts >= CATEGORY_ROWS_MIN, common, 0.0)
+        rare = np.flatnonzero(len(self) - counts < CATEGORY_ROWS_MIN).tolist()
+        constants = {index: np.broadcast_to(np.float32(values[index]), len(self)) for index in rare}
+        return replace(self, overrides={**merged.overrides, **constants})
+
+    def _merged_bins(self) -> dict[int, Matrix]:
+        if not (count := self.preprocessing.recipe.bins):
+            return {}
+        indices = list(self.preprocessing.numeric_features)
+        columns = np.concatenate([block[:, indices] for block in self.blocks()]).T
+        for column in columns:
+            merge_sparse_bins_of(column, count)
+        return dict(zip(indices, columns, strict=True))
+
+
+Features = Matrix | LazyFeatures | Examples
+
+
+def features_of(preprocessing: Preprocessing, rows: Rows) -> Matrix | Examples:
     """Return float32 features of shape (rows, width), in recipe order, each column followed by its missing indicator.
 
     Examples from `load_data` are not read. They only get the scaling for their regression targets.
@@ -78,21 +132,7 @@ def _encode(preprocessing: Preprocessing, rows: Rows) -> Matrix:
     return matrix
 
 
-@dataclass(frozen=True, slots=True)
-class LazyFeatures:
-    """A table's features, encoded when they are indexed. One-hot encoding can make them far larger than the table."""
-
-    preprocessing: Preprocessing
-    rows: Rows
-
-    def __len__(self) -> int:
-        return self.rows.count
-
-    def __getitem__(self, indices: Indices) -> Matrix:
-        return _encode(self.preprocessing, self.rows.part(indices))
-
-
-def lazy_features_of(preprocessing: Preprocessing, rows: Rows) -> Features | LazyFeatures:
+def lazy_features_of(preprocessing: Preprocessing, rows: Rows) -> Features:
     """Like `features_of`, for a single pass over the rows."""
     return LazyFeatures(preprocessing, rows) if rows.examples is None else features_of(preprocessing, rows)
 
@@ -126,7 +166,7 @@ def weights_of(recipe: Recipe, rows: Rows) -> Floats | None:
 
 def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Features, Floats | None, Floats | None]:
     """Return features, labels and weights, with small groups suppressed for privacy. Raises `LearnerError`."""
-    features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)
+    features, labels = _training_features(preprocessing, rows), labels_of(preprocessing, rows)
     weights = weights_of(preprocessing.recipe, rows)
     if preprocessing.recipe.privacy is not None:
         # Suppression would let one row change how the others count. The noise protects small groups instead.
@@ -140,7 +180,7 @@ def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Features, F
         if isinstance(features, Examples) and labels.min() == labels.max():
             features = replace(features, scaling=TargetScaling(0.0, 1.0, labels[0], labels[0]))
     if isinstance(preprocessing.recipe.label, Survival):
-        assert not isinstance(features, Examples), "a survival job has columns"
+        assert isinstance(features, np.ndarray), "a survival job has columns, which are encoded at once"
         require_enough_examples(rows.count)
         # Events are all kept: they are the only signal. Rows that are in no risk set cannot hide a rare value.
         _suppress(preprocessing, features)
@@ -149,14 +189,27 @@ def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Features, F
         return features, labels, weights
     is_trainable = rows_to_train_on(preprocessing.recipe, labels)
     if not is_trainable.all():
-        features, labels = features[is_trainable], labels[is_trainable]
-        weights = None if weights is None else weights[is_trainable]
+        if isinstance(features, LazyFeatures):
+            features = replace(features, rows=rows.part(np.flatnonzero(is_trainable)))
+        else:
+            features = features[is_trainable]
+        labels, weights = labels[is_trainable], None if weights is None else weights[is_trainable]
+    if isinstance(features, LazyFeatures):
+        return features.without_rare_values(), labels, weights
     return (features if isinstance(features, Examples) else _suppress(preprocessing, features)), labels, weights
 
 
 def _suppress(preprocessing: Preprocessing, features: Matrix) -> Matrix:
     merge_sparse_bins(preprocessing, features)
     return suppress_rare_values(features)
+
+
+def _training_features(preprocessing: Preprocessing, rows: Rows) -> Features:
+    recipe = preprocessing.recipe
+    is_large = rows.examples is None and 4 * rows.count * preprocessing.width > MATRIX_BYTES_MAX
+    # Full-batch training needs the whole matrix anyway, and so does the suppression in a survival job.
+    needs_matrix = isinstance(recipe.label, Survival) or (recipe.training.batch_rows is None and recipe.privacy is None)
+    return LazyFeatures(preprocessing, rows) if is_large and not needs_matrix else features_of(preprocessing, rows)
 
 
 def require_enough_examples(count: int) -> None:
@@ -206,12 +259,13 @@ def statistics_of(recipe: Recipe, rows: Rows, *, withhold: bool = True) -> bytes
     """Return the encoded statistics of these rows. With `withhold`, small groups are suppressed."""
     if recipe.privacy is not None:
         return write_blob({}, {})
-    numeric = {}
+    numeric: dict[str, Any] = {}
     categories = {}
     for column in recipe.columns:
         if isinstance(column, Numeric):
             values = rows.numeric[column.name]
-            numeric[column.name] = values[~np.isnan(values)].tolist()
+            # A memoryview yields Python floats like a list, at a quarter of the memory.
+            numeric[column.name] = values[~np.isnan(values)].data
         elif not isinstance(column, Date):
             codes = rows.codes[column.name]
             declared = categories_of(column)

@@ -4,9 +4,13 @@ Splits depend only on a hash of the seed, label and row number. This module impo
 """
 
 import hashlib
-from collections.abc import Sequence
+from array import array
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any
 
+import numpy as np
 import pyarrow as pa
 
 from node.base.ports import LearnerError
@@ -21,10 +25,10 @@ def split(table: pa.Table, label: str, fraction: float = 1 / 4, seed: int = 0) -
 
 def split_rows(labels: Sequence[object], fraction: float = 1 / 4, seed: int = 0) -> tuple[list[int], list[int]]:
     """Return the indices of the training rows and the held-out rows, stratified by label."""
-    test_rows: set[int] = set()
+    is_test = np.zeros(len(labels), np.bool_)
     for rows in _strata(labels, seed):
-        test_rows.update(rows[: int(len(rows) * fraction + 0.5)])
-    return [row for row in range(len(labels)) if row not in test_rows], sorted(test_rows)
+        is_test[rows[: int(len(rows) * fraction + 0.5)]] = True
+    return np.flatnonzero(~is_test).tolist(), np.flatnonzero(is_test).tolist()
 
 
 def deal(table: pa.Table, label: str, parts: int, seed: int = 0) -> list[pa.Table]:
@@ -32,7 +36,7 @@ def deal(table: pa.Table, label: str, parts: int, seed: int = 0) -> list[pa.Tabl
     partitions: list[list[int]] = [[] for _ in range(parts)]
     position = 0
     for rows in _strata(_labels(table, label), seed):
-        for row in rows:
+        for row in rows.tolist():
             partitions[position % parts].append(row)
             position += 1
     return [table.take(pa.array(sorted(partition), pa.int64())) for partition in partitions]
@@ -52,12 +56,11 @@ def _labels(table: pa.Table, label: str) -> Sequence[object]:
     return labels
 
 
-def _strata(labels: Sequence[object], seed: int) -> Sequence[list[int]]:
-    """Group row indices by label, and shuffle each group by the seed."""
-    strata: dict[str, list[int]] = {}
+def _strata(labels: Sequence[object], seed: int) -> Iterator[np.ndarray[Any, Any]]:
+    """Group row indices by label, and shuffle each group by the seed. Arrays keep this small for millions of rows."""
+    strata: defaultdict[str, array[int]] = defaultdict(lambda: array("q"))
     for row, value in enumerate(labels):
-        strata.setdefault(str(value), []).append(row)
-    return [
-        sorted(rows, key=lambda row: hashlib.sha256(f"{seed} {value} {row}".encode()).digest())
-        for value, rows in sorted(strata.items())
-    ]
+        strata[str(value)].append(row)
+    for label, rows in sorted(strata.items()):
+        digests = (hashlib.sha256(f"{seed} {label} {row}".encode()).digest() for row in rows)
+        yield np.asarray(rows)[np.argsort(np.fromiter(digests, "S32", len(rows)))]

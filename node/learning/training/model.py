@@ -279,12 +279,12 @@ def chunk_rows(preprocessing: Preprocessing) -> int:
     return step
 
 
-def predictions(preprocessing: Preprocessing, parameters: bytes, features: Features | LazyFeatures) -> Predictions:
+def predictions(preprocessing: Preprocessing, parameters: bytes, features: Features) -> Predictions:
     """Return each row's probability of label 1, its class probabilities, regression value or risk score."""
     return np.array(list(predict_each(preprocessing, parameters, features)))
 
 
-def predict_each(preprocessing: Preprocessing, parameters: bytes, features: Features | LazyFeatures) -> Iterator[Any]:
+def predict_each(preprocessing: Preprocessing, parameters: bytes, features: Features) -> Iterator[Any]:
     """Yield each row's prediction. Without a label, it is the row's part of whatever the program returns."""
     recipe, network = preprocessing.recipe, load(preprocessing, parameters).eval()
     if isinstance(recipe.model, Program):
@@ -393,6 +393,8 @@ def _digest(features: Features, labels: Floats | None) -> str:
         return features.digest.hex()
     assert labels is not None, "a table has a label"
     # Hash without copying, because the data may fill most of the available memory.
-    digest = hashlib.sha256(features.reshape(-1).data)
+    digest = hashlib.sha256()
+    for block in features.blocks() if isinstance(features, LazyFeatures) else [features]:
+        digest.update(block.reshape(-1).data)
     digest.update(labels.data)
     return digest.hexdigest()

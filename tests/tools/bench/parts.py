@@ -14,6 +14,7 @@ from tests.tools.bench.consensus import measure_consensus
 from tests.tools.bench.daemon import measure_daemon
 from tests.tools.bench.figures import Figure
 from tests.tools.bench.growth import COUNT, measure_growth
+from tests.tools.bench.jobcheck import measure_job_check
 from tests.tools.bench.memory import measure_memory
 from tests.tools.bench.privacy import ENCODING_FIGURES, FIGURES, measure_privacy
 from tests.tools.bench.rulings import measure_rulings
@@ -158,6 +159,9 @@ PARTS: Mapping[str, Benchmark] = {
         lambda place: measure_tables(place.root, LARGE_MB),
         seconds_max=900,
         on_request=True,
+    ),
+    "jobcheck": Benchmark(
+        ("job_check_mb",), lambda place: measure_job_check(place.root), seconds_max=900, on_request=True
     ),
     "wan-delays": Benchmark(("round_delays",), lambda place: measure_delays(place.root), on_request=True),
     "wan-model": Benchmark(
