@@ -76,11 +76,15 @@ async def propose_and_approve(
     for share, outcome in zip(shares, approvals, strict=True):
         _require(outcome, f"{share.org} could not approve the job")
     screen.say(f"Job {proposed.transaction.hex()[:16]} approved by {counted(len(shares), 'member')}.")
+    shared = [note for note in approvals[0].notes if len(shares) > 1 and all(note in each.notes for each in approvals)]
     if any(outcome.notes for outcome in approvals):
         screen.say("Notes on the data:")
+    for note in shared:
+        screen.note("all members", note)
     for share, outcome in zip(shares, approvals, strict=True):
         for note in outcome.notes:
-            screen.note(share.org, note)
+            if note not in shared:
+                screen.note(share.org, note)
     return proposed.transaction
 
 
