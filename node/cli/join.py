@@ -39,6 +39,8 @@ def invite(
     typer.echo(invited.line)
     print_note("To join, run: lepton network join INVITE")
     print_note(f"The applicant must be able to reach {' or '.join(invited.addresses)}.")
+    if read_settings(context.obj.dir).network.proxy is not None:
+        print_note("This member uses a proxy. If it accepts no connections, ask another member for an invite.")
     if not invited.is_open:
         print_note(f"Nothing is listening there yet. Start the daemon: lepton --dir {context.obj.dir} run")
 

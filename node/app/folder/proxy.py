@@ -67,7 +67,7 @@ def _read_credentials(file: Path) -> bytes:
         raise SettingsError(
             f"cannot read the proxy credentials ({reason}): check proxy_credentials_file or --proxy-credentials-file"
         ) from None
-    line = content.removeprefix("\N{BYTE ORDER MARK}".encode()).strip(b"\r\n")
+    line = content.removeprefix("\N{BYTE ORDER MARK}".encode()).strip()
     if len(content) > CREDENTIALS_BYTES_MAX or b":" not in line or any(byte < 0x20 for byte in line):
         raise SettingsError(f"{file} must contain one line of UTF-8 text: USER:PASSWORD")
     return line

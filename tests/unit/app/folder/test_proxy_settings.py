@@ -25,7 +25,7 @@ def test_options_are_saved_once_and_other_settings_are_kept(tmp_path):
 
     settings = read_settings(tmp_path)
     assert (settings.egress.norm_max, settings.network.proxy_credentials_file) == (5.0, "login")
-    expected = Proxy("proxy.test:3128", ("10.0.0.0/8", ".north.test"), "me:p@ss:wörd ".encode())
+    expected = Proxy("proxy.test:3128", ("10.0.0.0/8", ".north.test"), "me:p@ss:wörd".encode())
     assert read_proxy(tmp_path, network_settings(tmp_path, None, [], None)) == expected
     with pytest.raises(SettingsError, match=r"already has a different \[network\] table"):
         network_settings(tmp_path, "http://other.test:8080", [], None)
