@@ -11,11 +11,19 @@ from typing import Any, Final
 import numpy as np
 import torch
 from blake3 import blake3
-from torch.utils.data import DataLoader, IterableDataset, RandomSampler, SequentialSampler, default_collate
+from torch.utils.data import (
+    DataLoader,
+    IterableDataset,
+    RandomSampler,
+    SequentialSampler,
+    SubsetRandomSampler,
+    default_collate,
+)
 
 from node.learning.data.collation import collate_stacked, numeric_array, tensors_in
 from node.learning.data.datasets import Examples, Indices, Pairs
 from node.learning.data.table import Rows
+from node.learning.program.helpers import HOOK_PARAMETERS
 from node.learning.program.loader import (
     ProgramError,
     build,
@@ -23,6 +31,7 @@ from node.learning.program.loader import (
     config_of,
     program_function,
     seed_everything,
+    variables_of,
     wrap_program_errors,
 )
 from node.learning.spec.recipe import WITHOUT_LABEL, Numeric, Recipe
@@ -31,6 +40,8 @@ _SCAN_ROWS: Final = 32
 """The batch size for validating a data set if the job trains on full batches."""
 _BINARY_CLASSES: Final = 2
 _SHOWN_MAX: Final = 5
+_SAMPLERS: Final = (RandomSampler, SequentialSampler, SubsetRandomSampler)
+"""The samplers that visit each of their examples once per epoch, as Lepton does."""
 
 
 def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
@@ -50,15 +61,35 @@ def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
     if not labelled:
         return Rows(len(examples), {}, {}, None, (), examples=examples)
     if examples.groups is None:
-        examples = replace(examples, groups=_groups(recipe, loaded, len(examples)))
-    return _scan(recipe, examples)
+        examples = replace(examples, groups=_groups(recipe, loaded, len(examples.dataset)))
+    rows = _scan(recipe, examples)
+    return replace(rows, notes=(*rows.notes, *_usage_notes(recipe, loaded, examples)))
+
+
+def _usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str]:
+    """Say where Lepton uses the program differently than its author may expect."""
+    if isinstance(loaded.dataset if isinstance(loaded, DataLoader) else loaded, IterableDataset):
+        yield (
+            "load_data returns an IterableDataset, which is read into memory once, so any augmentation is the same in "
+            "every epoch: define __len__ and __getitem__ in a Dataset to read it batch by batch"
+        )
+    for name, parameters in HOOK_PARAMETERS.items():
+        function = variables_of(recipe).get(name)
+        if callable(function) and function is not examples.collate and program_function(recipe, name) is None:
+            yield (
+                f"Lepton does not call the program's `{name}`: it takes other arguments than "
+                f"({', '.join(parameters)}), or the program uses it as a helper function"
+            )
 
 
 def _examples(recipe: Recipe, loaded: Any) -> Examples:
     collate, options = program_function(recipe, "collate"), {}
+    subset = None
     if isinstance(loaded, DataLoader):
         collate = collate or (None if loaded.collate_fn is default_collate else loaded.collate_fn)
         options = _loader_options(loaded)
+        if isinstance(loaded.sampler, SubsetRandomSampler):
+            subset = np.array([int(index) for index in loaded.sampler.indices], np.int64)
         loaded = loaded.dataset
     if collate is not None and recipe.privacy is not None:
         raise ProgramError("A private job cannot use a collate function, because it can mix examples. Remove it.")
@@ -74,7 +105,7 @@ def _examples(recipe: Recipe, loaded: Any) -> Examples:
             "load_data must return a Dataset with a length, a DataLoader, a list of examples or a pair "
             f"(inputs, targets), got {type(loaded).__name__}."
         )
-    return Examples(loaded, np.arange(len(loaded)), collate, options)
+    return Examples(loaded, np.arange(len(loaded)) if subset is None else np.unique(subset), collate, options)
 
 
 def _expects_stacked_tuples(recipe: Recipe, examples: Examples) -> bool:
@@ -113,11 +144,12 @@ def _is_example_list(recipe: Recipe, loaded: Any) -> bool:
 
 def _loader_options(loader: DataLoader[Any]) -> dict[str, Any]:
     if loader.batch_size is None or not (
-        isinstance(loader.dataset, IterableDataset) or type(loader.sampler) in (RandomSampler, SequentialSampler)
+        isinstance(loader.dataset, IterableDataset) or type(loader.sampler) in _SAMPLERS
     ):
         raise ProgramError(
-            "Lepton chooses the batches, so the DataLoader from load_data cannot have its own sampler or "
-            "batch_size=None. Use Subset to select examples, and class_weights or the loss to weight them."
+            "Lepton chooses the batches, so the DataLoader from load_data cannot have its own sampler, a "
+            "batch_sampler or batch_size=None. Use Subset or SubsetRandomSampler to select examples, and class_weights "
+            "or the loss to weight them."
         )
     names = ("num_workers", "worker_init_fn", "prefetch_factor", "multiprocessing_context")
     return {name: getattr(loader, name) for name in names} if loader.num_workers else {}

@@ -21,6 +21,7 @@ from torch.nn.parameter import is_lazy
 from node.base.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SUFFIX
 from node.base.ports import LearnerError
 from node.learning.program.catalog import source_to_run
+from node.learning.program.helpers import is_helper
 from node.learning.spec.preprocessing import Preprocessing, width_of
 from node.learning.spec.recipe import FILES_VARIABLE, Program, Recipe
 from node.programs.source import run_source, why_it_failed
@@ -45,7 +46,7 @@ def variables_of(recipe: Recipe) -> dict[str, Any]:
 def program_function(recipe: Recipe, name: str) -> Callable[..., Any] | None:
     """Return the program's function with this name, or None. Raises `ProgramError`."""
     function = variables_of(recipe).get(name) if isinstance(recipe.model, Program) else None
-    return function if callable(function) else None
+    return function if callable(function) and not is_helper(recipe, name, function) else None
 
 
 @lru_cache(maxsize=1)

@@ -13,7 +13,7 @@ from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import judge, predict
 from node.learning.program.instance import restart_program
-from node.learning.program.loader import unload_program
+from node.learning.program.loader import unload_program, variables_of
 from node.learning.spec.recipe import FILES_VARIABLE, Start, parse_recipe
 
 HEADER = """
@@ -134,6 +134,18 @@ predict = lambda model, batch: model(batch[0][:, 0], batch[0][:, 1])[:, 0]
 loss = lambda model, batch: F.binary_cross_entropy_with_logits(predict(model, batch), batch[1])""",
     "targets as text": "load_data = lambda path, config: Items(lambda i: (X[i], str(int(Y[i]))))",
     "a helper called evaluate": "def evaluate(model, loader, device): raise AssertionError",
+    "helpers with other arguments": "collate = group_ids = lambda a, b, c: 1 / 0",
+    "helpers that the program calls": """
+def collate(rows): return torch.stack(rows)
+def group_ids(rows, size): return [row // size for row in rows]
+def evaluate(model, batches, config): return 0.5
+class Source:
+    def read(self): return collate(list(X)), Y[group_ids(range(60), 1)] + 0 * evaluate(1, 2, 3)
+load_data = lambda path, config: Source().read()""",
+    "a SubsetRandomSampler": """
+items = Items(lambda i: (X[i - 30], Y[i - 30]) if i >= 30 else None, 90)
+load_data = lambda path, config: DataLoader(items, sampler=torch.utils.data.SubsetRandomSampler(range(30, 90)))
+group_ids = lambda data, config: range(90)""",
 }
 
 
@@ -156,6 +168,23 @@ build_model = lambda config: nn.Conv2d(1, 2, 1)"""
     assert judge(model, [tmp_path]).accuracy > 0.9
     first = predict(model, tmp_path)[0]
     np.testing.assert_allclose(first["healthy"] + first["lesion"], np.ones((2, 2)))
+
+
+@pytest.mark.parametrize("use", [predict, lambda model, data: judge(model, [data])], ids=["predict", "evaluate"])
+def test_a_tensor_that_is_cached_in_evaluation_can_be_used_in_training(tmp_path, use):
+    source = """
+import functools
+scale = functools.cache(lambda: torch.ones(1))
+build_model = lambda config: model(lambda self, x: linear(self, x) * scale())"""
+    content = recipe(source, label="y")
+    model = train_baseline(content, [tmp_path], 1)
+    restart_program()
+
+    use(model, tmp_path)
+
+    scale = variables_of(parse_recipe(content))["scale"]
+    assert scale.cache_info().currsize == 1
+    assert not scale().is_inference()
 
 
 def test_regression_targets_are_standardized_as_they_are_read(tmp_path):
@@ -319,6 +348,20 @@ loss = lambda model, batch: F.binary_cross_entropy_with_logits(model(batch["x"])
 def test_a_mistake_is_explained(tmp_path, source, changes, message):
     with pytest.raises(LearnerError, match=message):
         try_job(recipe(source, **changes), tmp_path, 1)
+
+
+@pytest.mark.parametrize(
+    ("source", "note"),
+    [
+        (STRUCTURES["an IterableDataset"], "read into memory once"),
+        (STRUCTURES["helpers that the program calls"], "does not call the program's `group_ids`"),
+        ("def group_ids(data, config):\n    group_ids = range(60)\n    return group_ids", None),
+    ],
+)
+def test_approval_says_what_is_not_used_as_written(tmp_path, source, note):
+    notes = summarize(recipe(source, label="y"), tmp_path)[0]["notes"]
+
+    assert any(note in text for text in notes) if note else not notes
 
 
 def test_approval_names_an_example_that_is_not_finite(tmp_path):

@@ -13,7 +13,7 @@ from node.learning.data.summary import summarize
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import judge
 from node.learning.program.catalog import builtin_programs
-from node.learning.program.devices import SMALL_VALUES_MAX, select_device
+from node.learning.program.devices import SMALL_VALUES_MAX, place, select_device
 from node.learning.program.loader import ProgramError, build, load_tensors, shared_tensors
 from node.learning.spec.modelfile import open_model, open_start, start_of
 from node.learning.spec.preprocessing import pooled_layers, read_preprocessing, write_preprocessing
@@ -224,6 +224,18 @@ def test_large_models_are_trained_on_all_cores_and_small_ones_on_one(monkeypatch
     assert (large_on, small_on) == (3, 1)
     assert small == torch.device("cpu")
     assert large.type == ("cuda" if torch.cuda.is_available() else "mps" if torch.mps.is_available() else "cpu")
+
+
+def test_frozen_parameters_count_toward_a_models_size(monkeypatch):
+    monkeypatch.setenv(THREADS_VARIABLE, "3")
+    backbone = torch.nn.Linear(SMALL_VALUES_MAX, 1).requires_grad_(False)
+    try:
+        place(torch.nn.Sequential(backbone, torch.nn.Linear(1, 1)))
+        threads = torch.get_num_threads()
+    finally:
+        torch.set_num_threads(1)
+
+    assert threads == 3
 
 
 OWN_LOOP = """
