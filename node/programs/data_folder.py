@@ -9,7 +9,9 @@ import shutil
 import stat
 import zipfile
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
@@ -59,7 +61,8 @@ class DataFolder:
         with zipfile.ZipFile(archive, "w") as packed:
             for name, path in self.files.items():
                 if not os.path.basename(name).startswith("."):
-                    entry = zipfile.ZipInfo(name)
+                    # ZIP names must be valid UTF-8, which file names need not be.
+                    entry = zipfile.ZipInfo(os.fsencode(name).decode("utf-8", "backslashreplace"))
                     entry.file_size = os.path.getsize(path)
                     with open(path, "rb") as source, packed.open(entry, "w") as target:
                         shutil.copyfileobj(source, target, 1 << 20)
@@ -68,10 +71,11 @@ class DataFolder:
 def scan(folder: Path, protected: Collection[Path] = ()) -> DataFolder:
     """List the folder; blocking. Raises `DataFolderError`.
 
-    Neither the folder nor a link's target may contain or lie in a `protected` path, or any member's keys.
+    Neither the folder nor a link's target may contain or lie in a `protected` path, or any member's keys. No file may
+    be a hard link to one in a `protected` path.
     """
     root = Path(os.path.realpath(folder))
-    scanner = _Scanner({Path(os.path.realpath(path)) for path in (*protected, *_KERNEL_FOLDERS)})
+    scanner = _Scanner({Path(os.path.realpath(path)) for path in protected})
     try:
         scanner.require_unprotected(folder, root)
         files = dict(scanner.walk(str(root), "", ()))
@@ -91,8 +95,9 @@ def scan(folder: Path, protected: Collection[Path] = ()) -> DataFolder:
 
 class _Scanner:
     def __init__(self, protected: set[Path]) -> None:
-        self._protected = protected
-        self._around_protected = {parent for path in protected for parent in path.parents}
+        self._private = protected
+        self._protected = protected.union(_KERNEL_FOLDERS)
+        self._around_protected = {parent for path in self._protected for parent in path.parents}
         self._entries = 0
         self.links = 0
         self.targets: set[Path] = set()
@@ -108,17 +113,31 @@ class _Scanner:
             if self._entries > ENTRIES_MAX:
                 raise DataFolderError(f"The folder has more than {ENTRIES_MAX:,} entries. Combine small files.")
             path = os.path.join(folder, name)
-            mode = os.lstat(path).st_mode
-            if stat.S_ISLNK(mode):
+            status = os.lstat(path)
+            if stat.S_ISLNK(status.st_mode):
                 path = self._follow(path)
-                mode = os.lstat(path).st_mode
-            if stat.S_ISDIR(mode):
+                status = os.lstat(path)
+            if stat.S_ISDIR(status.st_mode):
                 yield from self.walk(path, f"{prefix}{name}/", (*parents, folder))
-            elif not stat.S_ISREG(mode):
+            elif not stat.S_ISREG(status.st_mode):
                 # A read-only mount doesn't stop a program from connecting to a socket.
                 raise DataFolderError(f"{os.path.join(folder, name)} is a socket, pipe or device. Move it elsewhere.")
+            elif status.st_nlink > 1 and (private := self._private_files.get((status.st_dev, status.st_ino))):
+                raise _protected_error(os.path.join(folder, name), private)
             elif name not in _IGNORED:
                 yield prefix + name, path
+
+    @cached_property
+    def _private_files(self) -> dict[tuple[int, int], Path]:
+        """The protected files that have several names, by device and inode."""
+        files = {}
+        for root in self._private:
+            for path in (root, *(Path(folder, name) for folder, _, names in os.walk(root) for name in names)):
+                # The daemon deletes files at any time.
+                with suppress(FileNotFoundError):
+                    if (status := path.stat()).st_nlink > 1:
+                        files[status.st_dev, status.st_ino] = path
+        return files
 
     def _follow(self, link: str) -> str:
         if not os.path.exists(link):

@@ -31,7 +31,17 @@ ADVICE: Final = (
     "install the bubblewrap package, or let programs run without a sandbox by setting `unconfined = true` in "
     "[learning] of node.toml"
 )
-_SYSTEM: Final = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/etc/ld.so.cache", "/etc/alternatives")
+_SYSTEM: Final = (
+    "/usr",
+    "/bin",
+    "/sbin",
+    "/lib",
+    "/lib32",
+    "/lib64",
+    "/etc/ld.so.cache",
+    "/etc/alternatives",
+    "/etc/fonts",
+)
 _GPU_DRIVER: Final = ("/dev/nvidiactl", "/dev/nvidia-uvm", "/sys/module/nvidia", "/sys/module/nvidia_uvm")
 _TRIAL_S: Final = 20
 

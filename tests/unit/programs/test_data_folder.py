@@ -1,6 +1,8 @@
 """Data folders: symbolic links, protected paths and fingerprints."""
 
 import os
+import sys
+import zipfile
 
 import pytest
 
@@ -42,12 +44,35 @@ def test_a_link_cannot_lead_to_private_files(scans, tmp_path, target):
         scan(scans, private_paths(Folder(tmp_path / "own"), settings))
 
 
+@pytest.mark.parametrize("target", ["own/keys/node.key", "own/held-out.key", "passphrase"])
+def test_a_hard_link_can_lead_to_data_but_not_to_private_files(scans, tmp_path, target):
+    settings = Settings(org="own", listen="127.0.0.1:1", passphrase_file="../passphrase")
+    protected = private_paths(Folder(tmp_path / "own"), settings)
+    (scans / "copy.txt").hardlink_to(tmp_path / "archive/exam/2.txt")
+    assert "copy.txt" in scan(scans, protected).files
+
+    (scans / "b" / "3.txt").hardlink_to(tmp_path / target)
+
+    with pytest.raises(DataFolderError, match=f"3.txt would give .* {tmp_path / target}"):
+        scan(scans, protected)
+
+
 @pytest.mark.parametrize(("target", "message"), [("nowhere", "broken symbolic link"), ("..", "leads back")])
 def test_an_unusable_link_is_reported(scans, target, message):
     (scans / "a" / "link").symlink_to(target)
 
     with pytest.raises(DataFolderError, match=f"link.*{message}"):
         scan(scans)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems reject such file names")
+def test_a_name_that_is_not_utf_8_is_packed(scans, tmp_path):
+    (scans / os.fsdecode(b"caf\xe9.txt")).write_text("3")
+
+    scan(scans).pack(tmp_path / "scans.zip")
+
+    with zipfile.ZipFile(tmp_path / "scans.zip") as packed:
+        assert packed.read(r"caf\xe9.txt") == b"3"
 
 
 def test_a_special_file_is_reported(scans):
