@@ -21,10 +21,10 @@ async def program_of(session: Session, job: Digest) -> Program | None:
     if program is None:
         return None
     folder = Folder(session.folder)
-    source = program.source or Programs(folder).source_of(program.digest) or _stored_source(folder, program.digest)
+    source = program.source or Programs(folder).source_of(program.digest) or _stored_source(folder, job, program.digest)
     if source is None:
         await session.client.fetch_job_file(job, bytes.fromhex(program.digest))
-        source = _stored_source(folder, program.digest)
+        source = _stored_source(folder, job, program.digest)
     if not source:
         raise InvalidArgument("the job's program is empty or not UTF-8 text")
     files_in(source)
@@ -38,7 +38,7 @@ async def fetch_shared_files(session: Session, job: Digest) -> None:
     if program is None or not program.shared or details["state"] != "proposed":
         return
     Programs(folder).require_allowed(json.dumps(details["recipe"]).encode(), job.hex()[:16])
-    files = extra_files_of(folder, session.settings)
+    files = extra_files_of(folder, session.settings).for_job(job)
     missing = await run_in_thread(
         lambda: {
             program.files[name]: size
@@ -46,11 +46,10 @@ async def fetch_shared_files(session: Session, job: Digest) -> None:
             if not files.has(name, program.files[name])
         }
     )
-    if missing:
+    if missing and details["proposer"] != session.settings.org_id:
         size = format_bytes(sum(missing.values()))
-        session.say(
-            f"Downloading {counted(len(missing), 'file')} ({size}) from {details['proposer']} to {files.store}."
-        )
+        store = shared_store(folder) / job.hex()
+        session.say(f"Downloading {counted(len(missing), 'file')} ({size}) from {details['proposer']} to {store}.")
     for digest in missing:
         await session.client.fetch_job_file(job, bytes.fromhex(digest))
 
@@ -68,8 +67,9 @@ def format_bytes(size: int) -> str:
     return f"{size / 1e6:,.1f} MB" if size >= 100_000 else f"{size:,} bytes"
 
 
-def _stored_source(folder: Folder, digest: str) -> str | None:
-    with suppress(FileNotFoundError, UnicodeDecodeError), (shared_store(folder) / digest).open("rb") as file:
+def _stored_source(folder: Folder, job: Digest, digest: str) -> str | None:
+    path = shared_store(folder) / job.hex() / digest
+    with suppress(FileNotFoundError, UnicodeDecodeError), path.open("rb") as file:
         # The store also has extra files, whose digests a job could name as its source.
         content = file.read(SOURCE_BYTES_MAX)
         return content.decode() if hashlib.sha256(content).hexdigest() == digest else None

@@ -77,9 +77,6 @@ def pack(entry: str, files: Mapping[str, str]) -> str:
     for name in sorted(files, key=lambda name: (name != entry, name)):
         text = files[name] if files[name].endswith("\n") or not files[name] else files[name] + "\n"
         _check_file(name, text)
-        module = name.removesuffix(".py").partition("/")[0]
-        if name.endswith(".py") and (module in sys.stdlib_module_names or module == "node"):
-            raise BundleError(f"Rename {name}: Python or Lepton already has a module called {module}.")
         source += f"==> {name} <==\n{text}"
     files_in(source)
     return source
@@ -139,6 +136,9 @@ def _check_name(name: str) -> None:
 
 def _check_file(name: str, text: str) -> None:
     _check_name(name)
+    module = name.removesuffix(".py").partition("/")[0]
+    if name.endswith(".py") and (module in sys.stdlib_module_names or module == "node"):
+        raise BundleError(f"Rename {name}: Python or Lepton already has a module called {module}.")
     if match := _INVISIBLE.search(text):
         line = text.count("\n", 0, match.start()) + 1
         raise BundleError(f"{name}, line {line}: write the invisible character {match[0]!a} as an escape sequence.")

@@ -3,7 +3,7 @@
 import hashlib
 import shutil
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +12,8 @@ from node.base.errors import ExplainedError
 
 CODE_SUFFIXES: Final = (".py", ".pyc", ".pyd", ".so")
 """Python imports these files, so they must come from the operator, never from a proposer."""
+STAGED: Final = "staged"
+"""The store's folder for the files of a proposal, which has no job id yet."""
 
 
 class ExtraFileError(ExplainedError):
@@ -25,15 +27,21 @@ class ExtraFiles:
     folders: Sequence[Path] = ()
     """Folders with the operator's own copies, by name."""
     store: Path | None = None
-    """The folder with files that were shared for a job, by digest."""
+    """The files that were shared for jobs: a folder per job, with its files by digest."""
+    job: str | None = None
+    """The only folder of the store that is searched. None means all, which suits commands whose results stay local."""
+
+    def for_job(self, job: bytes) -> "ExtraFiles":
+        """Hide other jobs' files, which a program could otherwise name by digest and leak through its updates."""
+        return replace(self, job=job.hex())
 
     def find(self, name: str, digest: str) -> Path:
         """The path of a verified copy. Raises `ExtraFileError`."""
         paths = [folder / name for folder in self.folders]
-        # A proposer could share the same bytes under a harmless name, in this job or an earlier one.
+        # A proposer could share the same bytes under a harmless name, beside this one.
         is_code = name.lower().endswith(CODE_SUFFIXES)
-        if self.store is not None and not is_code and (self.store / digest).exists():
-            paths.append(self.store / digest)
+        if self.store is not None and not is_code:
+            paths += sorted(self.store.glob(f"{self.job or '*'}/{digest}"))
         problems: list[str] = []
         for path in paths:
             try:
@@ -59,15 +67,14 @@ class ExtraFiles:
             return False
         return True
 
-    def keep(self, name: str, digest: str) -> None:
-        """Copy a file into the store, where later edits of the original don't reach it.
+    def stage(self, name: str, digest: str) -> None:
+        """Copy a file into the store for a proposal, where later edits of the original don't reach it.
 
         Raises `ExtraFileError`, `OSError`.
         """
         assert self.store is not None, "only a member shares files"
-        if not ExtraFiles(store=self.store).has(name, digest):
-            with self.find(name, digest).open("rb") as source, atomic_write(self.store / digest) as copy:
-                shutil.copyfileobj(source, copy, 1 << 20)
+        with self.find(name, digest).open("rb") as source, atomic_write(self.store / STAGED / digest) as copy:
+            shutil.copyfileobj(source, copy, 1 << 20)
 
 
 def digest_of(path: Path) -> str:

@@ -22,6 +22,7 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.recipe import custom_program_in
 from node.ledger.contracts.training import JobTerms
 from node.operator import DaemonRefused, OperatorServer
+from node.programs.extra_files import STAGED
 from node.testing.cluster import Cluster
 from tests.unit.programs.test_bundle import write
 
@@ -86,7 +87,7 @@ async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job
         m1, m2, m3 = [await client_of(stack, member, said) for member in cluster.running]
         proposed = await m1.jobs.propose(job_file)
         await cluster.until_height(proposed.height)
-        job, store = proposed.id, shared_store(cluster["m2"].folder)
+        job, store = proposed.id, shared_store(cluster["m2"].folder) / proposed.transaction.hex()
         assert "source" not in (await m2.jobs.get(job))["recipe"]["model"]
 
         # Nothing large is fetched before the program is allowed, and outsiders get nothing.
@@ -101,7 +102,7 @@ async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job
         with pytest.raises(PeerRefused, match="only the job's participants"):
             await cluster["m3"].up.fetcher.ask(ChunkSource(OrgId("m1")), request, PIECE_BYTES)
 
-        served = shared_store(cluster["m1"].folder) / DIGEST.hex()
+        served = shared_store(cluster["m1"].folder) / proposed.transaction.hex() / DIGEST.hex()
         for content, message in ((WEIGHTS[::-1], "does not match the job's SHA-256"), (WEIGHTS + b"x", "the size")):
             served.write_bytes(content)
             with pytest.raises(DaemonRefused, match=message):
@@ -131,6 +132,26 @@ async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job
             request = JobFileRequest(theft.receipt.transaction, DIGEST, 0, 1)
             with pytest.raises(PeerRefused, match="does not share"):
                 await cluster["m3"].up.fetcher.ask(ChunkSource(OrgId(holder)), request, PIECE_BYTES)
+
+        # Nor does a participant's copy reach that job's program, whether or not the job claims to share the file.
+        unshared = {**details["recipe"], "model": {**details["recipe"]["model"], "shared": {}}}
+        for content, message in ((recipe, "no longer has"), (json.dumps(unshared).encode(), "needs the file")):
+            terms = JobTerms("x", "x", (OrgId("m2"), OrgId("m3")), 1, 2, content)
+            theft = await cluster["m3"].submit("training", "propose", encode(terms))
+            await cluster.until_height(theft.height)
+            with pytest.raises(DaemonRefused, match=message):
+                await m2.jobs.approve(theft.receipt.transaction.hex(), scans)
+
+        # Another job of the same proposer reuses the copy. Withdrawing it deletes only that job's files.
+        again = await m1.jobs.propose(job_file)
+        await cluster.until_height(again.height)
+        await m2.jobs.approve(again.id, scans)
+        folders = [shared_store(cluster[org].folder) / again.transaction.hex() for org in ("m1", "m2")]
+        assert (folders[1] / DIGEST.hex()).samefile(store / DIGEST.hex())
+        await m1.jobs.withdraw(again.id)
+        await cluster.until(lambda: not any(folder.exists() for folder in folders))
+        assert (store / DIGEST.hex()).read_bytes() == served.read_bytes() == WEIGHTS
+        assert not list(served.parent.with_name(STAGED).iterdir())
 
 
 def test_files_are_shared_only_on_request(job_file):

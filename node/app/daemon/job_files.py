@@ -12,14 +12,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
-from node.app.folder.program_files import shared_store
+import structlog
+
+from node.app.daemon.shared_store import SharedStore, shared_sizes
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
-from node.base.ports import BadChunk, BulkRefused, StateReader
-from node.base.types import Digest, OrgId
+from node.base.ports import BadChunk, BulkRefused, StateReader, Writes
+from node.base.types import Digest, Height, OrgId
 from node.engine.capability import Capability
 from node.engine.exchange import PIECE_BYTES, Chunks, CorruptSources, Fetcher, File, Piece, Search, Served, Watch
-from node.learning.spec.recipe import custom_program_in
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
@@ -49,22 +50,48 @@ class JobFiles(Capability):
 
     def __init__(self, org: OrgId, folder: Folder, state: StateReader, fetcher: Fetcher) -> None:
         self._org = org
-        self._folder = folder
+        self._store = SharedStore(org, folder)
         self._state = state
         self._fetcher = fetcher
+        self._changed: set[Digest] = set()
+        self._wake = asyncio.Event()
+
+    async def run(self) -> None:
+        """File this member's proposals in the store, and delete the files that nothing can use any more."""
+        while True:
+            self._wake.clear()
+            changed, self._changed = self._changed, set()
+            try:
+                stored = await asyncio.to_thread(self._store.jobs)
+                await asyncio.to_thread(self._store.tidy, self._jobs({*stored, *changed}))
+            except OSError as error:
+                structlog.get_logger().warning("cannot clean up the shared files of jobs", error=str(error))
+            await self._wake.wait()
+
+    def on_block(self, height: Height, writes: Writes | None) -> None:
+        """Wake up if a job was proposed or has ended."""
+        changed = [] if writes is None else self._jobs(training.changed_jobs(writes))
+        self._changed.update(job.id for job in changed if not job.active)
+        if writes is None or self._changed:
+            self._wake.set()
 
     def served(self) -> Iterable[Served[Any]]:
         return [Served(JobFileRequest, self._why_not, self._chunks)]
 
     async def fetch(self, job: JobView, digest: Digest) -> None:
         """Download one of the job's files into the member's store. Raises `OperatorRefusal`."""
-        sizes = _sizes(job)
+        sizes = shared_sizes(job)
         if digest.hex() not in sizes:
             raise OperatorRefusal(f"the job does not share a file with SHA-256 {digest.hex()}")
         if self._org not in job.terms.participants:
             raise OperatorRefusal("only the job's participants can download its program and files")
         try:
-            path = await asyncio.to_thread(shared_store, self._folder, create=True) / digest.hex()
+            stored = self._jobs(await asyncio.to_thread(self._store.jobs))
+            if await asyncio.to_thread(self._store.reuse, job, digest, stored):
+                return
+            if job.proposer == self._org:
+                raise OperatorRefusal("this member no longer has the job's shared files; propose the job again")
+            path = await asyncio.to_thread(self._store.make_folder, job.id) / digest.hex()
             if (size := sizes[digest.hex()]) is None:
                 source = File(JobFileRequest(job.id, digest, 0, 1), digest, SOURCE_BYTES_MAX)
                 await self._download(job, source)
@@ -78,6 +105,10 @@ class JobFiles(Capability):
                     raise OperatorRefusal(f"{job.proposer} sent a file that does not match the job's SHA-256")
         except OSError as error:
             raise OperatorRefusal(f"cannot store the job's file: {error}") from error
+
+    def _jobs(self, ids: Iterable[Digest]) -> list[JobView]:
+        jobs = (training.job(view(self._state, training.CONTRACT), id_) for id_ in ids)
+        return [job for job in jobs if job is not None]
 
     async def _download(self, job: JobView, piece: Piece) -> None:
         if not piece.missing:
@@ -104,15 +135,18 @@ class JobFiles(Capability):
         job = training.job(view(self._state, training.CONTRACT), request.job)
         if job is None or peer not in job.terms.participants:
             return "only the job's participants may fetch this"
-        if job.proposer != self._org or request.file.hex() not in _sizes(job):
+        if job.proposer != self._org or request.file.hex() not in shared_sizes(job):
             return "this member does not share such a file for the job"
         if job.state in (JobState.REFUSED, JobState.WITHDRAWN):
             return f"the job was {job.state.name.lower()}"
         return None
 
     async def _chunks(self, peer: OrgId, request: JobFileRequest) -> Chunks:
-        path = shared_store(self._folder) / request.file.hex()
+        path, (job,) = self._store.path(request.job, request.file), self._jobs([request.job])
         try:
+            if not await asyncio.to_thread(path.exists):
+                stored = self._jobs(await asyncio.to_thread(self._store.jobs))
+                await asyncio.to_thread(self._store.reuse, job, request.file, stored)
             count = _chunk_count((await asyncio.to_thread(path.stat)).st_size)
             if not 0 <= request.start < request.stop <= count:
                 raise BulkRefused(f"the file has only {count} chunks")
@@ -145,15 +179,6 @@ class _Download:
         with self._path.open("r+b") as file:
             file.seek(index * PIECE_BYTES)
             file.write(chunk)
-
-
-def _sizes(job: JobView) -> dict[str, int | None]:
-    """The size of each file that the job shares, by digest; None for the program's source."""
-    program = custom_program_in(job.terms.recipe)
-    if program is None:
-        return {}
-    sizes: dict[str, int | None] = {program.files[name]: size for name, size in program.shared.items()}
-    return sizes if program.sha256 is None else {**sizes, program.sha256: None}
 
 
 def _require_space(folder: Path, size: int) -> None:

@@ -9,12 +9,16 @@ from node.programs.extra_files import ExtraFiles
 from node.programs.output import Logs
 
 
-def shared_store(folder: Folder, *, create: bool = False) -> Path:
-    """The folder with the sources and extra files that were shared for jobs, named by SHA-256. Raises `OSError`."""
-    path = folder.programs / "shared"
-    if create:
-        make_private_folder(folder.programs)
-        make_private_folder(path)
+def shared_store(folder: Folder) -> Path:
+    """The sources and extra files that were shared for jobs: a folder per job id, with its files named by SHA-256."""
+    return folder.programs / "shared"
+
+
+def make_shared_folder(folder: Folder, name: str) -> Path:
+    """Create a folder in the shared store, unless it exists. Raises `OSError`."""
+    path = shared_store(folder) / name
+    for level in (folder.programs, path.parent, path):
+        make_private_folder(level)
     return path
 
 

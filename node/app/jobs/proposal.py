@@ -4,7 +4,7 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
-from node.app.folder.program_files import extra_files_of, shared_store
+from node.app.folder.program_files import extra_files_of, make_shared_folder
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs, local_learner
 from node.base.types import Digest
@@ -14,6 +14,7 @@ from node.learning.spec.modelfile import start_of
 from node.learning.spec.recipe import Program, canonical_json, custom_program_in, parse_recipe
 from node.learning.worker import one_shot
 from node.ledger.contracts.training import JobTerms
+from node.programs.extra_files import STAGED
 
 
 def ready_to_propose(terms: JobTerms, folder: Folder, extra_files_dir: Path | None = None) -> JobTerms:
@@ -39,12 +40,12 @@ def ready_to_propose(terms: JobTerms, folder: Folder, extra_files_dir: Path | No
 def _store_shared(program: Program, folder: Folder, extra_files_dir: Path | None) -> None:
     if program.sha256 is None and not program.shared:
         return
-    store = shared_store(folder, create=True)
+    staged = make_shared_folder(folder, STAGED)
     if program.sha256 is not None and (source := program.source or Programs(folder).source_of(program.digest)):
-        write_atomically(store / program.sha256, source.encode(), mode=PRIVATE_MODE)
+        write_atomically(staged / program.sha256, source.encode(), mode=PRIVATE_MODE)
     files = extra_files_of(folder, read_settings(folder.root), extra_files_dir)
     for name in program.shared:
-        files.keep(name, program.files[name])
+        files.stage(name, program.files[name])
 
 
 def _with_start(terms: JobTerms, folder: Folder, extra_files_dir: Path | None) -> JobTerms:

@@ -114,6 +114,7 @@ def learner_of(folder: Folder, settings: Settings, split_key: bytes) -> ProcessL
         settings,
         extra_files_of(folder, settings),
         split_key=split_key,
+        isolates_jobs=True,
         allows=programs.is_allowed,
         output=lambda job, lines: logs.append(job.hex(), lines),
     )

@@ -56,6 +56,7 @@ class ProcessLearner:
         split_key: bytes = b"",
         memory_mb: int | None = None,
         files: ExtraFiles | None = None,
+        isolates_jobs: bool = False,
         unconfined: bool = False,
         allows: Callable[[Program], bool] = lambda _program: True,
         source_of: Callable[[str], str | None] = lambda _digest: None,
@@ -72,6 +73,7 @@ class ProcessLearner:
             split_key: The secret that determines which rows are held out.
             memory_mb: Memory limit for all of one job's processes. The libraries alone need about 300 MiB.
             files: Where to find the extra files that programs need.
+            isolates_jobs: Whether a job can use only those shared files that were shared for it.
             unconfined: Whether programs may run without a sandbox if none is available.
             allows: Returns whether the operator has allowed a program.
             source_of: Returns an allowed program's source by its digest, for recipes that omit it.
@@ -84,6 +86,7 @@ class ProcessLearner:
         self._org = org
         self._split_key = split_key.hex()
         self._files = files or ExtraFiles()
+        self._isolates_jobs = isolates_jobs
         self._source_of = source_of
         self._protected = protected
         self._output = output
@@ -225,7 +228,7 @@ class ProcessLearner:
             )
         try:
             require_installed(source)
-            files = self._files.find_all(program.files)
+            files = (self._files.for_job(job) if self._isolates_jobs else self._files).find_all(program.files)
         except (BundleError, ExtraFileError, RequirementError) as error:
             raise LearnerError(str(error)) from error
         return replace(

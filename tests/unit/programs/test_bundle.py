@@ -51,12 +51,16 @@ def test_an_invalid_folder_is_rejected(tmp_path, files, message):
 def test_a_shared_file_cannot_become_a_module_under_a_second_name(tmp_path):
     own = write(tmp_path / "own", {"model/modeling.py": "print(1)"})
     digest = digest_of(own / "model/modeling.py")
-    store = write(tmp_path / "store", {digest: "print(1)"})
+    store = write(tmp_path / "store", {f"job/{digest}": "print(1)"})
     names = {"model/weights.bin": digest, "model/modeling.py": digest}
 
     with pytest.raises(ExtraFileError, match=r"needs the file model/modeling\.py"):
         ExtraFiles(store=store).find_all(names)
-    assert list(ExtraFiles([own], store).find_all(names).values()) == [store / digest, own / "model/modeling.py"]
+    paths = ExtraFiles([own], store).find_all(names)
+    assert list(paths.values()) == [
+        store / "job" / digest,
+        own / "model/modeling.py",
+    ]
 
 
 def test_a_link_in_a_programs_folder_is_not_published(tmp_path):
@@ -73,6 +77,7 @@ def test_a_link_in_a_programs_folder_is_not_published(tmp_path):
         pytest.param("==> /absolute.py <==\n", "has a file called", id="absolute"),
         pytest.param("==> .hidden.py <==\n", "has a file called", id="hidden"),
         pytest.param("==> helper.pyc <==\n", "only source and text", id="bytecode"),
+        pytest.param("==> json/__init__.py <==\n", "already has a module called json", id="standard library"),
         pytest.param("==> Program.py <==\n", "twice", id="case"),
         pytest.param("==> a <==\n==> a/b.py <==\n", "twice", id="file and folder"),
         pytest.param("# harmless\rprint(1)\n", "invisible character", id="carriage return"),
