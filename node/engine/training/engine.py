@@ -1,49 +1,25 @@
-"""The training event loop: follows jobs on the ledger, starts work items, and submits transactions.
+"""The training event loop: follows jobs on the ledger, and performs the scheduler's effects.
 
-A single task runs `TrainingEngine.run` and makes all decisions. Each work item runs in its own task and reports back
-through the inbox. After a restart, the engine resumes from the ledger and the files on disk.
+A single task runs `TrainingEngine.run` and makes all decisions. It leaves the current job's rounds to `Rounds`.
+After a restart, the engine resumes from the ledger and the files on disk.
 
 An unexpected error makes this member abandon the affected job until the next restart. Nothing else is affected.
 """
 
 import asyncio
 import contextlib
-import re
 from collections import deque
-from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
-from itertools import count
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
 from pathlib import Path
-from typing import Any, TypeVarTuple, assert_never
+from typing import Any, assert_never
 
 import structlog
-from structlog.contextvars import bind_contextvars, bound_contextvars
+from structlog.contextvars import bind_contextvars
 
 from node.base.codec import encode
 from node.base.metrics import Evaluation
 from node.base.ports import Clock, Entropy, Learner, LearnerError, Sealer, StateReader, Transport, Writes
-from node.base.types import Digest, Height, OrgId, PeerMessage, Tick, TrainingProgress
-from node.core.averaging import (
-    Announce,
-    AveragingRound,
-    BeginWork,
-    CancelWork,
-    LedgerView,
-    MakeModel,
-    OwnProgress,
-    PeerProgressed,
-    Prepare,
-    RuleError,
-    Submit,
-    Train,
-    Work,
-    WorkDone,
-    WorkFailed,
-    follows,
-)
-from node.core.averaging import Effect as RoundEffect
-from node.core.averaging import Input as RoundInput
-from node.core.averaging.types import Corrupt
+from node.base.types import Digest, Height, OrgId, Tick, TrainingProgress
 from node.core.scheduling import Effect as ScheduleEffect
 from node.core.scheduling import (
     EndWork,
@@ -51,7 +27,6 @@ from node.core.scheduling import (
     JobAbandoned,
     JobFailed,
     JobsSeen,
-    JobSucceeded,
     Loading,
     ModelHeld,
     Scheduler,
@@ -60,18 +35,21 @@ from node.core.scheduling import (
 )
 from node.core.scheduling import Input as ScheduleInput
 from node.engine.capability import Capability
-from node.engine.exchange import Fetcher, Served, Watch
+from node.engine.exchange import Fetcher, Served
 from node.engine.training.all_reduce import AllReduce
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
-from node.engine.training.files import DISK_ATTEMPTS, MODELS_KEPT, TrainingFiles, disk_pause_s
+from node.engine.training.files import MODELS_KEPT, TrainingFiles
+from node.engine.training.isolation import JobTasks
 from node.engine.training.loading import Loader
 from node.engine.training.models import Models
 from node.engine.training.preparation import Preparation
+from node.engine.training.report import Report
 from node.engine.training.retention import ModelRetention
-from node.engine.training.round_data import RoundData, RunningRound
+from node.engine.training.round_data import RunningRound
+from node.engine.training.rounds import RoundKey, Rounds
 from node.engine.training.secure import JobKeyStore, SecureAggregation
 from node.engine.training.serving import Server
-from node.engine.training.task import Member, Task
+from node.engine.training.task import Member
 from node.engine.training.threads import return_freed_memory
 from node.engine.training.trainer import Rows, Trainer
 from node.engine.training.work import Worker
@@ -80,24 +58,17 @@ from node.ledger.contracts import membership
 from node.ledger.contracts.contract import touches, view
 from node.ledger.contracts.training import (
     CONTRACT,
-    TRAINING,
     JobState,
     JobView,
     Late,
     Phase,
     Present,
-    TrainingRound,
     awaited_in,
     changed_jobs,
     job,
     jobs_of,
-    training_round,
 )
 
-Ts = TypeVarTuple("Ts")
-
-DETAIL_CHARACTERS_MAX = 200
-LOSSES_KEPT_MAX = 200
 CATCH_UP_MS = 500
 """While catching up, wait for the next block before acting, but at most this long: a peer may lie about its height."""
 LINGER_DEADLINES = 2
@@ -106,7 +77,6 @@ STILL_LOADING = "Your data is still loading. Training continues without it, and 
 
 SubmitCall = Callable[[str, str, bytes], Awaitable[object]]
 """Submits a transaction, given the contract, the method and the encoded payload."""
-RoundKey = tuple[Digest, int]
 
 
 class TrainingEngine(Capability):
@@ -143,9 +113,7 @@ class TrainingEngine(Capability):
         - `behind` returns whether the ledger is catching up, in which case the rounds in its blocks are already over.
         """
         self._org = org
-        self._members = members
         self._state = state
-        self._transport = transport
         self._learner = learner
         self._rows = rows
         self._clock = clock
@@ -154,7 +122,8 @@ class TrainingEngine(Capability):
         self._store = TrainingFiles(models, inputs, sealer, log, models_kept)
         self._running: dict[RoundKey, RunningRound] = {}
         self._scheduler = Scheduler(org)
-        self._on_work_done = on_work_done
+        self._report = Report(log)
+        self._tasks = JobTasks(self._abandon)
         self._server = Server(org, state, self._store, self._running, learner.start_of)
         self._loader = Loader(learner.worked_s, self)
         self._egress = egress
@@ -163,13 +132,20 @@ class TrainingEngine(Capability):
         self.job_keys = JobKeyStore(inputs, sealer, entropy)
         self._secure = SecureAggregation(member, self.job_keys, self._running)
         self._worker = Worker(
-            Preparation(member, self._models, self._on_notes),
-            Trainer(member, self._models, self._secure, rows, self._loader, self._on_trained, self._on_data_error),
+            Preparation(member, self._models, self._report.on_notes),
+            Trainer(
+                member,
+                self._models,
+                self._secure,
+                rows,
+                self._loader,
+                self._report.on_trained,
+                self._report.on_data_error,
+            ),
             AllReduce(member, self._models),
             self._secure,
         )
         self._retention = ModelRetention(state, self._store, self._models, learner.start_of, log)
-        self._inbox: deque[tuple[RoundKey, RoundInput]] = deque()
         self._schedule: deque[ScheduleInput] = deque()
         self._ready = asyncio.Event()
         self._behind = behind
@@ -184,16 +160,24 @@ class TrainingEngine(Capability):
         self._unread: set[Digest] | None = None
         """Jobs that changed since they were last read; None means that all must be read."""
         self._block_ms = clock.now().mono_ms - CATCH_UP_MS
-        self._group: asyncio.TaskGroup | None = None
-        self._worked_on: Digest | None = None
-        self._loss: float | None = None
-        self._losses: dict[int, float] = {}
         self._unpermitted_job: Digest | None = None
         """The job whose data this member has lost permission to use."""
-        self._error = ""
         self._was_absent_loading = False
-        self._notes: tuple[str, ...] = ()
-        self._progress: dict[OrgId, str] = {}
+        self._rounds = Rounds(
+            member,
+            self._running,
+            worker=self._worker,
+            retention=self._retention,
+            transport=transport,
+            tasks=self._tasks,
+            report=self._report,
+            abandoned=self._abandoned,
+            members=members,
+            submit_call=self._submit_call,
+            notify_scheduler=self._notify_scheduler,
+            on_work_done=on_work_done,
+            wake=self._ready.set,
+        )
 
     def served(self) -> Iterable[Served[Any]]:
         """Statistics, updates, shares, sums and models."""
@@ -210,17 +194,17 @@ class TrainingEngine(Capability):
             "training_round": 0,
             "phase": "idle",
             "progress": {},
-            "loss": self._loss,
-            "losses": dict(self._losses),
-            "trouble": self._error,
+            "loss": self._report.loss,
+            "losses": dict(self._report.losses),
+            "trouble": self._report.error,
             "failing_jobs": self._failing_jobs(),
             "notes": [
-                *self._notes,
-                *self._worker.trainer.notes(self._worked_on),
+                *self._report.notes,
+                *self._worker.trainer.notes(self._report.worked_on),
                 *self._secure.notes(),
                 *([STILL_LOADING] if self._is_absent_loading() else []),
             ],
-            "worked_on": None if self._worked_on is None else self._worked_on.hex(),
+            "worked_on": None if self._report.worked_on is None else self._report.worked_on.hex(),
         }
         current = self._current_job()
         if current is not None and current.current is not None:
@@ -228,12 +212,14 @@ class TrainingEngine(Capability):
                 "job": current.id.hex(),
                 "training_round": min(current.training_round, current.terms.rounds),
                 "phase": current.current.phase.name.lower(),
-                "progress": dict(self._progress),
+                "progress": dict(self._report.progress),
             }
         return status
 
     def _failing_jobs(self) -> dict[str, str]:
-        reasons = ({} if self._worked_on is None else {self._worked_on: self._error}) | self._abandoned
+        reasons = (
+            {} if self._report.worked_on is None else {self._report.worked_on: self._report.error}
+        ) | self._abandoned
         jobs = (job_view for job_view in self._jobs.values() if job_view.active and not job_view.is_left_out(self._org))
         return {job_view.id.hex(): reason for job_view in jobs if (reason := reasons.get(job_view.id))}
 
@@ -280,10 +266,7 @@ class TrainingEngine(Capability):
 
     def on_heard(self, peer: OrgId, heard: TrainingProgress) -> None:
         """Record a peer's progress report."""
-        key = (heard.job, heard.training_round)
-        if key in self._running:
-            self._progress[peer] = heard.detail[:DETAIL_CHARACTERS_MAX]
-            self._put(key, PeerProgressed(peer))
+        self._rounds.on_heard(peer, heard)
 
     def on_loading(self, job: Digest, is_running: bool) -> None:
         self._notify_scheduler(Loading(job, is_running))
@@ -292,23 +275,21 @@ class TrainingEngine(Capability):
         if not isinstance(error, LearnerError):
             self._abandon(job, error)
             return
-        self._on_data_error(str(error))
+        self._report.on_data_error(str(error))
         self._notify_scheduler(JobFailed(job))
 
     async def run(self) -> None:
         """Run until cancelled, then stop all work items and the learner process."""
         try:
             async with asyncio.TaskGroup() as group:
-                self._group = group
+                self._tasks.group = group
                 while True:
                     self._process_events()
                     await self._wait()
         finally:
-            self._group = None
+            self._tasks.group = None
             # The supervisor may call `run` again, which then starts from the ledger.
-            for key in tuple(self._running):
-                self._close(key)
-            self._inbox.clear()
+            self._rounds.close_all()
             self._has_new_block = self._jobs_changed = True
             await self._loader.stop_all()
             if self._scheduler.current is not None:
@@ -331,17 +312,13 @@ class TrainingEngine(Capability):
         while self._schedule:
             input_ = self._schedule.popleft()
             for effect in self._scheduler.step(input_, now=now):
-                with self._isolate_errors(effect.job):
+                with self._tasks.isolate_errors(effect.job):
                     self._perform_schedule(effect)
             if isinstance(input_, JobsSeen | ModelHeld | JobAbandoned):
-                self._follow_ledger()
+                self._rounds.follow_ledger(self._jobs, self._scheduler.current)
                 self._stop_if_unpermitted()
                 self._report_self_late()
-        while self._inbox:
-            self._step(*self._inbox.popleft())
-        for key, running in list(self._running.items()):
-            if running.machine.wake_at is not None and running.machine.wake_at <= now.mono_ms:
-                self._step(key, Tick())
+        self._rounds.process(now.mono_ms)
 
     def _read_jobs(self) -> None:
         """Reload this member's changed jobs. The ledger may hold any number of others."""
@@ -353,7 +330,7 @@ class TrainingEngine(Capability):
         else:
             changed = [job_view for id_ in unread if (job_view := job(training, id_)) is not None]
         for id_ in self._secure.ended_jobs(None if unread is None else changed):
-            self._spawn(id_, self._secure.forget, id_)
+            self._tasks.spawn(id_, self._secure.forget, id_)
         for job_view in changed:
             if self._org not in job_view.terms.participants:
                 continue
@@ -366,10 +343,10 @@ class TrainingEngine(Capability):
                 self._log(f"{job_view.name}: {why}")
                 self._notify_scheduler(JobAbandoned(job_view.id))
             if not job_view.active and (was_running or job_view.id in self._jobs or job_view.id in self._abandoned):
-                self._spawn(job_view.id, self._retire, job_view)
+                self._tasks.spawn(job_view.id, self._retire, job_view)
             if unread is not None and job_view.state in (JobState.REFUSED, JobState.WITHDRAWN):
                 # The job never started, but its learner process did when this member approved it.
-                self._spawn(job_view.id, self._release, job_view.id)
+                self._tasks.spawn(job_view.id, self._release, job_view.id)
 
     async def _retire(self, job_view: JobView) -> None:
         """Free all memory of a job that has ended."""
@@ -393,7 +370,7 @@ class TrainingEngine(Capability):
         return self._behind() and self._clock.now().mono_ms < self._block_ms + CATCH_UP_MS
 
     async def _wait(self) -> None:
-        if self._inbox or self._schedule or (self._has_new_block and not self._catching_up()):
+        if self._rounds.has_input or self._schedule or (self._has_new_block and not self._catching_up()):
             await asyncio.sleep(0)
             return
         self._ready.clear()
@@ -405,218 +382,51 @@ class TrainingEngine(Capability):
             async with asyncio.timeout(timeout_s):
                 await self._ready.wait()
 
-    def _follow_ledger(self) -> None:
-        """Start the current training round, give each running one its record on the ledger, and close finished ones."""
-        current = self._current_job()
-        wanted: dict[RoundKey, LedgerView] = {}
-        if current is not None and current.current is not None:
-            with self._isolate_errors(current.id):
-                wanted[current.id, current.training_round] = self._view_of(current, current.current)
-                if (expected := self._expected(current)) is not None:
-                    wanted[current.id, current.training_round + 1] = expected
-        for id_, number in self._running:
-            # Keep the previous round running: slower members are still fetching its sums.
-            job_view = self._jobs.get(id_)
-            if (id_, number) in wanted or job_view is None or not self._is_round_needed(job_view, number):
-                continue
-            record = training_round(view(self._state, CONTRACT), id_, number)
-            if record is not None:
-                wanted[id_, number] = self._view_of(job_view, record)
-        for key in [key for key in self._running if key not in wanted]:
-            self._close(key)
-        for key, ledger_view in sorted(wanted.items(), key=lambda item: item[0]):
-            with self._isolate_errors(key[0]):
-                self._update_round(key, ledger_view)
-
-    def _update_round(self, key: RoundKey, ledger_view: LedgerView) -> None:
-        """Pass a ledger view to a round's state machine, creating the machine if necessary."""
-        if key not in self._running:
-            self._progress.clear()
-            self._running[key] = RunningRound(
-                AveragingRound(self._org),
-                RoundData(self._store, *key, ledger_view.job.leaf_values),
-                progress_ms=self._clock.now().mono_ms,
-            )
-        running = self._running[key]
-        if ledger_view.closing is None and (running.view is None or running.view.closing is not None):
-            self._spawn(key[0], self._retention.prune, ledger_view.job, key[1])
-        running.view = ledger_view
-        self._step(key, ledger_view)
-        if ledger_view.round.phase is Phase.CLOSED and running.applied.is_set() and running.data.release():
-            self._spawn(key[0], return_freed_memory, ledger_view.job.length)
-
-    def _view_of(self, job_view: JobView, record: TrainingRound) -> LedgerView:
-        members, counted = self._members(), {*record.cohort, *job_view.waiting_for}
-        return LedgerView(job_view, record, frozenset(org for org in counted if org not in members))
-
-    def _expected(self, current: JobView) -> LedgerView | None:
-        """The expected next round, which this member trains for while the others finish the current one."""
-        running = self._running.get((current.id, current.training_round))
-        if running is None or running.model is None:
-            return None
-        expected = follows(self._org, current, running.model)
-        if expected is None:
-            return None
-        job = replace(current, training_round=expected.training_round, model=running.model, current=expected)
-        return LedgerView(job, expected, closing=current.current)
-
     def _stop_if_unpermitted(self) -> None:
         """If the data may no longer be used, stop training and end the process that holds it."""
         current = self._current_job()
         if current is None:
             return
-        with self._isolate_errors(current.id):
+        with self._tasks.isolate_errors(current.id):
             if (why := self._rows.why_not(current)) is not None:
                 self._stop_training(current, why)
 
     def _stop_training(self, current: JobView, why: str) -> None:
-        for key, running in self._running.items():
-            for work, task in running.tasks.items():
-                if key[0] == current.id and isinstance(work, Train) and not task.done():
-                    task.cancel()
-                    self._fail_work(key, work, why)
+        self._rounds.stop_training(current.id, why)
         if self._unpermitted_job != current.id:
             self._unpermitted_job = current.id
             self._log(f"{current.name}: {why}")
-            self._spawn(current.id, self._release, current.id)
+            self._tasks.spawn(current.id, self._release, current.id)
 
     async def _release(self, job_id: Digest) -> None:
         await self._loader.stop(job_id)
         await self._learner.close(job_id)
         await self._rows.release(job_id)
 
-    def _is_round_needed(self, job_view: JobView, number: int) -> bool:
-        if job_view.id in self._abandoned:
-            return False
-        if job_view.active:
-            return (
-                job_view.id == self._scheduler.current
-                and job_view.training_round - 1 <= number <= job_view.training_round
-            )
-        # A failed job's round stays open on the ledger, but accepts no more transactions.
-        return number == job_view.training_round and job_view.state is JobState.DONE and self._scheduler.current is None
-
     def _current_job(self) -> JobView | None:
         id_ = self._scheduler.current
         return None if id_ is None else self._jobs.get(id_)
-
-    def _close(self, key: RoundKey) -> None:
-        running = self._running.pop(key)
-        for task in running.tasks.values():
-            task.cancel()
-        # A cancelled task's traceback refers to the round: without this, only the garbage collector could free it.
-        running.tasks.clear()
 
     def _notify_scheduler(self, input_: ScheduleInput) -> None:
         self._schedule.append(input_)
         self._ready.set()
 
-    def _put(self, key: RoundKey, input_: RoundInput) -> None:
-        self._inbox.append((key, input_))
-        self._ready.set()
-
-    def _step(self, key: RoundKey, input_: RoundInput) -> None:
-        running = self._running.get(key)
-        if running is None or key[0] in self._abandoned:
-            return
-        # Tag log entries with the job id, including those of tasks started here.
-        with bound_contextvars(job=key[0].hex()), self._isolate_errors(key[0]):
-            for effect in running.machine.step(input_, now=self._clock.now()):
-                self._perform(key, running, effect)
-
-    def _perform(self, key: RoundKey, running: RunningRound, effect: RoundEffect) -> None:
-        ledger_view = running.view
-        assert ledger_view is not None, "the state machine has no effects before its first ledger view"
-        match effect:
-            case BeginWork(work):
-                task = Task(work, ledger_view.job, ledger_view.round, running, self._watch(key, running, work))
-                running.tasks[work] = self._spawn(key[0], self._run_work, key, task)
-            case CancelWork(work):
-                running.tasks.pop(work).cancel()
-            case Submit(method, payload):
-                self._spawn(key[0], self._submit_call, method, encode(payload, TRAINING.methods[method].payload))
-            case Announce(number, detail):
-                self._announce(ledger_view.round, TrainingProgress(key[0], number, detail[:DETAIL_CHARACTERS_MAX]))
-            case _:
-                assert_never(effect)
-
     def _perform_schedule(self, effect: ScheduleEffect) -> None:
         match effect:
             case WorkOn(job_id):
-                self._worked_on, self._loss, self._error, self._notes = job_id, None, "", ()
-                self._losses.clear()
+                self._report.begin(job_id)
             case EndWork(job_id):
-                self._spawn(job_id, self._release, job_id)
+                self._tasks.spawn(job_id, self._release, job_id)
                 job_view = job(view(self._state, CONTRACT), job_id)
                 if job_view is not None and not job_view.active:
                     # This member's last update can no longer be requested.
-                    self._spawn(job_id, self._retention.prune, job_view, job_view.training_round + 1)
+                    self._tasks.spawn(job_id, self._retention.prune, job_view, job_view.training_round + 1)
             case SendPresent(job_id):
-                self._spawn(job_id, self._submit_call, "present", encode(Present(job_id)))
+                self._tasks.spawn(job_id, self._submit_call, "present", encode(Present(job_id)))
             case FetchModel(job_id, number, model):
-                self._spawn(job_id, self._fetch_model, job_id, number, model)
+                self._tasks.spawn(job_id, self._fetch_model, job_id, number, model)
             case _:
                 assert_never(effect)
-
-    def _announce(self, record: TrainingRound, progress: TrainingProgress) -> None:
-        self._progress[self._org] = progress.detail
-        message = encode(progress, PeerMessage)
-        for org in record.cohort:
-            if org != self._org:
-                self._transport.send(org, message)
-
-    def _watch(self, key: RoundKey, running: RunningRound, work: Work) -> Watch:
-        def arrived(peer: OrgId) -> None:
-            running.progress_ms = self._clock.now().mono_ms
-            self._put(key, PeerProgressed(peer))
-            self._put(key, OwnProgress(f"receiving from {peer}"))
-
-        def waiting(detail: str) -> None:
-            self._put(key, OwnProgress(detail))
-
-        def unobtainable(reason: str) -> None:
-            self._put(key, WorkFailed(work, reason))
-
-        return Watch(arrived, waiting, unobtainable)
-
-    async def _run_work(self, key: RoundKey, task: Task) -> None:
-        """Run a work item, and report its result or failure to the state machine."""
-        previous = self._running.get((key[0], key[1] - 1))
-        for attempt in count(1):
-            try:
-                outcome = await self._worker.perform(task, previous)
-                break
-            except (LearnerError, RuleError) as error:
-                self._fail_work(key, task.work, str(error))
-                return
-            except OSError as error:
-                if attempt == DISK_ATTEMPTS:
-                    self._fail_work(key, task.work, f"disk error: {error}")
-                    if isinstance(task.work, Train | Prepare):
-                        return
-                    # Keep retrying: the round may depend on this member, and nothing else would restart this work.
-                await asyncio.sleep(disk_pause_s(attempt))
-        if isinstance(task.work, Train) or attempt > DISK_ATTEMPTS:
-            self._error = ""
-        if isinstance(task.work, Train):
-            self._schedule.append(JobSucceeded(key[0]))
-        if isinstance(outcome, Corrupt):
-            self._on_data_error(f"round {key[1]}: {outcome.reason}")
-        if isinstance(task.work, MakeModel | Prepare):
-            task.running.applied.set()
-        if isinstance(task.work, MakeModel) and isinstance(outcome, bytes):
-            task.running.model = Digest(outcome)
-            self._schedule.append(ModelHeld(key[0], Digest(outcome)))
-        self._put(key, WorkDone(task.work, outcome))
-        self._on_work_done()
-
-    def _fail_work(self, key: RoundKey, work: Work, reason: str) -> None:
-        self._error = reason
-        name = re.sub("(?!^)(?=[A-Z])", " ", type(work).__name__).lower()
-        self._log(f"round {key[1]}, {name} failed: {reason}")
-        if isinstance(work, Train | Prepare):
-            self._schedule.append(JobFailed(key[0]))
-        self._put(key, WorkFailed(work, reason))
 
     async def _fetch_model(self, job_id: Digest, number: int, model: Digest) -> None:
         bind_contextvars(job=job_id.hex())
@@ -627,39 +437,6 @@ class TrainingEngine(Capability):
     async def _submit_call(self, method: str, payload: bytes) -> None:
         await self._submit(CONTRACT, method, payload)
 
-    def _on_trained(self, training_round: int, loss: float) -> None:
-        self._loss = self._losses[training_round] = loss
-        if len(self._losses) > LOSSES_KEPT_MAX:
-            del self._losses[next(iter(self._losses))]
-
-    def _on_notes(self, notes: Sequence[str]) -> None:
-        self._notes = tuple(notes)
-        for note in notes:
-            self._log(note)
-
-    def _on_data_error(self, reason: str) -> None:
-        if reason and reason != self._error:
-            self._log(reason)
-        self._error = reason
-
-    def _spawn(self, job_id: Digest, run: Callable[[*Ts], Awaitable[None]], *args: *Ts) -> "asyncio.Task[None]":
-        """Run a coroutine in its own task. If it raises, the job is abandoned."""
-
-        async def run_isolated() -> None:
-            with self._isolate_errors(job_id):
-                await run(*args)
-
-        assert self._group is not None, "tasks are spawned only while `run` is active"
-        return self._group.create_task(run_isolated())
-
-    @contextlib.contextmanager
-    def _isolate_errors(self, job_id: Digest) -> Iterator[None]:
-        """Keep an unexpected error in one job from stopping the daemon, and with it consensus."""
-        try:
-            yield
-        except Exception as error:
-            self._abandon(job_id, error)
-
     def _abandon(self, job_id: Digest, error: BaseException) -> None:
         structlog.get_logger().error("training job failed at this member", job=job_id.hex(), exc_info=error)
         if job_id not in self._jobs or job_id in self._abandoned:
@@ -668,8 +445,8 @@ class TrainingEngine(Capability):
             f"An unexpected {type(error).__name__} stopped this job at this member; the log has the traceback. "
             "Restart the daemon to try again."
         )
-        if job_id == self._worked_on:
-            self._error = self._abandoned[job_id]
+        if job_id == self._report.worked_on:
+            self._report.error = self._abandoned[job_id]
         self._notify_scheduler(JobAbandoned(job_id))
 
     def _report_self_late(self) -> None:
@@ -683,4 +460,4 @@ class TrainingEngine(Capability):
             late = Late(job_view.id, record.training_round, record.phase, record.attempt, self._org)
             if self._self_reports.get(job_view.id) != late:
                 self._self_reports[job_view.id] = late
-                self._spawn(job_view.id, self._submit_call, "late", encode(late))
+                self._tasks.spawn(job_view.id, self._submit_call, "late", encode(late))

@@ -1,0 +1,37 @@
+"""Confines an unexpected error to the job in which it occurred."""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterator
+from typing import TypeVarTuple
+
+from node.base.types import Digest
+
+Ts = TypeVarTuple("Ts")
+
+
+class JobTasks:
+    """Runs code on behalf of jobs, and passes its unexpected errors to `on_error`."""
+
+    def __init__(self, on_error: Callable[[Digest, BaseException], None]) -> None:
+        self._on_error = on_error
+        self.group: asyncio.TaskGroup | None = None
+        """The engine's task group, while it runs."""
+
+    def spawn(self, job_id: Digest, run: Callable[[*Ts], Awaitable[None]], *args: *Ts) -> "asyncio.Task[None]":
+        """Run a coroutine in its own task. If it raises, the job is abandoned."""
+
+        async def run_isolated() -> None:
+            with self.isolate_errors(job_id):
+                await run(*args)
+
+        assert self.group is not None, "tasks are spawned only while `run` is active"
+        return self.group.create_task(run_isolated())
+
+    @contextlib.contextmanager
+    def isolate_errors(self, job_id: Digest) -> Iterator[None]:
+        """Keep an unexpected error in one job from stopping the daemon, and with it consensus."""
+        try:
+            yield
+        except Exception as error:
+            self._on_error(job_id, error)

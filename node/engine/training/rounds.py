@@ -1,0 +1,298 @@
+"""Runs the state machines of the training rounds: feeds them inputs, and performs their effects.
+
+Each work item runs in its own task and reports back through the inbox.
+"""
+
+import asyncio
+import re
+from collections import deque
+from collections.abc import Awaitable, Callable, Container, Mapping
+from dataclasses import replace
+from itertools import count
+from typing import assert_never
+
+from structlog.contextvars import bound_contextvars
+
+from node.base.codec import encode
+from node.base.ports import LearnerError, Transport
+from node.base.types import Digest, OrgId, PeerMessage, Tick, TrainingProgress
+from node.core.averaging import (
+    Announce,
+    AveragingRound,
+    BeginWork,
+    CancelWork,
+    LedgerView,
+    MakeModel,
+    OwnProgress,
+    PeerProgressed,
+    Prepare,
+    RuleError,
+    Submit,
+    Train,
+    Work,
+    WorkDone,
+    WorkFailed,
+    follows,
+)
+from node.core.averaging import Effect as RoundEffect
+from node.core.averaging import Input as RoundInput
+from node.core.averaging.types import Corrupt
+from node.core.scheduling import Input as ScheduleInput
+from node.core.scheduling import (
+    JobFailed,
+    JobSucceeded,
+    ModelHeld,
+)
+from node.engine.exchange import Watch
+from node.engine.training.files import DISK_ATTEMPTS, disk_pause_s
+from node.engine.training.isolation import JobTasks
+from node.engine.training.report import Report
+from node.engine.training.retention import ModelRetention
+from node.engine.training.round_data import RoundData, RunningRound
+from node.engine.training.task import Member, Task
+from node.engine.training.threads import return_freed_memory
+from node.engine.training.work import Worker
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import (
+    CONTRACT,
+    TRAINING,
+    JobState,
+    JobView,
+    Phase,
+    TrainingRound,
+    training_round,
+)
+
+DETAIL_CHARACTERS_MAX = 200
+
+RoundKey = tuple[Digest, int]
+
+
+class Rounds:
+    """The rounds that are running at this member: the current one, and at most the one before and the one after."""
+
+    def __init__(
+        self,
+        member: Member,
+        running: dict[RoundKey, RunningRound],
+        *,
+        worker: Worker,
+        retention: ModelRetention,
+        transport: Transport,
+        tasks: JobTasks,
+        report: Report,
+        abandoned: Container[Digest],
+        members: Callable[[], Container[OrgId]],
+        submit_call: Callable[[str, bytes], Awaitable[None]],
+        notify_scheduler: Callable[[ScheduleInput], None],
+        on_work_done: Callable[[], None],
+        wake: Callable[[], None],
+    ) -> None:
+        """Only this class changes `running`. `wake` asks the event loop to call `process`."""
+        self._member = member
+        self._running = running
+        self._worker = worker
+        self._retention = retention
+        self._transport = transport
+        self._tasks = tasks
+        self._report = report
+        self._abandoned = abandoned
+        self._members = members
+        self._submit_call = submit_call
+        self._notify_scheduler = notify_scheduler
+        self._on_work_done = on_work_done
+        self._wake = wake
+        self._inbox: deque[tuple[RoundKey, RoundInput]] = deque()
+
+    @property
+    def has_input(self) -> bool:
+        """Whether `process` has inputs to handle."""
+        return bool(self._inbox)
+
+    def process(self, now_ms: int) -> None:
+        """Handle all waiting inputs, then the timeouts that are due."""
+        while self._inbox:
+            self._step(*self._inbox.popleft())
+        for key, running in list(self._running.items()):
+            if running.machine.wake_at is not None and running.machine.wake_at <= now_ms:
+                self._step(key, Tick())
+
+    def on_heard(self, peer: OrgId, heard: TrainingProgress) -> None:
+        """Record a peer's progress report."""
+        key = (heard.job, heard.training_round)
+        if key in self._running:
+            self._report.progress[peer] = heard.detail[:DETAIL_CHARACTERS_MAX]
+            self._put(key, PeerProgressed(peer))
+
+    def stop_training(self, job_id: Digest, why: str) -> None:
+        """Cancel a job's local training, and report it as failed."""
+        for key, running in self._running.items():
+            for work, task in running.tasks.items():
+                if key[0] == job_id and isinstance(work, Train) and not task.done():
+                    task.cancel()
+                    self._fail_work(key, work, why)
+
+    def close_all(self) -> None:
+        """Cancel all work, and drop the waiting inputs."""
+        for key in tuple(self._running):
+            self._close(key)
+        self._inbox.clear()
+
+    def follow_ledger(self, jobs: Mapping[Digest, JobView], current_id: Digest | None) -> None:
+        """Start the current training round, give each running one its record on the ledger, and close finished ones."""
+        current = None if current_id is None else jobs.get(current_id)
+        wanted: dict[RoundKey, LedgerView] = {}
+        if current is not None and current.current is not None:
+            with self._tasks.isolate_errors(current.id):
+                wanted[current.id, current.training_round] = self._view_of(current, current.current)
+                if (expected := self._expected(current)) is not None:
+                    wanted[current.id, current.training_round + 1] = expected
+        for id_, number in self._running:
+            # Keep the previous round running: slower members are still fetching its sums.
+            job_view = jobs.get(id_)
+            if (id_, number) in wanted or job_view is None or not self._is_round_needed(job_view, number, current_id):
+                continue
+            record = training_round(view(self._member.state, CONTRACT), id_, number)
+            if record is not None:
+                wanted[id_, number] = self._view_of(job_view, record)
+        for key in [key for key in self._running if key not in wanted]:
+            self._close(key)
+        for key, ledger_view in sorted(wanted.items(), key=lambda item: item[0]):
+            with self._tasks.isolate_errors(key[0]):
+                self._update_round(key, ledger_view)
+
+    def _update_round(self, key: RoundKey, ledger_view: LedgerView) -> None:
+        """Pass a ledger view to a round's state machine, creating the machine if necessary."""
+        if key not in self._running:
+            self._report.progress.clear()
+            self._running[key] = RunningRound(
+                AveragingRound(self._member.org),
+                RoundData(self._member.store, *key, ledger_view.job.leaf_values),
+                progress_ms=self._member.clock.now().mono_ms,
+            )
+        running = self._running[key]
+        if ledger_view.closing is None and (running.view is None or running.view.closing is not None):
+            self._tasks.spawn(key[0], self._retention.prune, ledger_view.job, key[1])
+        running.view = ledger_view
+        self._step(key, ledger_view)
+        if ledger_view.round.phase is Phase.CLOSED and running.applied.is_set() and running.data.release():
+            self._tasks.spawn(key[0], return_freed_memory, ledger_view.job.length)
+
+    def _view_of(self, job_view: JobView, record: TrainingRound) -> LedgerView:
+        members, counted = self._members(), {*record.cohort, *job_view.waiting_for}
+        return LedgerView(job_view, record, frozenset(org for org in counted if org not in members))
+
+    def _expected(self, current: JobView) -> LedgerView | None:
+        """The expected next round, which this member trains for while the others finish the current one."""
+        running = self._running.get((current.id, current.training_round))
+        if running is None or running.model is None:
+            return None
+        expected = follows(self._member.org, current, running.model)
+        if expected is None:
+            return None
+        job = replace(current, training_round=expected.training_round, model=running.model, current=expected)
+        return LedgerView(job, expected, closing=current.current)
+
+    def _is_round_needed(self, job_view: JobView, number: int, current_id: Digest | None) -> bool:
+        if job_view.id in self._abandoned:
+            return False
+        if job_view.active:
+            return job_view.id == current_id and job_view.training_round - 1 <= number <= job_view.training_round
+        # A failed job's round stays open on the ledger, but accepts no more transactions.
+        return number == job_view.training_round and job_view.state is JobState.DONE and current_id is None
+
+    def _close(self, key: RoundKey) -> None:
+        running = self._running.pop(key)
+        for task in running.tasks.values():
+            task.cancel()
+        # A cancelled task's traceback refers to the round: without this, only the garbage collector could free it.
+        running.tasks.clear()
+
+    def _put(self, key: RoundKey, input_: RoundInput) -> None:
+        self._inbox.append((key, input_))
+        self._wake()
+
+    def _step(self, key: RoundKey, input_: RoundInput) -> None:
+        running = self._running.get(key)
+        if running is None or key[0] in self._abandoned:
+            return
+        # Tag log entries with the job id, including those of tasks started here.
+        with bound_contextvars(job=key[0].hex()), self._tasks.isolate_errors(key[0]):
+            for effect in running.machine.step(input_, now=self._member.clock.now()):
+                self._perform(key, running, effect)
+
+    def _perform(self, key: RoundKey, running: RunningRound, effect: RoundEffect) -> None:
+        ledger_view = running.view
+        assert ledger_view is not None, "the state machine has no effects before its first ledger view"
+        match effect:
+            case BeginWork(work):
+                task = Task(work, ledger_view.job, ledger_view.round, running, self._watch(key, running, work))
+                running.tasks[work] = self._tasks.spawn(key[0], self._run_work, key, task)
+            case CancelWork(work):
+                running.tasks.pop(work).cancel()
+            case Submit(method, payload):
+                self._tasks.spawn(key[0], self._submit_call, method, encode(payload, TRAINING.methods[method].payload))
+            case Announce(number, detail):
+                self._announce(ledger_view.round, TrainingProgress(key[0], number, detail[:DETAIL_CHARACTERS_MAX]))
+            case _:
+                assert_never(effect)
+
+    def _announce(self, record: TrainingRound, progress: TrainingProgress) -> None:
+        self._report.progress[self._member.org] = progress.detail
+        message = encode(progress, PeerMessage)
+        for org in record.cohort:
+            if org != self._member.org:
+                self._transport.send(org, message)
+
+    def _watch(self, key: RoundKey, running: RunningRound, work: Work) -> Watch:
+        def arrived(peer: OrgId) -> None:
+            running.progress_ms = self._member.clock.now().mono_ms
+            self._put(key, PeerProgressed(peer))
+            self._put(key, OwnProgress(f"receiving from {peer}"))
+
+        def waiting(detail: str) -> None:
+            self._put(key, OwnProgress(detail))
+
+        def unobtainable(reason: str) -> None:
+            self._put(key, WorkFailed(work, reason))
+
+        return Watch(arrived, waiting, unobtainable)
+
+    async def _run_work(self, key: RoundKey, task: Task) -> None:
+        """Run a work item, and report its result or failure to the state machine."""
+        previous = self._running.get((key[0], key[1] - 1))
+        for attempt in count(1):
+            try:
+                outcome = await self._worker.perform(task, previous)
+                break
+            except (LearnerError, RuleError) as error:
+                self._fail_work(key, task.work, str(error))
+                return
+            except OSError as error:
+                if attempt == DISK_ATTEMPTS:
+                    self._fail_work(key, task.work, f"disk error: {error}")
+                    if isinstance(task.work, Train | Prepare):
+                        return
+                    # Keep retrying: the round may depend on this member, and nothing else would restart this work.
+                await asyncio.sleep(disk_pause_s(attempt))
+        if isinstance(task.work, Train) or attempt > DISK_ATTEMPTS:
+            self._report.error = ""
+        if isinstance(task.work, Train):
+            self._notify_scheduler(JobSucceeded(key[0]))
+        if isinstance(outcome, Corrupt):
+            self._report.on_data_error(f"round {key[1]}: {outcome.reason}")
+        if isinstance(task.work, MakeModel | Prepare):
+            task.running.applied.set()
+        if isinstance(task.work, MakeModel) and isinstance(outcome, bytes):
+            task.running.model = Digest(outcome)
+            self._notify_scheduler(ModelHeld(key[0], Digest(outcome)))
+        self._put(key, WorkDone(task.work, outcome))
+        self._on_work_done()
+
+    def _fail_work(self, key: RoundKey, work: Work, reason: str) -> None:
+        self._report.error = reason
+        name = re.sub("(?!^)(?=[A-Z])", " ", type(work).__name__).lower()
+        self._member.log(f"round {key[1]}, {name} failed: {reason}")
+        if isinstance(work, Train | Prepare):
+            self._notify_scheduler(JobFailed(key[0]))
+        self._put(key, WorkFailed(work, reason))
