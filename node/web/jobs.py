@@ -10,7 +10,7 @@ from node.api import Member
 from node.api.job_files import format_bytes
 from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
-from node.base.selection import metric_title
+from node.base.selection import metric_title, selection_of
 from node.learning.spec.recipe import custom_program_in
 from node.operator import DaemonRefused
 from node.web.pages import PageData
@@ -47,6 +47,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "charges": await _charges(member, job["id"], usable) if is_asked else [],
             "program": await _program_to_review(member, job, status["org"]),
             "measure": metric_title(job["recipe"]),
+            "other_metrics": _other_metrics(job),
             "versions": versions[::-1],
             "result": next(
                 (version for version in versions if version["is_result"] and version["training_round"] > 0), None
@@ -88,6 +89,13 @@ async def _program_to_review(member: Member, job: dict[str, Any], org: str) -> s
     return "".join(
         char if char.isprintable() or char in "\n\t" else "\N{REPLACEMENT CHARACTER}" for char in program.source
     )
+
+
+def _other_metrics(job: dict[str, Any]) -> list[str]:
+    """The names of the program's metrics that don't select the best model. Only this member knows their values."""
+    names = (name for entry in job["figures"] if entry["here"] for name in entry["here"].get("metrics", ()))
+    selected = selection_of(job["recipe"]).name
+    return [name for name in dict.fromkeys(names) if name != selected]
 
 
 def _curves(job: dict[str, Any]) -> dict[str, Any] | None:
