@@ -24,6 +24,8 @@ from tests.tools.examples import CUES, copy_example, write_comments, write_instr
 pytestmark = pytest.mark.timeout(1800)
 
 BLOCK = re.compile(r"^```sh run\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+ADAPTER_VALUES = 30 * 8 * (576 + 576 + 576 + 192)
+"""SmolLM2-135M has 30 layers, each with rank-8 adapters on a 576 x 576 and a 576 x 192 projection."""
 
 
 class HowTo:
@@ -118,10 +120,13 @@ def test_instruction_tuning(tmp_path):
     assert tuned.strip() not in ("", base.strip())
     model, exported = load_file(results["model_path"]), load_file(how_to.folder / "tuned.safetensors")
     assert all(".lora_" in name and torch.equal(value, exported[name]) for name, value in model.items())
-    # 30 layers with rank-8 adapters on a 576 x 576 and a 576 x 192 projection.
-    assert sum(value.numel() for value in model.values()) == 30 * 8 * (576 + 576 + 576 + 192)
+    assert sum(value.numel() for value in model.values()) == ADAPTER_VALUES
     for member in results["members"]:
         job = json.loads(how_to.run(f"lepton --dir {member['dir']} job show 3f9a --json", quiet=True))
         losses = [model["here"]["metrics"]["loss"] for model in job["figures"] if model["here"]]
-        print(f"{member['org']}: validation loss by round {losses}")
+        peers = json.loads(how_to.run(f"lepton --dir {member['dir']} status --json", quiet=True))["peers"]
+        sent_bytes = sum(peer["traffic"]["bulk_sent"] + peer["traffic"]["control_sent"] for peer in peers)
+        print(f"{member['org']}: sent {sent_bytes:,} bytes; validation loss by round: {losses}")
         assert losses[-1] < losses[0]
+        # Each round sends the adapters less than twice, and the proposer sends the initial ones to the three others.
+        assert sent_bytes < (2 * results["rounds"] + 3) * 4 * ADAPTER_VALUES

@@ -77,6 +77,12 @@ def collate(examples: list[Example]) -> Example:
     }
 
 
+def predict(model: nn.Module, batch: Example) -> torch.Tensor:
+    """Return each response's loss, for `lepton model predict`. To generate text, see generate.py."""
+    examples = ({key: value[[index]] for key, value in batch.items()} for index in range(len(batch["labels"])))
+    return torch.stack([model(**example).loss for example in examples])
+
+
 def evaluate(model: nn.Module, batches: Any, config: dict[str, Any]) -> dict[str, float]:
     """Return the cross-entropy per response token, and the perplexity."""
     total = tokens = 0
