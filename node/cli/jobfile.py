@@ -202,11 +202,20 @@ def _shared_rows(trial: "Trial", secure: bool | Literal["auto"]) -> list[tuple[s
             for name, categories in statistics.categories.items()
             if categories
         ),
+        *(
+            ("participants", f"names of your other categories in {name}: {', '.join(categories)}")
+            for name, categories in statistics.additions.items()
+        ),
         (
             "participants, in shards",
-            f"one {update} per round: up to {trial.update_values:,} values ({size}), {masking}",
+            f"one {update} per round: up to {trial.update_values:,} values ({size}){_growth(trial)}, {masking}",
         ),
     ]
+
+
+def _growth(trial: "Trial") -> str:
+    values = trial.values_per_participant
+    return f" plus up to {values:,} per participant for open columns" if values else ""
 
 
 def _policy_rows(recipe: bytes, secure: bool | Literal["auto"], minimum: int | None) -> list[tuple[str, str]]:
@@ -227,14 +236,15 @@ def _policy_rows(recipe: bytes, secure: bool | Literal["auto"], minimum: int | N
 
 def _obstacle_rows(recipe: bytes, trial: "Trial") -> list[tuple[str, str]]:
     columns = _recipe_columns(recipe)
-    categorical = [column for column in columns if column["kind"] == "categorical"]
+    categorical = [column for column in columns if column["kind"] == "categorical" and not column.get("open")]
     ranged = [column["name"] for column in columns if column.get("range")]
     few_rows = (
         "too few rows",
         "a member needs at least 5 rows with the same label; values in fewer than 5 rows are excluded",
     )
     rows = [
-        ("[egress] limits", f"values_max below {trial.update_values:,} blocks the job"),
+        ("[egress] limits", f"values_max below {trial.update_values:,}{_growth(trial)} blocks the job"),
+        *[("[egress] limits", "allow_open_columns = false blocks the job")] * bool(trial.values_per_participant),
         ("[egress] limits", f"norm_max below {trial.update_norm:.2g} clips updates like yours"),
     ]
     if any(column["kind"] == "survival" for column in columns):
@@ -288,12 +298,15 @@ def trial_as_json(recipe: bytes, rounds: int, trial: "Trial") -> dict[str, Any]:
         "leaves": {
             "statistics": {name: moments.model_dump() for name, moments in statistics.numeric.items()},
             "categories": statistics.categories,
+            "added_categories": statistics.additions,
             "update_values": trial.update_values,
+            "values_per_participant": trial.values_per_participant,
             "update_norm": trial.update_norm,
         },
         "others_need": {
             "columns": [column["name"] for column in columns],
             "categories": {column["name"]: column["categories"] for column in columns if "categories" in column},
+            "open": [column["name"] for column in columns if column.get("open")],
             "ranges": {column["name"]: column["range"] for column in columns if column.get("range")},
         },
         "outside": trial.outside,

@@ -11,7 +11,7 @@ from node.learning.spec.open_categories import (
     union,
 )
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Categorical, Perceptron, Recipe
+from node.learning.spec.recipe import Categorical, Perceptron, Program, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 
 _QUOTED_MAX = 3
@@ -45,7 +45,12 @@ def notes_on_additions(recipe: Recipe, rows: Rows) -> list[str]:
                 f"if these are other names for the job's categories, such as {column.categories[0]!r}, map them with "
                 "lepton data convert"
             )
-        if left_out and recipe.start is None:
+        if left_out and isinstance(recipe.model, Program):
+            parts.append(
+                f"{_rows_have(left_out)} an unlisted category, which is ignored because a program's inputs are fixed "
+                "when the job is proposed; ask the proposer to list it"
+            )
+        elif left_out and recipe.start is None:
             parts.append(
                 f"{_rows_have(left_out)} a category that you don't add (it needs {CATEGORY_ROWS_MIN} rows and a short, "
                 f"printable name; at most {ADDED_PER_COLUMN_MAX} per column and {ADDED_PER_MEMBER_MAX} in total), "

@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Final
 
 from node.base.ports import LearnerError
-from node.learning.spec.recipe import Categorical, Recipe, parse_recipe
+from node.learning.spec.recipe import Categorical, Program, Recipe, parse_recipe
 
 ADDED_PER_COLUMN_MAX: Final = 64
 """Limit on the categories that one member adds to one column."""
@@ -30,8 +30,8 @@ Categories = Mapping[str, Sequence[str]]
 
 
 def open_columns(recipe: Recipe) -> list[Categorical]:
-    """Return the columns to which members add categories. A continued job has none: it keeps its model's."""
-    if recipe.start is not None:
+    """Return the columns to which members add categories: none if the model's inputs are fixed before round 0."""
+    if recipe.start is not None or isinstance(recipe.model, Program):
         return []
     return [column for column in recipe.columns if isinstance(column, Categorical) and column.open]
 

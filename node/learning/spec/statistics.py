@@ -184,9 +184,9 @@ def combine(recipe: Recipe, blobs: Mapping[OrgId, bytes], *, withheld: bool = Tr
             reported = {category for blob in valid for category in blob.categories.get(column.name, ())}
             declared = tuple(name for name in categories_of(column) if name in reported)
             categories[column.name] = (*declared, *added.get(column.name, ()))
-            # In a continued job, the members don't repeat the categories that they added.
-            is_continued = isinstance(column, Categorical) and column.open and recipe.start is not None
-            is_reported = bool(categories[column.name]) or is_continued
+            # With a starting model, members report only declared categories, which an open column need not have.
+            is_fixed = isinstance(column, Categorical) and column.open and recipe.start is not None
+            is_reported = bool(categories[column.name]) or is_fixed
         if withheld and not is_reported:
             raise LearnerError(
                 f"No member has enough values in column {column.name}. Remove it from the recipe: at least one member "

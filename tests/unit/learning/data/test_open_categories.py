@@ -179,6 +179,15 @@ def test_a_continued_job_keeps_its_categories_and_shares_no_new_ones(table):
     assert "ignored unless the model has it" in header["notes"][0]
 
 
+def test_a_program_adds_no_categories_and_the_member_is_told(table):
+    recipe = recipe_of(model={"kind": "program", "source": "pass"})
+
+    header, (blob,) = summarize(canonical_json(recipe.model_dump()), table({"York": 6, "Dover": 6}))
+
+    assert b"Dover" not in blob
+    assert "6 rows have an unlisted category, which is ignored because a program's" in header["notes"][0]
+
+
 @pytest.mark.parametrize(("is_open", "added"), [(True, "\x1b[2J"), (False, "Bath")])
 def test_a_model_file_with_invalid_added_categories_is_rejected(table, is_open, added):
     content = prepare(RECIPE, combine(RECIPE, {"a": blob_of(table({"Bath": 5}))})).model_dump()
@@ -194,7 +203,6 @@ def test_a_model_file_with_invalid_added_categories_is_rejected(table, is_open, 
     ("changes", "reason"),
     [
         ({"privacy": {"epsilon": 4.0, "rounds": 1}}, "private job .* remove `open = true` from town"),
-        ({"model": {"kind": "program", "source": "pass"}}, "program's inputs .* remove `open = true` from town"),
         ({"label": TOWN | {"name": "ill", "categories": ["a", "b"]}}, "label: cannot be open"),
         ({"columns": [TOWN | {"unknown": "refuse"}]}, "remove `open` or `unknown`"),
         ({"columns": [TOWN | {"open": False, "categories": []}]}, "at least one is required"),
