@@ -405,11 +405,9 @@ class Recipe(StrictModel):
         if isinstance(self.label, Categorical) and self.label.open:
             raise ValueError("label: cannot be open; list all classes in `categories`")
         names = ", ".join(column.name for column in self.columns if isinstance(column, Categorical) and column.open)
-        advice = f"list all categories and remove `open = true` from {names}"
         if names and self.privacy is not None:
+            advice = f"list all categories and remove `open = true` from {names}"
             raise ValueError(f"privacy: a private job cannot share the names of categories; {advice}")
-        if names and isinstance(self.model, Program):
-            raise ValueError(f"columns: a program's inputs are fixed when the job is proposed; {advice}")
         return self
 
     @model_validator(mode="after")
