@@ -186,6 +186,8 @@ def _label(column: DraftColumn, cells: Any) -> Input:
             f"the label {column.name} is missing in {column.missing:,} of {total:,} rows; remove those rows"
         )
     entry = by_type(column, cells) if column.values else Input(column.name, why_not="all values are missing")
+    if entry.kind == "date":
+        entry = replace(entry, why_not="it is a date; convert it to a number, such as a duration in days")
     if entry.kind == "boolean" and column.type != "integer":
         # Treat yes/no as classes: only 0/1 makes clear which class is the positive one.
         entry = categorical(column, dict(sorted((column.counts or {}).items())))
@@ -206,7 +208,7 @@ def _label(column: DraftColumn, cells: Any) -> Input:
 
 def _label_of_schema(column: SchemaColumn) -> Input:
     entry = from_schema(column)
-    if not entry.is_taken:
+    if not entry.is_taken or entry.kind == "date":
         reason = f"its type in the schema is {column.type}, without categories"
         raise JobDraftError(f"cannot use {column.name} as the label: {reason}. Choose another column")
     is_binary = set(column.categories) == {"0", "1"} or entry.range == ("0", "1")

@@ -31,6 +31,8 @@ SENTINEL_ROWS_MIN: Final = 20
 """The fewest other values from which a missing-value sentinel can stand out."""
 SKEW_MAX: Final = 3.0
 """A column with a higher skewness is log-transformed, if that reduces the skew enough."""
+DATE_PARTS: Final = {"date": ("month", "weekday"), "time": ("month", "weekday", "hour")}
+"""The features of each type of date."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +41,7 @@ class Input:
 
     name: str
     kind: str = ""
-    """`numeric`, `categorical` or `boolean`; empty if the column is unusable."""
+    """`numeric`, `categorical`, `boolean` or `date`; empty if the column is unusable."""
     why_not: str = ""
     """Why the column is excluded, if it is. If `kind` is known, its entry is written commented out."""
     unit: str = ""
@@ -50,6 +52,8 @@ class Input:
     """Whether other members may have categories that these rows lack."""
     missing: tuple[int | float | str, ...] = ()
     transform: str = ""
+    parts: tuple[str, ...] = ()
+    """The calendar parts of a date."""
     range: tuple[str, str] | None = None
     observed: tuple[float, float] | None = None
     """The minimum and maximum in the local data."""
@@ -133,10 +137,8 @@ def without_unsafe_text(column: Input) -> Input:
 
 def by_type(column: DraftColumn, cells: Any) -> Input:
     """The entry that follows from the type and values of a column, whether it is a feature or the label."""
-    if column.type in ("date", "time"):
-        return Input(
-            column.name, why_not="dates and times are not supported; convert to a number, such as an age in days"
-        )
+    if column.type in DATE_PARTS:
+        return Input(column.name, "date", parts=DATE_PARTS[column.type], remarks=_missing_remarks(column))
     if column.type == "boolean" or (column.type == "integer" and (column.least, column.most) == (0, 1)):
         return Input(column.name, "boolean", remarks=_missing_remarks(column))
     if column.categories:
@@ -247,11 +249,10 @@ def from_schema(column: SchemaColumn) -> Input:
         return Input(column.name, "categorical", categories=column.categories)
     if column.type == "boolean":
         return Input(column.name, "boolean")
+    if column.type in DATE_PARTS:
+        return Input(column.name, "date", parts=DATE_PARTS[column.type])
     if column.type not in ("integer", "number"):
-        reason = (
-            "free text (no categories in the schema)" if column.type == "text" else "dates and times are not supported"
-        )
-        return Input(column.name, why_not=reason)
+        return Input(column.name, why_not="free text (no categories in the schema)")
     ends = None if column.least is None or column.most is None else (column.least, column.most)
     return Input(column.name, "numeric", unit=column.unit, range=ends)
 

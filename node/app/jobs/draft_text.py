@@ -85,6 +85,8 @@ def _lines(column: Input) -> list[str]:
         lines.append(
             "# Add those that are not sensitive. A member cannot take part if most of its values are unlisted."
         )
+    if column.parts:
+        lines.append(f"parts = [{', '.join(map(quoted, column.parts))}]")
     if column.missing:
         lines.append(f"missing = [{', '.join(map(quoted, column.missing))}]")
     if column.transform:

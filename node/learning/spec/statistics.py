@@ -24,6 +24,7 @@ from node.learning.spec.recipe import (
     VALUE_MAX,
     Boolean,
     Categorical,
+    Date,
     Numeric,
     Recipe,
     StrictModel,
@@ -142,7 +143,7 @@ def read_blob(recipe: Recipe, data: bytes) -> Blob:
         raise ValueError("is not in canonical form")
     if not set(blob.numeric) <= {column.name for column in recipe.numeric}:
         raise ValueError("names a numeric column that the recipe does not declare")
-    declared = {column.name: categories_of(column) for column in recipe.columns if not isinstance(column, Numeric)}
+    declared = {column.name: categories_of(column) for column in recipe.discrete}
     for name, reported in blob.categories.items():
         if name not in declared or not set(reported) <= set(declared[name]):
             raise ValueError("names a category that the recipe does not declare")
@@ -176,6 +177,8 @@ def combine(recipe: Recipe, blobs: Mapping[OrgId, bytes], *, withheld: bool = Tr
     numeric: dict[str, tuple[float, float]] = {}
     categories: dict[str, tuple[str, ...]] = {}
     for column in dict.fromkeys((*recipe.columns, *recipe.numeric)):
+        if isinstance(column, Date):
+            continue
         if isinstance(column, Numeric):
             member_moments = [blob.numeric[column.name] for blob in valid if column.name in blob.numeric]
             is_reported = bool(member_moments)
@@ -199,7 +202,7 @@ def _public_scaling(recipe: Recipe) -> Scaling:
     scales = {column.name: public_scale(column) for column in recipe.numeric}
     return Scaling(
         {name: (mean, max(scale, SPREAD_MIN)) for name, (mean, scale) in scales.items()},
-        {column.name: categories_of(column) for column in recipe.columns if not isinstance(column, Numeric)},
+        {column.name: categories_of(column) for column in recipe.discrete},
     )
 
 

@@ -63,12 +63,12 @@ def test_each_column_is_taken_for_what_it_is_or_left_out_with_the_reason(table):
         "state": ("categorical", ()),
         "stage": ("categorical", ("NA",)),
         "smokes": ("boolean", ()),
+        "seen": ("date", ()),
     }
     assert [column.transform for column in draft.inputs if column.name == "income"] == ["signed_log"]
     left_out = {column.name: column.why_not for column in draft.inputs if not column.is_taken}
     assert {name: why.split(" (")[0] for name, why in left_out.items()} == {
         "patient": "probably an identifier",
-        "seen": "dates and times are not supported; convert to a number, such as an age in days",
         "words": "probably free text",
         "site": "all rows have the same value",
     }
