@@ -33,14 +33,16 @@ class Series:
 
 @dataclass(frozen=True, slots=True)
 class Axis:
-    """A labelled axis from its first tick to its last."""
+    """A labelled axis from `low` to `high`."""
 
     label: str
+    low: float
+    high: float
     ticks: Sequence[float]
 
     def position(self, value: float, start: float, end: float) -> str:
         """The coordinate of a value, if the axis is drawn from `start` to `end`."""
-        return f"{start + (end - start) * (value - self.ticks[0]) / (self.ticks[-1] - self.ticks[0]):.1f}"
+        return f"{start + (end - start) * (value - self.low) / (self.high - self.low):.1f}"
 
 
 def axis(label: str, low: float, high: float, *, integers: bool = False) -> Axis:
@@ -51,7 +53,7 @@ def axis(label: str, low: float, high: float, *, integers: bool = False) -> Axis
     step = max(step, 1.0) if integers else step
     first = math.floor(low / step + 1e-9)
     last = max(first + 1, math.ceil(high / step - 1e-9))
-    return Axis(label, [index * step for index in range(first, last + 1)])
+    return Axis(label, first * step, last * step, [index * step for index in range(first, last + 1)])
 
 
 def line_chart(
@@ -93,18 +95,19 @@ def line_chart(
 
 def participation_chart(contributed: Mapping[str, Sequence[int]], rounds: int) -> Html:
     """One strip per member that shows the rounds in which its update was averaged."""
-    x = axis("Round", 0, rounds, integers=True)
+    ticks = axis("Round", 0, rounds, integers=True).ticks
+    x = Axis("Round", 0.5, rounds + 0.5, [tick for tick in ticks if 1 <= tick <= rounds])
     left, right, parts = 140, WIDE - 16, []
     for index, (org, numbers) in enumerate(contributed.items()):
         top = 4 + 20 * index
         name = org if len(org) <= NAME_CHARACTERS_MAX else f"{org[:8]}…{org[-8:]}"
         parts.append(tag("text", name, x=left - 8, y=top + 11, text_anchor="end"))
         for first, last in runs(numbers):
-            start, end = x.position(first - 1, left, right), x.position(last, left, right)
+            start, end = x.position(first - 0.5, left, right), x.position(last + 0.5, left, right)
             parts.append(tag("path", d=f"M{start} {top}H{end}v14H{start}z", fill=COLOURS[0]))
         # A missed round is thinner, to show in greyscale, and outlined, to show among thousands.
         for first, last in runs(set(range(1, rounds + 1)).difference(numbers)):
-            start, end = x.position(first - 1, left, right), x.position(last, left, right)
+            start, end = x.position(first - 0.5, left, right), x.position(last + 0.5, left, right)
             parts.append(tag("path", d=f"M{start} {top + 6}H{end}v2H{start}z", fill=MISSED, stroke=MISSED))
     bottom = 6 + 20 * len(contributed)
     parts.append(_x_axis(x, left, right, bottom))

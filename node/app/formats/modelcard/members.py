@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from node.app.formats.modelcard.charts import COLOURS, GREY, Series, axis, line_chart, participation_chart
-from node.app.formats.modelcard.markup import Html, digest, join, note, quoted, rounds_text, section, table, tag
+from node.app.formats.modelcard.markup import Html, badge, digest, join, note, quoted, rounds_text, section, table, tag
 from node.base.selection import selection_of
 from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.audit.job_record import DataUse, JobRecord
@@ -47,8 +47,10 @@ def contributions_section(record: JobRecord) -> Html:
         "proven",
         table(("Member", "Weight", "Rounds contributed", "Rounds missed", "Updates in this model"), rows, numeric=True),
         note(
-            "FedAvg weights follow the declared row counts, up to the cap. When a member misses a round, the others "
-            f"share its weight. This model contains the updates up to round {result:,}."
+            "A robust rule ignores row counts. "
+            if record.protection.aggregation.is_robust
+            else "Weights follow the declared row counts, up to the cap. The others share an absent member's weight. ",
+            f"This model contains the updates up to round {result:,}.",
         ),
         participation_chart(contributed, len(trained)) if trained else "",
         tag("h3", "Recorded misbehaviour and incidents"),
@@ -67,7 +69,7 @@ def data_section(record: JobRecord) -> Html:
         table(("Member", "Rows", "Data fingerprint"), declared),
         note(
             "Each member signed its row count and fingerprint when it approved the job. A fingerprint is a salted hash "
-            "of a file, or the Merkle root of a registered data set. Nobody else saw the rows or checked these values."
+            "of a file, or the Merkle root of a registered data set. The ledger does not check them against the rows."
         ),
     ]
     if not record.uses:
@@ -79,7 +81,7 @@ def data_section(record: JobRecord) -> Html:
         "Data",
         "declared",
         *parts,
-        tag("h3", "Registered data sets and grants"),
+        tag("h3", "Registered data sets and grants ", badge("proven")),
         table(("Member", "Data set", "Right to use it"), uses),
         note("The ledger checked each grant at approval, and again when each round opened."),
     )
@@ -88,7 +90,7 @@ def data_section(record: JobRecord) -> Html:
 def metrics_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     """The learning curve, and each member's metric for the result."""
     if not record.metrics:
-        reason = "No member published a metric: the job holds out no rows, or each member has too few."
+        reason = "No member published a metric. Members do so only if the job holds out rows, and they have enough."
         if record.protection.privacy_cost is not None:
             reason = "A differentially private job publishes no metrics, because they are computed without noise."
         return section("Performance", "declared", tag("p", reason))
@@ -106,7 +108,7 @@ def metrics_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
         [*series, Series(OVERALL, list(curves[OVERALL].items()))],
         marker=(result, f"This model (round {result:,})"),
     )
-    headings = {0: "Before training", len(record.trained): f"Last round ({len(record.trained):,})"}
+    headings = {0: "Starting model", len(record.trained): f"Last round ({len(record.trained):,})"}
     headings[result] = f"This model (round {result:,})"
     shown = sorted(headings)
     rows = [(name, *(metric_text(curve.get(number)) for number in shown)) for name, curve in curves.items()]
@@ -164,7 +166,7 @@ def _incidents(record: JobRecord) -> Iterator[tuple[str, str, str]]:
     for (kind, org, text), numbers in sorted(rounds.items()):
         yield org, tag("b", kind) if kind == "Misbehaviour" else kind, f"{text} in {rounds_text(numbers)}"
     for left in record.job.left_out:
-        yield left.org, "Left the job", join("Recorded reason: “", quoted(left.why), "”")
+        yield left.org, "Left or excluded", join("Recorded reason: “", quoted(left.why), "”")
 
 
 def _incidents_in(record: TrainingRound) -> Iterator[tuple[str, OrgId, str]]:
@@ -176,7 +178,7 @@ def _incidents_in(record: TrainingRound) -> Iterator[tuple[str, OrgId, str]]:
             text = "Could not compute the model" if model == ZERO_DIGEST else "Reported another model than the quorum"
             yield "Disagreement", org, text
     for org in record.dropped:
-        yield "Outage", org, "Dropped as late or unreachable"
+        yield "Outage", org, "Late or unreachable"
     for commitment in record.commitments:
         if commitment.clipped:
             yield "Notice", commitment.org, "Clipped update values that exceeded the scale"

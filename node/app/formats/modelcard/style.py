@@ -20,7 +20,7 @@ th,td{padding:5px 12px 5px 0;border-bottom:1px solid #e8ebef;text-align:left;ver
 th{color:#52606d;font-weight:600}
 thead th{font-size:12px;vertical-align:bottom}
 .facts{table-layout:fixed}
-.facts th{width:26%}
+.facts th{width:28%}
 .numeric :is(th,td):not(:first-child){text-align:right}
 .kicker{margin:0;color:#52606d;font-size:12px;font-weight:600;letter-spacing:.08em;text-transform:uppercase}
 .purpose{margin:0;font-size:16px}

@@ -52,13 +52,13 @@ def model_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     files = (join(quoted(name), " ", quoted(_text(sha256))) for name, sha256 in _object(model.get("files")).items())
     rows = [
         ("Architecture", listed(filter(None, (_MODELS.get(kind) or quoted(kind), details)), "; ")),
-        ("Program (SHA-256)", _program_digest(model) if kind == "program" else ""),
-        ("Program files (SHA-256)", listed(files, Html("<br>"))),
+        ("Program digest", _program_digest(model) if kind == "program" else ""),
+        ("Program files", listed(files, Html("<br>"))),
         ("Predicts", _target(recipe.get("label"))),
         (f"Input columns ({len(names)})", listed(map(quoted, names))),
-        ("Values averaged", f"{record.job.length:,}"),
+        ("Values per update", f"{record.job.length:,}"),
         ("Starting point", _start(recipe)),
-        ("Preprocessing (SHA-256)", digest(record.job.preparation or b"")),
+        ("Preprocessing digest", digest(record.job.preparation or b"")),
     ]
     return section("Model", "proven", facts(rows))
 
@@ -82,7 +82,7 @@ def terms_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
         ("Local training", _settings(_object(recipe.get("training")))),
         ("Validation", _validation(recipe.get("held_out"))),
         ("Other settings", _settings({key: recipe[key] for key in recipe if key not in _SHOWN_SEPARATELY})),
-        ("Recipe (SHA-256)", digest(hashlib.sha256(terms.recipe).digest())),
+        ("Recipe digest", digest(hashlib.sha256(terms.recipe).digest())),
     ]
     return section("Terms", "proven", facts(rows))
 
