@@ -66,7 +66,7 @@ def _summary(network: str, record: JobRecord, recipe: Mapping[str, Any]) -> Html
             tag("p", tag("b", "Purpose: "), quoted(job_terms.purpose), class_="purpose"),
         ),
         *(tag("p", warning, class_="warning") for warning in warnings),
-        tag("div", *(tag("div", tag("b", number), label) for number, label in tiles), class_="tiles"),
+        tag("div", *(tag("div", tag("b", number), " ", label) for number, label in tiles), class_="tiles"),
         facts(
             [
                 ("Model file (SHA-256)", digest(result.model)),

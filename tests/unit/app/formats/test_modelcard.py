@@ -10,19 +10,19 @@ from html.parser import HTMLParser
 from pathlib import Path
 
 import pytest
+from typer.testing import CliRunner
 
 from node.app.formats.modelcard import ModelCardError, own_results_of, verify_card
 from node.app.formats.modelcard.file import FILE_BYTES_MAX, PROOF_BYTES_MAX, Embedded
 from node.base.accounting import cost_of
 from node.base.codec import decode, encode
 from node.base.types import Genesis
+from node.cli.main import lepton
 from node.learning.evaluation.reports import Estimate, ModelReport
 from node.ledger.audit.excerpt import prove_query
-from node.ledger.audit.job_record import read_job
 from node.ledger.contracts import training
 from node.ledger.errors import Unprovable
 from node.testing.signing import verify_hash
-from tests.tools import forked_cli
 from tests.tools.founding import Founding
 from tests.tools.model_cards import ORGS, OWN, RECIPE, Story, eventful_job, model_file, private_job
 
@@ -185,9 +185,8 @@ def test_a_state_from_before_the_job_ended_makes_no_card(verify):
     story.train()
     with pytest.raises(Unprovable, match="has not ended"):
         story.card()
-    early = prove_query(
-        story.society.state, story, lambda ledger: pytest.raises(Unprovable, read_job, ledger, story.id)
-    )
+    keys = [f"training/{kind}/{story.id.hex()}".encode() for kind in ("proposed", "job")]
+    early = prove_query(story.society.state, story, lambda ledger: [ledger.get(key) for key in keys])
     story.train(two_models="west")
 
     with pytest.raises(ModelCardError, match="has not ended"):
@@ -325,14 +324,15 @@ def test_the_commands_make_and_verify_a_card_of_a_released_job(tmp_path, release
     member, out = tmp_path / "net" / "cleveland", tmp_path / "card.html"
     models = member / "models" / job
 
-    def lepton(*words):
-        return forked_cli.run(words, "", 120)
+    def run(*words):
+        return CliRunner().invoke(lepton, list(map(str, words)))
 
-    made = lepton("-d", member, "model", "card", job[:4], "--out", out)
-    assert made.returncode == 0, made.stderr
+    made = run("-d", member, "model", "card", job[:4], "--out", out)
+    assert made.exit_code == 0, made
     command = ("verify", out, "--genesis", member / "genesis.json")
-    valid = lepton(*command, "--model", models / "round-3.safetensors", "--json")
+    valid = run(*command, "--model", models / "round-3.safetensors", "--json")
     assert json.loads(valid.stdout).items() >= {"holds": True, "model_checked": True, "model_round": 3}.items()
-    assert "NO model file was checked" in lepton(*command).stdout
-    wrong = lepton(*command, "--model", models / "round-2.safetensors")
-    assert (wrong.returncode, "model from round 2" in wrong.stderr) == (1, True)
+    assert "NO model file was checked" in run(*command).stdout
+    assert "model from round 2" in str(run(*command, "--model", models / "round-2.safetensors").exception)
+    assert "no job begins" in str(run("-d", member, "model", "card", "ffff", "--out", out).exception)
+    assert "leave out any /ROUND" in str(run("-d", member, "model", "card", f"{job}/2", "--out", out).exception)
