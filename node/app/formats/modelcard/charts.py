@@ -15,7 +15,6 @@ MISSED: Final = "#b3261e"
 COLOURS: Final = ("#0072b2", "#e69f00", "#009e73", "#cc79a7", "#56b4e9", "#d55e00", "#8c6d31", "#7b61c9")
 """Mostly the palette of Okabe and Ito, which colour-blind readers can tell apart."""
 DOTS_MAX: Final = 30
-NAME_CHARACTERS_MAX: Final = 18
 
 Point = tuple[float, float]
 
@@ -97,11 +96,10 @@ def participation_chart(contributed: Mapping[str, Sequence[int]], rounds: int) -
     """One strip per member that shows the rounds in which its update was averaged."""
     ticks = axis("Round", 0, rounds, integers=True).ticks
     x = Axis("Round", 0.5, rounds + 0.5, [tick for tick in ticks if 1 <= tick <= rounds])
-    left, right, parts = 140, WIDE - 16, []
+    left, right, parts = 16 + 8 * max(map(len, contributed)), WIDE - 16, []
     for index, (org, numbers) in enumerate(contributed.items()):
         top = 4 + 20 * index
-        name = org if len(org) <= NAME_CHARACTERS_MAX else f"{org[:8]}…{org[-8:]}"
-        parts.append(tag("text", name, x=left - 8, y=top + 11, text_anchor="end"))
+        parts.append(tag("text", org, x=left - 8, y=top + 11, text_anchor="end"))
         for first, last in runs(numbers):
             start, end = x.position(first - 0.5, left, right), x.position(last + 0.5, left, right)
             parts.append(tag("path", d=f"M{start} {top}H{end}v14H{start}z", fill=COLOURS[0]))

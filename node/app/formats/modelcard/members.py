@@ -108,7 +108,8 @@ def metrics_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
         [*series, Series(OVERALL, list(curves[OVERALL].items()))],
         marker=(result, f"This model (round {result:,})"),
     )
-    headings = {0: "Starting model", len(record.trained): f"Last round ({len(record.trained):,})"}
+    last = max(record.metrics)
+    headings = {last: f"Last evaluated (round {last:,})", 0: "Starting model"}
     headings[result] = f"This model (round {result:,})"
     shown = sorted(headings)
     rows = [(name, *(metric_text(curve.get(number)) for number in shown)) for name, curve in curves.items()]
@@ -178,7 +179,7 @@ def _incidents_in(record: TrainingRound) -> Iterator[tuple[str, OrgId, str]]:
             text = "Could not compute the model" if model == ZERO_DIGEST else "Reported another model than the quorum"
             yield "Disagreement", org, text
     for org in record.dropped:
-        yield "Outage", org, "Late or unreachable"
+        yield "Absence", org, "Dropped out or was late"
     for commitment in record.commitments:
         if commitment.clipped:
             yield "Notice", commitment.org, "Clipped update values that exceeded the scale"

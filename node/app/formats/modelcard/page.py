@@ -48,9 +48,10 @@ def _summary(network: str, record: JobRecord, recipe: Mapping[str, Any]) -> Html
         (f"{sum(approval.rows for approval in job.approvals):,}", "rows, as declared"),
     ]
     if (value := members.metric_curves(record, recipe)[members.OVERALL].get(result.training_round)) is not None:
-        tiles.append((members.metric_text(value), f"validation {members.metric_title(recipe)}, as declared"))
+        tiles.append((members.metric_text(value), f"{members.metric_title(recipe)}, as declared"))
     if (promised := terms.guarantee(record, recipe)) is not None:
-        tiles.append((f"ε = {promised[0]:g}", f"for this job, at δ = {promised[1]:g}"))
+        epsilon, delta = terms.at_usual_delta(*promised)
+        tiles.append((f"ε = {epsilon:g}", f"for this job, at δ\N{NO-BREAK SPACE}=\N{NO-BREAK SPACE}{delta:g}"))
     warnings: list[str] = []
     if job.state is JobState.FAILED:
         warnings.append(join(tag("b", "The job failed. "), "Recorded reason: “", quoted(job.reason), "”"))

@@ -49,13 +49,13 @@ def model_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
         {key: model[key] for key in model if key not in ("kind", "source", "sha256", "files", "shared")}
     )
     names = [_text(_object(column).get("name")) for column in columns] if isinstance(columns, list) else []
-    files = (join(quoted(name), " ", quoted(_text(sha256))) for name, sha256 in _object(model.get("files")).items())
+    files = (join(quoted(name), " ", digest(_text(sha256))) for name, sha256 in _object(model.get("files")).items())
     rows = [
         ("Architecture", listed(filter(None, (_MODELS.get(kind) or quoted(kind), details)), "; ")),
         ("Program digest", _program_digest(model) if kind == "program" else ""),
         ("Program files", listed(files, Html("<br>"))),
         ("Predicts", _target(recipe.get("label"))),
-        (f"Input columns ({len(names)})", listed(map(quoted, names))),
+        (f"Input columns ({len(names)})", listed(map(_column, names))),
         ("Values per update", f"{record.job.length:,}"),
         ("Starting point", _start(recipe)),
         ("Preprocessing digest", digest(record.job.preparation or b"")),
@@ -125,6 +125,13 @@ def guarantee(record: JobRecord, recipe: Mapping[str, Any]) -> tuple[float, floa
     return None
 
 
+def at_usual_delta(epsilon: float, delta: float) -> tuple[float, float]:
+    """The same guarantee with δ at most `USUAL_DELTA`, since a large δ would advertise a small ε for little noise."""
+    if delta <= USUAL_DELTA:
+        return epsilon, delta
+    return epsilon_of(cost_of(epsilon, delta), USUAL_DELTA), USUAL_DELTA
+
+
 def _privacy(record: JobRecord, recipe: Mapping[str, Any]) -> str:
     cost, promised = record.protection.privacy_cost, guarantee(record, recipe)
     if cost is None and recipe.get("privacy") is None:
@@ -134,7 +141,7 @@ def _privacy(record: JobRecord, recipe: Mapping[str, Any]) -> str:
     epsilon, delta = promised
     text = f"On. The job spent at most ε = {epsilon:g} at δ = {delta:g} for each row."
     if delta > USUAL_DELTA:
-        text += f" At the usual δ = {USUAL_DELTA:g}, this is ε = {epsilon_of(cost, USUAL_DELTA):g}."
+        text += f" At the usual δ = {USUAL_DELTA:g}, this is ε = {at_usual_delta(epsilon, delta)[0]:g}."
     has_program = _object(recipe.get("model")).get("kind") == "program"
     if has_program:
         text += " This holds only if the program is honest and treats examples independently."
@@ -162,13 +169,13 @@ def _target(label: Any) -> str:
         case None:
             return "Defined by the program"
         case str():
-            return join("The probability that ", quoted(label), " is 1")
+            return join("The probability that ", _column(label), " is 1")
         case {"kind": "categorical", "name": str(name), "categories": list(classes)}:
-            return join(quoted(name), ", one of: ", listed(quoted(_text(each)) for each in classes))
+            return join(_column(name), ", one of: ", listed(quoted(_text(each)) for each in classes))
         case {"kind": "numeric", "name": str(name)}:
-            return join("The value of ", quoted(name))
+            return join("The value of ", _column(name))
         case {"kind": "survival", "name": str(name), "event": str(event)}:
-            return join("The relative hazard of ", quoted(event), " over ", quoted(name), " (Cox model)")
+            return join("The relative hazard of ", _column(event), " over ", _column(name), " (Cox model)")
     return quoted(_text(label))
 
 
@@ -191,8 +198,12 @@ def _validation(held_out: Any) -> str:
         case True:
             return "Each member holds out a fifth of its rows"
         case {"latest": column}:
-            return join("Each member holds out its latest rows by ", quoted(_text(column)))
-    return join("Each member holds out a fifth of its rows, grouped by ", quoted(_text(held_out)))
+            return join("Each member holds out its latest rows by ", _column(_text(column)))
+    return join("Each member holds out a fifth of its rows, grouped by ", _column(_text(held_out)))
+
+
+def _column(name: str) -> Html:
+    return tag("code", quoted(name))
 
 
 def _settings(values: Mapping[str, Any]) -> Html:

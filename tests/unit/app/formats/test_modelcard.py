@@ -108,7 +108,7 @@ def test_a_card_shows_contributions_incidents_grants_and_metrics(story, card):
         "south equal 3 3 2",
         "west Misbehaviour Signed a false sum in round 6",
         "west Misbehaviour Reported two different models in round 5",
-        "south Outage Late or unreachable in rounds 2, 4",
+        "south Absence Dropped out or was late in rounds 2, 4",
         "north east/patients, version 1 Request for “Readmission risk research”, granted",
         "south east/patients, version 1 Authorization, since withdrawn",
         "north 0.500 0.840 0.800",
@@ -125,6 +125,7 @@ def test_a_private_job_shows_its_whole_charge_even_if_it_failed():
 
     for claim in ("The job failed.", "1 of 3 rounds", "ε = 3 at δ = 0.0001", "ε excludes", "publishes no metrics"):
         assert claim in text
+    assert "ε = 3.472 for this job, at δ = 1e-05" in text
     assert re.search(r"At the usual δ = 1e-05, this is ε = (3\.\d+)\..* east/patients east 1e-05 \1 \1 8 ", text)
 
 
