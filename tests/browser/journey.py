@@ -7,6 +7,7 @@ import random
 
 import pytest
 
+from node.api.model_cards import verify_card
 from node.app.folder.settings import Folder
 
 TRAINED_MS_MAX = 300_000
@@ -119,17 +120,25 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
 
     # They watch it; nobody loads a page anew.
     await asyncio.gather(
-        *(member.page.get_by_role("link", name="Download model").wait_for(timeout=TRAINED_MS_MAX) for member in members)
+        *(
+            member.page.get_by_role("link", name="Download model card").wait_for(timeout=TRAINED_MS_MAX)
+            for member in members
+        )
     )
     await page.locator("figure canvas").wait_for()
     await north.look("job-done")
     async with page.expect_download() as downloading:
-        await page.get_by_role("link", name="Download model").click()
+        await page.get_by_role("link", name="Download model", exact=True).click()
     download = await downloading.value
     await download.save_as(tmp_path / "model.safetensors")
     async with network.client("north") as client:
         (job,) = await client.jobs()
     assert hashlib.sha256((tmp_path / "model.safetensors").read_bytes()).hexdigest() == job["model"]
+    async with page.expect_download() as downloading:
+        await page.get_by_role("link", name="Download model card").click()
+    await (await downloading.value).save_as(tmp_path / "card.html")
+    genesis = Folder(network.folder("north")).genesis
+    assert verify_card(tmp_path / "card.html", genesis=genesis, model=tmp_path / "model.safetensors").job == job["id"]
 
     # What happened can be looked up and proven.
     await page.get_by_role("link", name="History").click()
