@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import numpy as np
+import pyarrow as pa
 
 from node.learning.data import table
 from node.learning.data.datasets import concatenate
@@ -17,7 +18,10 @@ from node.learning.spec.recipe import Recipe
 def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> Rows:
     """Read the rows in file order, with labels if `labelled`. Raises `LearnerError`."""
     if not recipe.uses_load_data:
-        return table.read_rows(recipe, path, labelled=labelled, read_as=read_as)
+        rows = table.read_rows(recipe, path, labelled=labelled, read_as=read_as)
+        # Arrow's allocator would keep the memory that held the file's text, which NumPy and torch cannot reuse.
+        pa.default_memory_pool().release_unused()
+        return rows
     # `load_data` may set globals that `build_model` reads, so discard any model that was built before this call.
     restart_program()
     return load_rows(recipe, path, labelled=labelled)
