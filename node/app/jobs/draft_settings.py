@@ -1,5 +1,6 @@
 """Chooses the model and the training settings of a drafted job."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -7,8 +8,24 @@ from typing import Final
 from node.app.jobs import draft_templates as templates
 from node.app.jobs.draft_columns import Input
 
-LOGISTIC_ROWS_MAX: Final = 2_000
-"""With more rows, the draft uses an MLP instead of logistic regression."""
+LINEAR_ROWS_MAX: Final = {"classification": 1_000, "regression": 250}
+"""With more rows, the draft uses an MLP instead of a linear model. A class carries less information than a number."""
+TRAINED_FRACTION: Final = 0.8
+"""The other rows are held out."""
+BATCH_ROWS_MIN: Final = 32
+BATCH_ROWS_MAX: Final = 1_024
+BATCHES_PER_EPOCH: Final = 40
+"""The batch size grows with the table to keep about this many, which bounds both the time and the members' drift."""
+EPOCHS: Final = {"classification": 2, "regression": 3}
+STEPS_PER_ROUND_MAX: Final = 500
+"""A table that needs more steps than this gets one epoch."""
+LEARNING_RATE: Final = 0.01
+DECAY_EPOCHS: Final = {"classification": 3, "regression": 20}
+"""The weight decay makes AdamW average its updates over this many epochs (Wang and Aitchison 2024)."""
+BINS_MAX: Final = 32
+ROWS_PER_BIN_MIN: Final = 50
+ENCODED_FEATURES_MAX: Final = 1_024
+"""Limit on the bins of all numeric columns together."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,12 +43,41 @@ def choose_settings(
     label: Input, inputs: Sequence[Input], rows: int | None, *, is_survival: bool, is_private: bool
 ) -> Settings:
     """The settings for predicting `label` from the included `inputs`. `rows` is None for a schema."""
-    # Regression gradients are unbounded, so they need a lower learning rate to avoid diverging.
-    is_regression = label.kind == "numeric"
+    task = "regression" if label.kind == "numeric" else "classification"
     if is_private:
-        return Settings(15, "", templates.PRIVATE_LOGISTIC.format(rate=0.05 if is_regression else 0.4))
+        return Settings(15, "", templates.PRIVATE_LOGISTIC.format(rate=0.05 if task == "regression" else 0.4))
     if is_survival:
         return Settings(20, templates.PATIENCE, templates.COX)
-    if rows is None or rows <= LOGISTIC_ROWS_MAX:
-        return Settings(20, templates.PATIENCE, templates.LOGISTIC.format(rate=0.01 if is_regression else 0.1))
-    return Settings(20, templates.PATIENCE, templates.MLP)
+    if rows is None or rows <= LINEAR_ROWS_MAX[task]:
+        return Settings(20, templates.PATIENCE, templates.LOGISTIC.format(rate=_linear_rate(task, len(inputs))))
+    numeric = sum(column.kind == "numeric" for column in inputs)
+    return Settings(20, templates.PATIENCE, _mlp(task, rows * TRAINED_FRACTION, numeric))
+
+
+def _linear_rate(task: str, columns: int) -> float:
+    """A learning rate at which SGD is stable even if all columns are perfectly correlated.
+
+    The rate must be below 2 / curvature. With d standardized columns, the curvature is at most 2d for the squared error
+    and d / 4 for the logistic loss. The shared scale is rounded, which can double both.
+    """
+    usual, stable = (0.01, 0.25) if task == "regression" else (0.1, 2.0)
+    return _rounded(min(usual, stable / max(1, columns)))
+
+
+def _mlp(task: str, rows: float, numeric_columns: int) -> str:
+    """An MLP for a member that trains on this many rows."""
+    batch_rows = min(max(2 ** round(math.log2(rows / BATCHES_PER_EPOCH)), BATCH_ROWS_MIN), BATCH_ROWS_MAX)
+    batches = rows / batch_rows
+    bins = min(BINS_MAX, rows / ROWS_PER_BIN_MIN, ENCODED_FEATURES_MAX / numeric_columns) if numeric_columns else 0
+    return templates.MLP.format(
+        bins=2 * int(bins / 2),
+        epochs=max(1, min(EPOCHS[task], int(STEPS_PER_ROUND_MAX / batches))),
+        batch_rows=batch_rows,
+        rate=LEARNING_RATE,
+        decay=_rounded(1 / (LEARNING_RATE * batches * DECAY_EPOCHS[task])),
+    )
+
+
+def _rounded(value: float) -> float:
+    """Round to one significant digit: the settings are published, and should not reveal the number of rows."""
+    return float(f"{value:.1g}")

@@ -54,16 +54,17 @@ weight_decay = 0.01
 """
 MLP = """\
 [recipe.model]
-kind = "mlp"    # a small neural network. For small data sets, use kind = "logistic" and remove hidden
-hidden = [32, 16]
+kind = "mlp"    # a small neural network. For small data sets, use kind = "logistic" without hidden and bins
+hidden = [128, 64]
+bins = {bins}    # piecewise-linear encoding of each numeric column; 0 turns it off
 
-[recipe.training]    # local training, per member and round
-epochs = 1
-batch_rows = 64
+[recipe.training]    # local training, per member and round; chosen for the size of your table
+epochs = {epochs}
+batch_rows = {batch_rows}
 optimiser = "adam"
-learning_rate = 0.003
+learning_rate = {rate}
 learning_rate_decay = 0.9
-weight_decay = 0.1
+weight_decay = {decay}    # raise it if the held-out metric peaks early, and lower it if the model underfits
 """
 
 NOT_PRIVATE = """\
