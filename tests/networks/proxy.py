@@ -117,9 +117,9 @@ async def test_two_members_behind_a_proxy_join_and_contribute_to_a_secure_job(si
 
     job = secure_job(site)
     await job.start({"kind": "mlp", "hidden": [256, 256]}, rounds=2, deadline_ms=30_000)
-    done = await job.until(lambda state: not state.active, "the job to end")
+    done = await job.until(lambda state: state.state is JobState.DONE, "the job to finish")
 
-    assert (done.state, done.aggregation.secure) == (JobState.DONE, True)
+    assert done.aggregation.secure
     assert [job.contributors(number) for number in (1, 2)] == [site.orgs] * 2
     peers = {peer["org"]: peer["dialled"] for peer in (await site.ask("east"))["peers"] if peer["connected"]}
     assert peers == {"north": True, "south": True}

@@ -95,9 +95,9 @@ async def test_a_secure_job_finishes_and_drops_a_frozen_member(tmp_path_factory,
         await job.until(lambda state: state.current and state.current.training_round == 2, "the first round")
 
         site.pause("west")
-        done = await job.until(lambda state: not state.active, "the job to end")
+        done = await job.until(lambda state: state.state is JobState.DONE, "the job to finish")
 
-        assert done.state is JobState.DONE
+        assert done.aggregation.secure
         assert [job.contributors(1), job.contributors(3)] == [site.orgs, ("east", "north", "south")]
         site.kill("west")
     tools.assert_clean(site.logs())
