@@ -1,7 +1,8 @@
 """Part `scenarios`: the shared model beside one model of all rows in one place, over every scenario and several seeds.
 
 `together_over_pooled`: for each scenario the mean, over its seeds, of the AUC that `lepton spawn` prints for the model
-that was trained together, over that of the pooled one; the lowest of all scenarios counts.
+that was trained together, over that of the pooled one; the lowest of all scenarios counts. The raw numbers include
+scikit-learn's gradient boosting on the same rows: at the largest member alone, and centralized.
 """
 
 import asyncio
@@ -10,7 +11,7 @@ import statistics
 import sys
 from pathlib import Path
 
-from node.local.plan import scenario_names
+from node.local.plan import member_names, partition_rows, read_scenario, scenario_names
 from node.local.processes import ClusterError
 from tests.tools.bench.figures import Figure, ratio
 
@@ -25,9 +26,30 @@ async def measure_scenarios(root: Path) -> list[Figure]:
         runs = [await _spawned(root, name, seed) for seed in range(SEEDS)]
         together, pooled = (statistics.mean(run[at] for run in runs) for at in (0, 1))
         raw |= {f"{name}_together": together, f"{name}_pooled": pooled}
+        raw |= await asyncio.to_thread(boosting_baselines, root, name)
         found.append((together, pooled))
     together, pooled = min(found, key=lambda pair: pair[0] / pair[1])
     return [ratio("together_over_pooled", together, pooled, raw)]
+
+
+def boosting_baselines(root: Path, name: str) -> dict[str, float]:
+    """The mean AUC of boosting on the rows of `lepton spawn --seed`. Empty if the scenario's data is not tabular."""
+    # Imported here, so that the other parts run without torch in memory.
+    from node.learning.data.table import read_table
+    from node.learning.spec.recipe import parse_recipe
+    from tests.tools.bench.boosting import boosting_score
+
+    scenario = read_scenario(name)
+    recipe = parse_recipe(json.dumps(scenario.recipe | {"seed": 0}).encode())
+    if recipe.uses_load_data:
+        return {}
+    alone, pooled = [], []
+    for seed in range(SEEDS):
+        shares = partition_rows(scenario, member_names(scenario, None), root / f"{name}-{seed}-boosting", seed)
+        train, test = [share.train for share in shares], [share.held_out for share in shares]
+        alone.append(boosting_score(recipe, [max(train, key=lambda path: read_table(path).num_rows)], test, seed))
+        pooled.append(boosting_score(recipe, train, test, seed))
+    return {f"{name}_boosting_alone": statistics.mean(alone), f"{name}_boosting_pooled": statistics.mean(pooled)}
 
 
 async def _spawned(root: Path, scenario: str, seed: int) -> tuple[float, float]:
