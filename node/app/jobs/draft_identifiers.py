@@ -41,8 +41,11 @@ def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
     unique = f"all {distinct:,} values are distinct"
     if _is_named_as_identifier(column, cells, distinct):
         return unique if is_unique else f"by its name; {distinct:,} values in {column.values:,} rows"
-    if column.type == "text" or distinct < IDENTIFIER_ROWS_MIN:
-        return unique if is_unique else ""
+    if distinct < IDENTIFIER_ROWS_MIN:
+        return ""
+    if column.type == "text":
+        # One typo makes a column of amounts text, which has its own advice.
+        return unique if is_unique and 2 * pc.sum(typed("number", cells)[1]).as_py() >= distinct else ""
     numbers = np.asarray(typed("integer", cells)[0].drop_null())
     digits = len(str(numbers.min())) if numbers.min() >= 0 and len(str(numbers.min())) == len(str(numbers.max())) else 0
     if is_unique:
