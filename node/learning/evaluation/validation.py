@@ -1,9 +1,8 @@
 """Evaluates a model on labelled rows: the label's built-in metrics, the loss, and a program's `evaluate`."""
 
-import inspect
 import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from numbers import Real
 from typing import Any, Final
@@ -134,7 +133,7 @@ def _mean_loss(recipe: Recipe, network: nn.Module, batches: ValidationBatches) -
 
 def _program_metrics(recipe: Recipe, network: nn.Module, batches: ValidationBatches) -> dict[str, float]:
     function = program_function(recipe, "evaluate")
-    if function is None or not (recipe.selected_metric or _has_hook_signature(function)):
+    if function is None:
         return {}
     with wrap_program_errors("evaluate"):
         results = function(network, batches, config_of(recipe) | {"device": str(next(network.parameters()).device)})
@@ -143,11 +142,6 @@ def _program_metrics(recipe: Recipe, network: nn.Module, batches: ValidationBatc
             f"evaluate must return a dict of fewer than {METRICS_MAX} named numbers, such as {{'dice': 0.8}}."
         )
     return {_metric_name(name): _metric_value(name, value) for name, value in results.items()}
-
-
-def _has_hook_signature(function: Callable[..., Any]) -> bool:
-    """A program for a job that names no metric may have a helper function that happens to be called `evaluate`."""
-    return inspect.isfunction(function) and list(inspect.signature(function).parameters)[1:] == ["batches", "config"]
 
 
 def _metric_name(name: Any) -> str:
