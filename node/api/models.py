@@ -19,7 +19,7 @@ from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
-from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model, write_fine_tuned
+from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
 from node.learning.spec.recipe import custom_program_in, start_in
 
 FLOAT32_BYTES = 4
@@ -216,11 +216,10 @@ class Models:
             content, train = _read(path), finetune
             if _has_custom_program(content):
                 train = partial(one_shot.finetune, local_learner(self._session.folder, show_output=True))
-            comparison, parameters = train(content, source, split, search, progress)
+            comparison, fine_tuned = train(content, source, split, search, progress)
             if out is not None:
-                # The metadata is written here, so that a program cannot change what the file claims.
                 with atomic_write(Path(out), mode=PRIVATE) as file:
-                    file.write(write_fine_tuned(content, parameters))
+                    file.write(fine_tuned)
             return comparison
 
         async with approved_rows(self._session, job, version) as (source, split):

@@ -27,10 +27,11 @@ from node.learning.evaluation.reports import (
     Schedule,
     Search,
 )
+from node.learning.evaluation.rescaling import rescaled
 from node.learning.evaluation.scoring import compare, score, selection_in, validation_mask
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.program.instance import release_instance
-from node.learning.spec.modelfile import open_model
+from node.learning.spec.modelfile import open_model, write_fine_tuned
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.start_model import with_start_file
@@ -57,7 +58,7 @@ def default_rounds(job_rounds: int) -> int:
 def finetune(
     file: bytes, data: Path, split: JobSplit, search: Search, progress: Callable[[str], None] = lambda _line: None
 ) -> tuple[ModelComparison, bytes]:
-    """Return the comparison and the fine-tuned parameters of a job's model file. Raises `LearnerError`."""
+    """Fine-tune a job's model file. Returns the comparison and the new model file. Raises `LearnerError`."""
     preprocessing_json, parameters = open_model(file)
     preprocessing = read_preprocessing(preprocessing_json)
     recipe, notes = preprocessing.recipe, []
@@ -83,9 +84,11 @@ def finetune(
     models: dict[ModelName, _Model] = {"federated": (preprocessing, parameters)}
     schedules: dict[ModelName, Schedule] = {}
     changes = {"recipe": _local_recipe(recipe), "epsilon_excludes_starting_model": False}
-    shared = preprocessing.model_copy(update=changes), parameters
+    shared = rescaled(preprocessing.model_copy(update=changes), parameters, training)
     chosen_rates = rates if search.learning_rate is None else [search.learning_rate]
     models["fine_tuned"], schedules["fine_tuned"] = trainer.train("fine_tuned", shared, chosen_rates)
+    if not schedules["fine_tuned"].rounds:
+        models["fine_tuned"] = models["federated"]
     try:
         if untrained is not None:
             initial = initial_model(*untrained, training)
@@ -107,7 +110,8 @@ def finetune(
         differences=tuple(compare(scores, model, baseline) for model, baseline in _PAIRS if baseline in scores),
         notes=(*notes, *_schedule_notes(schedules, search.rounds_max)),
     )
-    return comparison, models["fine_tuned"][1]
+    preprocessing, parameters = models["fine_tuned"]
+    return comparison, write_fine_tuned(file, parameters, preprocessing.numeric)
 
 
 @dataclass(frozen=True, slots=True)

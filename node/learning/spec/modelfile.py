@@ -19,6 +19,7 @@ from node.learning.spec.preprocessing import (
     PREPROCESSING_BYTES_MAX,
     Preprocessing,
     Shapes,
+    Standardization,
     Tensor,
     read_preprocessing,
     write_preprocessing,
@@ -49,11 +50,15 @@ def write_model(preprocessing_json: bytes, parameters: bytes) -> bytes:
     return safetensors.numpy.save(tensors, {METADATA_KEY: preprocessing_json.decode("ascii")})
 
 
-def write_fine_tuned(base: bytes, parameters: bytes) -> bytes:
-    """Serialize a locally fine-tuned model. It names the file `base`, and claims no differential privacy."""
+def write_fine_tuned(base: bytes, parameters: bytes, numeric: Mapping[str, Standardization] | None = None) -> bytes:
+    """Serialize a locally fine-tuned model. It names the file `base`, and claims no differential privacy.
+
+    `numeric` replaces the scaling of the numeric columns.
+    """
     preprocessing = read_preprocessing(open_model(base)[0])
     changes = {
         "recipe": preprocessing.recipe.model_copy(update={"privacy": None}),
+        "numeric": dict(numeric or preprocessing.numeric),
         "epsilon_excludes_starting_model": False,
         "fine_tuned_from": hashlib.sha256(base).hexdigest(),
     }

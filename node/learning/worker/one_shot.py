@@ -22,7 +22,7 @@ from node.learning.evaluation.reports import (
     ModelReport,
     Search,
 )
-from node.learning.spec.modelfile import open_model
+from node.learning.spec.modelfile import open_model, write_fine_tuned
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import ExportReply, FinetuneReply, JsonReply
@@ -106,7 +106,8 @@ def finetune(
     request = {"do": "finetune", "split": asdict(split), "search": asdict(search)}
     reply = learner.call(_JOB, request, [preprocessing, file], FinetuneReply, progress, data)
     _, (body, parameters) = _run(learner, reply)
-    return _validate(MODEL_COMPARISON, body), parameters
+    # The metadata is written here, so that a program cannot change what the file claims.
+    return _validate(MODEL_COMPARISON, body), write_fine_tuned(file, parameters)
 
 
 def export(learner: ProcessLearner, file: bytes, data: Path | None) -> bytes:

@@ -30,6 +30,7 @@ from node.learning.evaluation.scoring import report_on
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.export.state_dict import write_state_dict
 from node.learning.program.loader import ProgramError
+from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import Recipe, parse_recipe
 from node.learning.spec.statistics import combine
@@ -165,14 +166,14 @@ class Worker:
         self._reply({"kind": "done"}, [MODEL_REPORT.dump_json(report)])
 
     def _finetune(self, header: dict[str, Any], model: bytes) -> None:
-        comparison, parameters = finetune(
+        comparison, file = finetune(
             model,
             Path(header["data"]),
             JobSplit(**header["split"]),
             Search(**header["search"]),
             lambda line: self._reply({"kind": "progress", "line": line}, []),
         )
-        self._reply({"kind": "done"}, [MODEL_COMPARISON.dump_json(comparison), parameters])
+        self._reply({"kind": "done"}, [MODEL_COMPARISON.dump_json(comparison), open_model(file)[1]])
 
     def _export(self, header: dict[str, Any], model: bytes) -> None:
         # Imported here, because onnx is an optional dependency.

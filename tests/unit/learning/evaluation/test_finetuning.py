@@ -16,6 +16,7 @@ from node.app.tasks.allowlist import local_learner
 from node.base.ports import LearnerError
 from node.cli.main import lepton
 from node.learning.data.examples import read_rows
+from node.learning.data.features import features_of
 from node.learning.data.holdout import group_hashes, held_out_mask, tuning_mask
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.curves import calibration_bins, roc_points
@@ -23,10 +24,12 @@ from node.learning.evaluation.finetuning import finetune
 from node.learning.evaluation.metrics import evaluate, evaluate_classes
 from node.learning.evaluation.predict import judge
 from node.learning.evaluation.reports import ROC_POINTS_MAX, JobSplit, Search
+from node.learning.evaluation.rescaling import rescaled
 from node.learning.evaluation.scoring import report_on
-from node.learning.spec.modelfile import open_model, write_fine_tuned, write_model
+from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, canonical_json, parse_recipe
+from node.learning.training.model import predictions
 from node.learning.worker import one_shot
 
 KEY = b"a member's split key"
@@ -94,7 +97,7 @@ def test_a_member_with_its_own_distribution_gains_from_fine_tuning(tmp_path, kin
     model, data = shared_model(tmp_path, recipe(kind)), table(tmp_path / "own.csv", 600, slope=2)
     split, mask = split_of(recipe(kind), data)
 
-    comparison, parameters = finetune(model, data, split, Search(8))
+    comparison, file = finetune(model, data, split, Search(8))
 
     verdicts = {(one.model, one.baseline): one.verdict for one in comparison.differences}
     assert verdicts["federated", "local_only"] == "worse"
@@ -102,21 +105,21 @@ def test_a_member_with_its_own_distribution_gains_from_fine_tuning(tmp_path, kin
     assert comparison.local_only.headline.value > 0.85
     assert {report.rows for report in comparison.reports.values()} == {mask.sum()}
     assert comparison.federated.metrics == report_on(model, data, split).metrics
-    assert comparison.fine_tuned.metrics == report_on(write_fine_tuned(model, parameters), data, split).metrics
+    assert comparison.fine_tuned.metrics == report_on(file, data, split).metrics
 
 
 def test_validation_rows_affect_neither_training_nor_the_schedules(tmp_path):
     content = recipe(held_out="patient")
     model, data = shared_model(tmp_path, content), table(tmp_path / "own.csv", 300, slope=1)
     split, mask = split_of(content, data)
-    before, parameters = finetune(model, data, split, Search(6))
+    before, file = finetune(model, data, split, Search(6))
     header, *lines = data.read_text().splitlines()
     others = table(tmp_path / "changed.csv", 300, slope=-3, seed=2).read_text().splitlines()[1:]
     data.write_text("\n".join([header, *np.where(mask, others, lines)]))
 
-    after, same_parameters = finetune(model, data, split, Search(6))
+    after, same_file = finetune(model, data, split, Search(6))
 
-    assert same_parameters == parameters
+    assert same_file == file
     assert (after.local_only_schedule, after.fine_tuned_schedule) == (
         before.local_only_schedule,
         before.fine_tuned_schedule,
@@ -138,6 +141,27 @@ def test_tuning_rows_follow_the_jobs_split_rule(tmp_path, held_out):
     assert set(is_tuning.reshape(100, 5).sum(1)) == {0, 5}
     if held_out != "patient":
         assert np.flatnonzero(is_tuning).tolist() == list(range(320, 400))
+
+
+@pytest.mark.parametrize("bins", [0, 16])
+def test_an_mlp_adopts_the_scaling_of_a_narrow_column_and_keeps_its_predictions(tmp_path, bins):
+    content = recipe(model={"kind": "mlp", "hidden": [8], "bins": bins})
+    content["training"]["learning_rate"] = 0.05
+    model, data = shared_model(tmp_path, content), table(tmp_path / "own.csv", 1500, slope=1)
+    header, *lines = data.read_text().splitlines()
+    data.write_text("\n".join([header, *(line for line in lines if 0 < float(line.split(",")[2]) < 1)]))
+    metadata, parameters = open_model(model)
+    shared = read_preprocessing(metadata)
+    rows = read_rows(shared.recipe, data, labelled=True)
+
+    local, moved = rescaled(shared, parameters, rows)
+    comparison, file = finetune(model, data, split := split_of(content, data)[0], Search(2))
+
+    assert local.numeric["a"].scale == pytest.approx(0.28, abs=0.03)
+    assert local.numeric["b"] == shared.numeric["b"]
+    before = predictions(shared, parameters, features_of(shared, rows))
+    np.testing.assert_allclose(predictions(local, moved, features_of(local, rows)), before, atol=0.02)
+    assert report_on(file, data, split).metrics == comparison.fine_tuned.metrics
 
 
 def test_few_rows_give_no_verdict(tmp_path):
@@ -174,9 +198,9 @@ def test_a_fine_tuned_private_model_claims_no_privacy_and_no_agreement(tmp_path)
     model, data = write_model(canonical_json(preprocessing), parameters), table(tmp_path / "own.csv", 400, slope=2)
     split, mask = split_of(content, data)
 
-    comparison, parameters = finetune(model, data, split, Search(3))
+    comparison, file = finetune(model, data, split, Search(3))
 
-    (tmp_path / "ours.safetensors").write_bytes(file := write_fine_tuned(model, parameters))
+    (tmp_path / "ours.safetensors").write_bytes(file)
     saved = read_preprocessing(open_model(file)[0])
     shown = CliRunner().invoke(lepton, ["model", "show", "--model", str(tmp_path / "ours.safetensors")]).output
     assert comparison.training_rows == (~mask).sum()
@@ -274,8 +298,8 @@ def test_a_program_with_its_own_metric_and_a_data_folder_runs_in_a_worker(tmp_pa
     split, _ = split_of(content, tmp_path / "own")
     learner = local_learner(tmp_path)
 
-    comparison, parameters = one_shot.finetune(learner, model, tmp_path / "own", split, Search(5), lambda line: None)
-    report = one_shot.report_on(learner, write_fine_tuned(model, parameters), tmp_path / "own", split)
+    comparison, file = one_shot.finetune(learner, model, tmp_path / "own", split, Search(5), lambda line: None)
+    report = one_shot.report_on(learner, file, tmp_path / "own", split)
 
     assert comparison.federated.headline.value == pytest.approx(1, abs=0.15)
     # The errors are uniform on [0, 2].
