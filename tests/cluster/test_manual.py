@@ -36,6 +36,7 @@ PRACTISED = (
     "contracts",
     "training",
     "evaluation",
+    "model-cards",
     "privacy",
     "python",
     "programs",
