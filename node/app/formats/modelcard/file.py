@@ -98,8 +98,9 @@ def verify_card(
     - the page is exactly what those records render to;
     - the model file is the job's result, with the agreed preprocessing and the approved recipe.
     """
-    # A byte order mark and CRLF line ends, which mail and version control may add, don't change what a browser shows.
+    # Mail, editors and version control may add a byte order mark, CRLF line ends or final whitespace. None shows.
     content = _read(path, FILE_BYTES_MAX, "model card").removeprefix(b"\xef\xbb\xbf").replace(b"\r\n", b"\n")
+    content = content.rstrip(b" \t\n") + b"\n"
     proof, embedded = _embedded_in(path, content)
     certified = embedded.excerpt.path.target
     header, chain = certified.header, chain_id(genesis.body)

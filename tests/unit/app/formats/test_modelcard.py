@@ -164,6 +164,7 @@ def test_any_change_to_the_page_fails(story, card, verify, old, new):
 
 def test_line_ends_and_a_byte_order_mark_do_not_matter(story, card, verify):
     assert verify("\ufeff" + card.replace("\n", "\r\n"), story.genesis) == verify(card, story.genesis)
+    assert verify(card.rstrip(), story.genesis) == verify(card + " \n\n", story.genesis)
 
 
 def test_no_record_can_be_omitted_changed_or_declared_absent(story, card, verify):
