@@ -18,7 +18,7 @@ from node.base.accounting import cost_of
 from node.base.codec import decode, encode
 from node.base.types import Genesis
 from node.cli.main import lepton
-from node.learning.evaluation.reports import Estimate, ModelReport
+from node.learning.evaluation.reports import Difference, Estimate, ModelComparison, ModelReport, Schedule
 from node.ledger.audit.excerpt import prove_query
 from node.ledger.contracts import training
 from node.ledger.errors import Unprovable
@@ -258,6 +258,17 @@ def test_of_a_programs_metrics_only_the_selected_one_is_shown():
     assert "dice 0.750 ± 0.010 Loss 0.500" in text
     assert "may include training rows" in text
     assert "Certified" not in text
+
+
+def test_a_comparison_shows_each_model_and_the_verdicts(story):
+    local, federated, tuned = (ModelReport(80, "auc", True, True, {"auc": Estimate(x, 0.02)}) for x in (0.7, 0.8, 0.9))
+    differences = (Difference("fine_tuned", "local_only", Estimate(0.2, 0.03), "better"),)
+    comparison = ModelComparison(320, 64, local, federated, tuned, Schedule(0.1, 5), Schedule(0.1, 2), differences)
+
+    text = Page(story.card(own_results_of("east", comparison, is_validation=True))).text
+
+    assert "Local-only Federated Fine-tuned AUC 0.700 ± 0.020 0.800 ± 0.020 0.900 ± 0.020" in text
+    assert "The fine-tuned model is significantly better than the local-only model." in text
 
 
 def test_damaged_and_oversized_files_get_a_clear_error(story, card, verify):
