@@ -21,6 +21,7 @@
     DIR/compute.json     Dask cluster spending, and the running cluster
     DIR/operator.sock    the operator's socket         DIR/daemon.lock     held by the running daemon
     DIR/web.json         address and secret of the running daemon's dashboard
+    DIR/web-users/       the dashboard's named users, and the hashes of their links
 """
 
 import ipaddress
@@ -66,6 +67,15 @@ def _check_address(text: str) -> str:
     if not is_address(text):
         raise ValueError('expected host:port, such as "127.0.0.1:9464"')
     return text
+
+
+def _check_public_url(url: str) -> str:
+    """Normalize the URL to the form in which browsers send it as their `Origin` header."""
+    parts = re.fullmatch(r"(https?)://([a-z0-9._-]+|\[[0-9a-f:.]+\])(?::([1-9][0-9]{0,4}))?/?", url.lower())
+    if parts is None or int(parts[3] or 0) > 65_535:
+        raise ValueError('expected a URL without a path or credentials, such as "https://lepton.north.example"')
+    scheme, host, port = parts.groups()
+    return f"{scheme}://{host}" if port in (None, {"http": "80", "https": "443"}[scheme]) else parts[0].rstrip("/")
 
 
 def _check_proxy(url: str) -> str:
@@ -184,6 +194,14 @@ class Web(_Strict):
     """`host:port`. None: a free port on 127.0.0.1, chosen at each start."""
     upload_bytes: Annotated[int, Field(ge=1)] = 1 << 30
     """The size limit for a file that is uploaded in the dashboard."""
+    url: Annotated[str, AfterValidator(_check_public_url)] | None = None
+    """The address that browsers use, if it differs from `listen`, such as that of a reverse proxy."""
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.url is not None and self.listen is None:
+            raise ValueError('url needs a fixed port; also set listen, such as "127.0.0.1:7480"')
+        return self
 
 
 class Network(_Strict):
@@ -269,6 +287,7 @@ class Folder:
     peers = _FolderPath("peers")
     lock = _FolderPath("daemon.lock")
     web = _FolderPath("web.json")
+    web_users = _FolderPath("web-users")
 
 
 def read_settings(root: Path) -> Settings:
