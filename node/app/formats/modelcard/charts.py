@@ -96,7 +96,8 @@ def participation_chart(contributed: Mapping[str, Sequence[int]], rounds: int) -
     """One strip per member that shows the rounds in which its update was averaged."""
     ticks = axis("Round", 0, rounds, integers=True).ticks
     x = Axis("Round", 0.5, rounds + 0.5, [tick for tick in ticks if 1 <= tick <= rounds])
-    left, right, parts = 16 + 8 * max(map(len, contributed)), WIDE - 16, []
+    left, right = 16 + 8 * max(map(len, contributed)), WIDE - 16
+    parts = []
     for index, (org, numbers) in enumerate(contributed.items()):
         top = 4 + 20 * index
         parts.append(tag("text", org, x=left - 8, y=top + 11, text_anchor="end"))

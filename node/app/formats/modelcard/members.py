@@ -90,7 +90,7 @@ def data_section(record: JobRecord) -> Html:
 def metrics_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     """The learning curve, and each member's metric for the result."""
     if not record.metrics:
-        reason = "No member published a metric. Members do so only if the job holds out rows, and they have enough."
+        reason = "No member published a metric. That needs a job with validation rows, and enough of them at a member."
         if record.protection.privacy_cost is not None:
             reason = "A differentially private job publishes no metrics, because they are computed without noise."
         return section("Performance", "declared", tag("p", reason))

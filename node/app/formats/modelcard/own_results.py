@@ -57,8 +57,11 @@ class OwnResults(BaseModel):
 
 def own_results_of(org: str, results: ModelReport | ModelComparison, *, is_validation: bool) -> OwnResults:
     """The part of an evaluation that goes on a card. Of a program's own metrics, that is only the selection metric."""
-    is_comparison = isinstance(results, ModelComparison)
-    reports: dict[_Model, ModelReport] = results.reports if is_comparison else {"federated": results}
+    reports: dict[_Model, ModelReport]
+    if isinstance(results, ModelComparison):
+        reports, differences = results.reports, results.differences
+    else:
+        reports, differences = {"federated": results}, ()
     federated = reports["federated"]
     return OwnResults(
         org=org,
@@ -72,9 +75,7 @@ def own_results_of(org: str, results: ModelReport | ModelComparison, *, is_valid
             }
             for model, report in reports.items()
         },
-        verdicts=tuple((each.model, each.baseline, each.verdict) for each in results.differences)
-        if is_comparison
-        else (),
+        verdicts=tuple((each.model, each.baseline, each.verdict) for each in differences),
         roc=federated.roc,
         calibration=tuple((each.predicted, each.observed) for each in federated.calibration),
     )
@@ -138,4 +139,7 @@ def own_section(own: OwnResults, record: JobRecord, recipe: Mapping[str, Any]) -
 
 
 def _estimate(value: float | None, standard_error: float | None) -> str:
-    return metric_text(value) + ("" if standard_error is None else f" ± {metric_text(standard_error)}")
+    if value is None or standard_error is None:
+        return metric_text(value)
+    error = f"{standard_error:.3f}" if 0.001 <= standard_error < 0.01 <= abs(value) else metric_text(standard_error)
+    return f"{metric_text(value)} ± {error}"

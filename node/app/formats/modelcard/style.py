@@ -14,9 +14,10 @@ h3{margin:18px 0 4px;font-size:14px;break-after:avoid}
 p{margin:8px 0}
 bdi{display:inline-block;max-width:100%;overflow:clip;overflow-wrap:anywhere;vertical-align:top}
 code{font:12px/1.5 ui-monospace,Menlo,Consolas,"DejaVu Sans Mono",monospace;overflow-wrap:anywhere}
-code bdi{vertical-align:baseline}
+td{overflow:clip}
+td bdi{display:inline;vertical-align:baseline}
 table{width:100%;margin:8px 0;border-collapse:collapse;font-variant-numeric:tabular-nums}
-tr,figure,.tiles,section:last-child{break-inside:avoid}
+tr,.numeric,figure,.tiles,section:last-child{break-inside:avoid}
 th,td{padding:5px 12px 5px 0;border-bottom:1px solid #e8ebef;text-align:left;vertical-align:top}
 th{color:#52606d;font-weight:600}
 thead th{font-size:12px;vertical-align:bottom}
