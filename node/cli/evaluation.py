@@ -156,6 +156,8 @@ def _with_error(estimate: Estimate | None) -> str:
         return "undefined"
     if estimate.standard_error is None:
         return _number(estimate.value)
+    if 1000 <= abs(estimate.value) < 1e9:
+        return f"{estimate.value:,.0f} ± {estimate.standard_error:,.0f}"
     return f"{_number(estimate.value)} ± {_number(estimate.standard_error)}"
 
 

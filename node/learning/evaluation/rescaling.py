@@ -50,8 +50,8 @@ def rescaled(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> tup
         design = torch.cat([new, torch.ones(len(new), 1)], 1)
         gram = design.T @ design + RIDGE * torch.eye(design.shape[1])
         change = torch.linalg.solve(gram, design.T @ (old - new) @ weight.double().T).float()
-        weight += change[:-1].T
-        bias += change[-1]
+        weight.add_(change[:-1].T)
+        bias.add_(change[-1])
     return local, dump(local, network)
 
 
