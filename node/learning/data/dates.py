@@ -13,14 +13,15 @@ EPOCH_WEEKDAY: Final = 3
 
 
 def date_part(part: DatePart, seconds: np.ndarray[Any, np.dtype[np.float64]]) -> np.ndarray[Any, np.dtype[np.int64]]:
-    """Return the month (January is 0), weekday (Monday is 0) or hour of each time. None may be missing."""
+    """Return the month (January is 0), weekday (Monday is 0) or hour of each time. `seconds` must not contain NaN."""
     whole = np.floor(seconds).astype(np.int64)
     match part:
         case "month":
-            return whole.astype("datetime64[s]").astype("datetime64[M]").astype(np.int64) % 12
+            codes = whole.astype("datetime64[s]").astype("datetime64[M]").astype(np.int64) % 12
         case "weekday":
-            return (whole // DAY_S + EPOCH_WEEKDAY) % 7
+            codes = (whole // DAY_S + EPOCH_WEEKDAY) % 7
         case "hour":
-            return whole // HOUR_S % 24
+            codes = whole // HOUR_S % 24
         case other:
             assert_never(other)
+    return np.asarray(codes, np.int64)
