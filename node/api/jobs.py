@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
-from node.api.arguments import parse_digest
+from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
 from node.api.job_files import fetch_shared_files
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
@@ -16,7 +16,7 @@ from node.api.tables import find_schema
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import JobProposal, check_proposal, read_job_file, read_proposal, terms_from_file
-from node.app.formats.protection_tables import max_update_of, read_aggregation
+from node.app.formats.protection_tables import UPGRADE, max_update_of, read_aggregation
 from node.app.jobs.protections import aggregation_from_json
 from node.app.tasks.allowlist import local_learner
 from node.learning.spec.recipe import custom_program_in
@@ -193,6 +193,7 @@ class Jobs:
         minimum: int | None = None,
         deadline_ms: int | None = None,
         patience: int | None = None,
+        start_with: int | None = None,
     ) -> Outcome:
         """Propose a job. The file's contents, except comments, become permanently visible to all members.
 
@@ -205,6 +206,7 @@ class Jobs:
             minimum: The minimum number of contributors to a round.
             deadline_ms: How long a round waits for progress.
             patience: Stop early after this many rounds without improvement.
+            start_with: The number of approvals with which `start` may be called.
 
         Returns:
             The outcome, whose `id` is the job's id. Its `notes` say how `secure = "auto"` was resolved.
@@ -226,6 +228,7 @@ class Jobs:
             minimum=minimum,
             deadline_ms=deadline_ms,
             patience=patience,
+            start_with=start_with,
             warn=session.say,
         )
         terms = proposal.terms
@@ -238,17 +241,24 @@ class Jobs:
         outcome = await session.send("training", *replace(proposal, terms=terms).call(protocol))
         return replace(outcome, notes=(*proposal.notes, *outcome.notes))
 
-    async def continue_from(self, job: str, *, rounds: int | None = None) -> Outcome:
+    async def continue_from(
+        self, job: str, *, rounds: int | None = None, participants: Sequence[str] = (), without: Sequence[str] = ()
+    ) -> Outcome:
         """Propose a job that resumes from a finished job's model, with the same terms and protections.
 
-        A private job pays its privacy cost again.
+        `participants` adds members, who receive that model, and `without` removes some. A private job pays its privacy
+        cost again.
         """
         # Imported lazily: loads the training engine.
-        from node.app.jobs.continuation import continued
+        from node.app.jobs.continuation import continued, participants_after
 
         previous = await self.get(job)
-        terms = continued(previous, Folder(self._session.folder), rounds)
-        proposal = JobProposal(terms, aggregation_from_json(previous["aggregation"]), previous["patience"])
+        orgs = participants_after(previous["participants"], [parse_org(org) for org in participants], without)
+        terms = continued({**previous, "participants": orgs}, Folder(self._session.folder), rounds)
+        # With no more participants than an early start needs, the new job needs them all.
+        start_with = previous["start_with"] if (previous["start_with"] or 0) < len(orgs) else None
+        aggregation = aggregation_from_json(previous["aggregation"])
+        proposal = JobProposal(terms, aggregation, previous["patience"], start_with=start_with)
         protocol = (await self._session.client.status())["protocol"]
         return await self._session.send("training", *proposal.call(protocol))
 
@@ -314,6 +324,16 @@ class Jobs:
         return await self._session.submit(
             "training", "withdraw", training.Withdraw(await self._session.find("job", job))
         )
+
+    async def start(self, job: str) -> Outcome:
+        """Start a job that this member proposed, without the participants that have not approved it.
+
+        The job's terms must allow this with `start_with`.
+        """
+        session, details = self._session, await self.get(job)
+        if (await session.client.status())["protocol"] < training.EARLY_START_SINCE:
+            raise InvalidArgument(f"starting a job early {UPGRADE}")
+        return await session.submit("training", "start", training.Start(parse_digest(details["id"], "job")))
 
     async def stop(self, job: str) -> Outcome:
         """Stop a running job that this member proposed. Its result is the best model so far."""

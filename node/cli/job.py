@@ -29,10 +29,16 @@ from node.cli.common import (
     sanitize,
 )
 from node.cli.jobprotections import print_protections, review_approval
-from node.cli.jobstatus import Notices, unused_rows
+from node.cli.jobstatus import Notices, job_state, unused_rows
 from node.cli.jobterms import print_job
 from node.cli.metrics import comparison_rows, print_metrics, round_line
-from node.ledger.contracts.training import DEADLINE_MS_MAX, DEADLINE_MS_MIN, PARTICIPANTS_MAX, ROUNDS_MAX
+from node.ledger.contracts.training import (
+    DEADLINE_MS_MAX,
+    DEADLINE_MS_MIN,
+    PARTICIPANTS_MAX,
+    ROUNDS_MAX,
+    START_WITH_MIN,
+)
 from node.operator import OperatorError
 
 commands = typer.Typer(no_args_is_help=True, help="Propose, approve and monitor federated training jobs.")
@@ -80,6 +86,15 @@ def propose(
             " stopping.",
         ),
     ] = None,
+    start_with: Annotated[
+        int | None,
+        typer.Option(
+            min=START_WITH_MIN,
+            max=PARTICIPANTS_MAX,
+            help="Allow `lepton job start` once this many participants have approved. Default: the file's "
+            "`start_with`, or all must approve.",
+        ),
+    ] = None,
     json: Json = False,
 ) -> None:
     """Propose a training job.
@@ -100,6 +115,7 @@ def propose(
             minimum=minimum,
             deadline_ms=deadline_ms,
             patience=patience,
+            start_with=start_with,
         ),
         json=json,
         done=lambda outcome: "" if json else _proposal_summary(context.obj, outcome),
@@ -114,6 +130,10 @@ def continue_job(
         int | None,
         typer.Option(min=1, max=ROUNDS_MAX, help="Number of additional rounds. Default: as many as the old job had."),
     ] = None,
+    participant: Annotated[
+        list[str] | None, typer.Option(help="A member to add, which receives the old job's model. May be repeated.")
+    ] = None,
+    without: Annotated[list[str] | None, typer.Option(help="A participant to leave out. May be repeated.")] = None,
     json: Json = False,
 ) -> None:
     """Propose a job that resumes training from a finished job.
@@ -125,7 +145,9 @@ def continue_job(
     """
     publish(
         context.obj,
-        lambda member: member.jobs.continue_from(job, rounds=rounds),
+        lambda member: member.jobs.continue_from(
+            job, rounds=rounds, participants=participant or (), without=without or ()
+        ),
         json=json,
         done=lambda outcome: "" if json else _proposal_summary(context.obj, outcome),
     )
@@ -214,6 +236,18 @@ def withdraw(context: typer.Context, job: JobId, json: Json = False) -> None:
 
 
 @commands.command()
+def start(context: typer.Context, job: JobId, json: Json = False) -> None:
+    """Start a job that you proposed, without the participants that have not approved it.
+
+    The job's terms must allow this with `start_with`. The others cease to be participants, and get no model.
+
+    Example: lepton job start 3f9a
+    """
+    done = f"Started job {job[:16]} with those who approved it. To follow it, run: lepton job watch {job[:16]}"
+    publish(context.obj, lambda member: member.jobs.start(job), json=json, done=done)
+
+
+@commands.command()
 def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
     """Stop a running job that you proposed.
 
@@ -256,7 +290,7 @@ def list_jobs(context: typer.Context, json: Json = False) -> None:
         print_json(jobs)
         return
     rows = [
-        (job["id"][:16], job["name"], job["state"], f"{job['training_round']}/{job['rounds']}", job["reason"])
+        (job["id"][:16], job["name"], job_state(job), f"{job['training_round']}/{job['rounds']}", job["reason"])
         for job in jobs
     ]
     print_table("jobs", ["id", "name", "state", "round", "reason"], rows)
@@ -396,5 +430,5 @@ def _progress(job: Job, status: Status) -> Table:
 
 def _state(job: Job) -> str:
     if job["state"] != "proposed":
-        return str(job["state"])
+        return job_state(job)
     return f"waiting for approval from {', '.join(_missing_approvals(job))}"

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from itertools import groupby
 
-from node.api.shapes import Job, Status
+from node.api.shapes import Job, JobSummary, Status
 from node.app.common.units import counted
 
 UPGRADE_ADVICE = (
@@ -37,10 +37,12 @@ class Notices:
         messages += false_sums(job)
         if job["shortfall"]:
             messages.append(paused(job))
+        if advice := start_advice(job):
+            messages.append(advice)
         wait = (job["training_round"], job["phase"], job["awaited"])
         self._polls = self._polls + 1 if wait == self._wait else 1
         self._wait = wait
-        if job["awaited"] and self._polls >= WAITING_POLLS:
+        if job["awaited"] and not job["queued_behind"] and self._polls >= WAITING_POLLS:
             offline = {peer["org"] for peer in status["peers"] if not peer["connected"]}
             message = f"Training round {job['training_round']} is waiting for: {', '.join(job['awaited'])}."
             if disconnected := [org for org in job["awaited"] if org in offline]:
@@ -50,6 +52,19 @@ class Notices:
                 messages.append(UPGRADE_ADVICE)
         shown, self._shown = self._shown, set(messages)
         return [message for message in dict.fromkeys(messages) if message not in shown]
+
+
+def job_state(job: JobSummary) -> str:
+    """The state to display: for a job whose participants are busy, the jobs that it waits behind."""
+    ahead = [f"{other['name']} ({other['id'][:16]})" for other in job["queued_behind"]]
+    return f"queued behind {', '.join(ahead)}" if ahead else job["state"]
+
+
+def start_advice(job: JobSummary) -> str:
+    """How to start a job that has enough approvals for an early start; empty for any other job."""
+    if job["state"] != "proposed" or job["start_with"] is None or len(job["approved"]) < job["start_with"]:
+        return ""
+    return f"To start with those who approved, {job['proposer']} can run: lepton job start {job['id'][:16]}"
 
 
 def paused(job: Job) -> str:

@@ -141,6 +141,17 @@ class FalseSum(TypedDict):
     """The root that the others signed."""
 
 
+class JobAhead(TypedDict):
+    """A running job that another one waits behind."""
+
+    id: str
+    name: str
+    training_round: int
+    rounds: int
+    members: list[str]
+    """The participants of both jobs."""
+
+
 class JobSummary(TypedDict):
     """An entry in the list of training jobs."""
 
@@ -154,6 +165,10 @@ class JobSummary(TypedDict):
     rounds: int
     patience: int | None
     minimum: int
+    start_with: int | None
+    """The number of approvals with which the proposer may start the job; None if it needs all."""
+    queued_behind: list[JobAhead]
+    """For a job that is preparing, the earlier jobs that its participants must finish first."""
     deadline_ms: int
     weight_cap: float
     aggregation: Aggregation
@@ -200,7 +215,7 @@ class Job(JobSummary):
     recipe: dict[str, Any] | None
     privacy: Privacy | None
     protections: dict[str, str]
-    """A sentence or two on each of `secure`, `robust`, `privacy`, `learned` and, in private jobs, `budget`."""
+    """A few sentences on `secure`, `robust`, `privacy`, `learned` and, where they apply, `start` and `budget`."""
 
 
 class ModelVersion(TypedDict):
@@ -357,6 +372,8 @@ class Motion(TypedDict):
     org: str | None
     about: dict[str, Any]
     """The card, key or version that it is about."""
+    code: str | None
+    """The verification code of the card's organisation key, to compare with the applicant."""
     opener: str
     supporters: list[str]
     counted: int

@@ -12,6 +12,7 @@ from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Renewal
 from node.app.daemon.queries import read
+from node.app.daemon.queries.job_queue import JobQueue
 from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, read_versions
 from node.app.daemon.status import StatusReader
 from node.app.daemon.transaction_log import subject
@@ -98,12 +99,13 @@ class Backend:
         Raises `OperatorRefusal` for an unknown id.
         """
         training = view(self._store.state, "training")
+        queue = JobQueue(training)
         if job_id is None:
             # Omit recipes: any member can propose large ones, and a few hundred would exceed the reply size limit.
-            return [self._job_json(job) for job in newest_jobs(training, LISTED_MAX)]
+            return [self._job_json(job, queue) for job in newest_jobs(training, LISTED_MAX)]
         job = self._require_job(training, job_id)
         details: shapes.Job = {
-            **self._job_json(job),
+            **self._job_json(job, queue),
             "notes": list(self._approvals.notes(job)),
             "figures": read_figures(training, job, self._training.figures(job.id)),
             "unused_rounds": read_unused_rounds(training, job, self._org),
@@ -295,7 +297,7 @@ class Backend:
             raise OperatorRefusal(f"there is no job {job_id.hex()}; to list them: lepton job list")
         return job
 
-    def _job_json(self, job: JobView) -> shapes.JobSummary:
+    def _job_json(self, job: JobView, queue: JobQueue) -> shapes.JobSummary:
         current, result, path = job.current, job.result, self._training.result_path(job)
         return {
             "id": job.id.hex(),
@@ -307,6 +309,8 @@ class Backend:
             "rounds": job.terms.rounds,
             "patience": job.patience,
             "minimum": job.terms.minimum,
+            "start_with": job.start_with,
+            "queued_behind": queue.ahead_of(job),
             "deadline_ms": job.terms.progress_deadline_ms,
             "weight_cap": job.terms.weight_cap_permille / 1000,
             "aggregation": aggregation_as_json(job.aggregation),

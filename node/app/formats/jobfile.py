@@ -25,21 +25,36 @@ from node.ledger.contracts.training import (
     AGGREGATION_SINCE,
     DEADLINE_MS_MAX,
     DEADLINE_MS_MIN,
+    EARLY_START_SINCE,
     LEAF_VALUES_MAX,
     PARTICIPANTS_MAX,
     ROUNDS_MAX,
+    START_WITH_MIN,
     Aggregation,
     AggregationTerms,
+    EarlyStartTerms,
     JobTerms,
     LeafTerms,
     why_not_aggregation,
+    why_not_early_start,
 )
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
 from node.programs.bundle import BundleError
 
 FILE_BYTES_MAX = 1 << 20
 FIELDS = frozenset(
-    ("name", "purpose", "rounds", "patience", "recipe", "participants", "minimum", "deadline_ms", "members")
+    (
+        "name",
+        "purpose",
+        "rounds",
+        "patience",
+        "recipe",
+        "participants",
+        "minimum",
+        "start_with",
+        "deadline_ms",
+        "members",
+    )
 ) | frozenset(tables.TABLES)
 """`members` is only used by scenarios, where it names each organisation's data file."""
 DEADLINE_MS = 5_000
@@ -59,11 +74,15 @@ class JobProposal:
     patience: int | None
     notes: tuple[str, ...] = ()
     """Explanations for the proposer, such as how `secure = "auto"` was resolved."""
+    start_with: int | None = None
+    """The number of approvals with which the proposer may start the job; None if it needs all."""
 
     def call(self, protocol: int) -> tuple[str, bytes]:
         """The method and payload for a network at this protocol version. Raises `JobFileError`."""
         recipe, aggregation = parse_recipe(self.terms.recipe), self.aggregation
         leaves = LeafTerms(self.terms, LEAF_VALUES_MAX, self.patience, bool(recipe.held_out))
+        if self.start_with is not None and protocol < EARLY_START_SINCE:
+            raise JobFileError(f"start_with {tables.UPGRADE}")
         if protocol < AGGREGATION_SINCE:
             if recipe.privacy is None and aggregation == Aggregation():
                 return "propose-with-leaves", encode(leaves)
@@ -73,7 +92,10 @@ class JobProposal:
             # Unmasked values fit into 24 bits, so the precision is the same.
             aggregation = replace(aggregation, bits=24)
         cost = None if recipe.privacy is None else recipe.privacy.cost
-        return "propose-with-aggregation", encode(AggregationTerms(leaves, aggregation, cost))
+        proposal = AggregationTerms(leaves, aggregation, cost)
+        if self.start_with is None:
+            return "propose-with-aggregation", encode(proposal)
+        return "propose-with-early-start", encode(EarlyStartTerms(proposal, self.start_with))
 
 
 def read_proposal(
@@ -87,6 +109,7 @@ def read_proposal(
     minimum: int | None = None,
     deadline_ms: int | None = None,
     patience: int | None = None,
+    start_with: int | None = None,
     warn: Callable[[str], None] = lambda _warning: None,
 ) -> JobProposal:
     """The proposal of the job in `file` to a network of `count` members. Raises `JobFileError`, `LearnerError`.
@@ -112,7 +135,13 @@ def read_proposal(
         aggregation, participants=count, minimum=terms.minimum, privacy_cost=cost, patience=patience
     ):
         raise JobFileError(f"{file}: {refusal.reason}")
-    return JobProposal(terms, aggregation, patience, (reason,) if reason else ())
+    if start_with is None and "start_with" in job:
+        start_with = _integer_field(file, job, "start_with", START_WITH_MIN, PARTICIPANTS_MAX)
+    if start_with is not None:
+        proposal = AggregationTerms(LeafTerms(terms, LEAF_VALUES_MAX, patience), aggregation, cost)
+        if refusal := why_not_early_start(EarlyStartTerms(proposal, start_with), count):
+            raise JobFileError(f"{file}: {refusal.reason}")
+    return JobProposal(terms, aggregation, patience, (reason,) if reason else (), start_with)
 
 
 def check_proposal(file: Path, *, rounds: int | None = None) -> JobProposal:
@@ -137,6 +166,12 @@ def check_proposal(file: Path, *, rounds: int | None = None) -> JobProposal:
     # The smallest sufficient size: in a larger network, a robust rule's default needs a higher minimum.
     faulty = tables.read_aggregation(job).max_byzantine or 0
     count = min(max(tables.AUTO_PARTICIPANTS_MIN, terms.minimum, 3 * faulty + 1), PARTICIPANTS_MAX)
+    if "start_with" in job:
+        start_with = _integer_field(file, job, "start_with", START_WITH_MIN, PARTICIPANTS_MAX)
+        count = max(count, start_with)
+        if not listed and start_with < count:
+            # The default minimum grows with the network, so only the proposal can tell whether it is too high.
+            job = {name: value for name, value in job.items() if name != "start_with" or "minimum" in job}
     return read_proposal(file, job=job, count=count, protocol=AGGREGATION_SINCE, rounds=rounds)
 
 

@@ -1,6 +1,6 @@
 """Builds a job that continues a finished one, with its model, feature scaling and learning-rate schedule."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -49,6 +49,23 @@ def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> Job
         progress_deadline_ms=job["deadline_ms"],
         weight_cap_permille=round(1000 * job["weight_cap"]),
     )
+
+
+def participants_after(previous: Sequence[str], added: Sequence[str], removed: Sequence[str]) -> list[str]:
+    """The participants of a job that continues one with `previous`. Raises `ContinuationError`."""
+    if unknown := sorted(set(removed) - set(previous)):
+        raise ContinuationError(f"cannot leave out {unknown[0]}: the job's participants are {', '.join(previous)}")
+    if both := sorted(set(added) & set(removed)):
+        raise ContinuationError(f"{both[0]} cannot be both added and left out")
+    # In `job propose`, the option lists all participants, so omitting some here probably means to remove them.
+    if set(added) & set(previous) and (omitted := sorted(set(previous) - {*added, *removed})):
+        raise ContinuationError(
+            f"--participant adds members to the job's participants ({', '.join(previous)}); name only new ones, and "
+            f"to remove one, use: --without {omitted[0]}"
+        )
+    if not (participants := sorted({*previous, *added} - set(removed))):
+        raise ContinuationError("the job needs at least one participant")
+    return participants
 
 
 def _start_after(recipe: Recipe, model: Start, model_round: int) -> Start:

@@ -16,6 +16,7 @@ TOPICS: Final = {
     "robust": "Robust aggregation",
     "privacy": "Differential privacy",
     "learned": "What others learn",
+    "start": "Early start",
     "budget": "Privacy budget",
 }
 
@@ -53,6 +54,9 @@ LEARN_CATEGORIES: Final = (
 )
 LEARN_UPDATES: Final = "Other participants see parts of your raw updates."
 LEARN_NOISY_UPDATES: Final = "Other participants see parts of your updates, but only after you have added noise."
+EARLY_START: Final = (
+    "The proposer may start the job once {start_with} of the {count} participants have approved it, without the others."
+)
 BUDGET: Final = (
     "Approving charges the data set's budget. For a file or a data set without a budget, nothing is charged."
 )
@@ -109,6 +113,9 @@ def describe(job: shapes.Job) -> list[Protection]:
     """Say which protections a job has, and what the other members will learn."""
     recipe = job["recipe"] if isinstance(job["recipe"], dict) else {}
     lines = [_secure(job), _robust(job), _private(job, recipe), _learned(job, recipe)]
+    if job["state"] == "proposed" and job["start_with"] is not None:
+        values = {"start_with": job["start_with"], "count": len(job["participants"])}
+        lines.append(Protection("start", (EARLY_START,), values))
     return [*lines, Protection("budget", (BUDGET,))] if job["privacy"] else lines
 
 
@@ -118,6 +125,9 @@ def _secure(job: shapes.Job) -> Protection:
         return Protection("secure", (SECURE_ON,), {"minimum": minimum, "colluders": minimum - 1})
     if count == 1:
         return Protection("secure", (SINGLE_PARTICIPANT,))
+    if job["state"] == "proposed":
+        # An approval also covers the smallest group, in which each participant sees the most.
+        count = job["start_with"] or count
     share = (aggregation["max_byzantine"] + 1) / count
     few = {1: (ONE_CONTRIBUTOR,), 2: (TWO_CONTRIBUTORS,)}.get(minimum, ())
     return Protection("secure", (SECURE_OFF_NOISY if job["privacy"] else SECURE_OFF, *few), {"share": f"{share:.0%}"})

@@ -19,7 +19,7 @@ from node.ledger.inclusion import ProvenTransaction
 
 _DECIDED = ("granted", "refused")
 _GRANT_CALLS = ("access.request", "sharing.authorize")
-_JOB_CALLS = ("training.propose", "training.propose-with-aggregation")
+_JOB_CALLS = ("training.propose", "training.propose-with-aggregation", "training.propose-with-early-start")
 """The proposals whose rows name their job. Exported audits have no job in the rows of the other released methods."""
 
 

@@ -21,6 +21,8 @@ _JOB_METHODS = (
     "propose-patient",
     "propose-with-leaves",
     "propose-with-aggregation",
+    "propose-with-early-start",
+    "start",
     "approve",
     "approve-secure",
     "refuse",

@@ -1,9 +1,11 @@
 """What `lepton job watch` tells a member while a job runs."""
 
-from node.cli.jobstatus import UPGRADE_ADVICE, WAITING_POLLS, Notices
+from node.cli.jobstatus import UPGRADE_ADVICE, WAITING_POLLS, Notices, job_state
 
 JOB = {
     "id": "3f9a",
+    "state": "training",
+    "queued_behind": [],
     "training_round": 2,
     "phase": "committing",
     "awaited": [],
@@ -58,3 +60,17 @@ def test_the_reason_for_failing_is_that_of_the_watched_job():
     status = STATUS | {"failing_jobs": {"3f9a": "rows.csv cannot be read", "77c2": "another"}}
 
     assert messages({}, {}, status=status) == ["This member cannot train: rows.csv cannot be read"]
+
+
+def test_a_queued_job_names_the_job_ahead_instead_of_blaming_its_participants():
+    queued = {"state": "preparing", "awaited": ["cid"], "queued_behind": [{"id": "77c2", "name": "Long"}]}
+
+    assert job_state(JOB | queued) == "queued behind Long (77c2)"
+    assert messages(*[queued] * 20) == []
+
+
+def test_the_proposer_is_told_once_an_early_start_is_possible():
+    proposed = {"state": "proposed", "proposer": "ada", "start_with": 2}
+
+    assert messages(proposed | {"approved": ["ada"]}) == []
+    assert messages(proposed | {"approved": ["ada", "bob"]})[0].endswith("ada can run: lepton job start 3f9a")

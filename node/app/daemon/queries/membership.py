@@ -5,6 +5,7 @@ from itertools import islice
 from typing import Any, assert_never, cast
 
 from node.app.common.timestamps import iso
+from node.app.formats.invites import code_of
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import MemberSet, OrgId
@@ -100,12 +101,14 @@ def _member(entries: View, members: MemberSet, org: OrgId, status: MemberStatus,
 
 
 def _motion(id_: str, pending: OpenMotion, members: MemberSet, time_ms: int) -> shapes.Motion:
+    motion = pending.motion
     counted = [org for org in pending.supporters if org in members.keys]
     return {
         "id": id_,
         "kind": MOTION_KINDS[type(pending.motion)],
         "org": _subject(pending.motion),
         "about": _about(pending.motion),
+        "code": code_of(motion.card.body.organisation_key) if isinstance(motion, Admit | Replace) else None,
         "opener": pending.opener,
         "supporters": list(pending.supporters),
         "counted": len(counted),

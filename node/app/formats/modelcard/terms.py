@@ -73,7 +73,7 @@ def terms_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     cap = f"{terms.weight_cap_permille / 1000:g} times an equal share"
     rows = [
         ("Proposed", f"By {proposed.proposer} on {moment(proposed.time_ms)}, in block {proposed.height:,}"),
-        ("Approved", f"By {', '.join(terms.participants)}; the last approval is in block {record.job.started:,}"),
+        ("Approved", _approved(record)),
         ("Rounds", f"Up to {terms.rounds:,}{stopping}"),
         ("Contributors per round", f"At least {terms.minimum}"),
         ("Aggregation", f"{_RULES[aggregation.rule]} of {aggregation.bits}-bit updates{momentum}"),
@@ -130,6 +130,17 @@ def at_usual_delta(epsilon: float, delta: float) -> tuple[float, float]:
     if delta <= USUAL_DELTA:
         return epsilon, delta
     return epsilon_of(cost_of(epsilon, delta), USUAL_DELTA), USUAL_DELTA
+
+
+def _approved(record: JobRecord) -> str:
+    participants, height = record.proposed.terms.participants, record.job.started
+    # Only an early start puts non-participants into `left_out`.
+    if dropped := [left.org for left in record.job.left_out if left.org not in participants]:
+        return (
+            f"By {', '.join(participants)}. As the terms allowed, the proposer started the job in block {height:,} "
+            f"without {', '.join(dropped)}, who had not approved it"
+        )
+    return f"By {', '.join(participants)}; the last approval is in block {height:,}"
 
 
 def _privacy(record: JobRecord, recipe: Mapping[str, Any]) -> str:

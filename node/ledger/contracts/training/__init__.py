@@ -1,14 +1,14 @@
 """Training jobs: proposed by a member, approved by every participant, and trained in rounds.
 
 The contract takes the place of the FedAvg server as coordinator. It stores only commitments and digests, never updates.
-`jobs`, `commitments`, `rounds` and `secure` have its methods, `phases` the state machine of a round, `quorums` the
-voting thresholds, and `model_selection` the choice of the best model and early stopping. `waiting` and
+`jobs`, `early_start`, `commitments`, `rounds` and `secure` have its methods, `phases` the state machine of a round,
+`quorums` the voting thresholds, and `model_selection` the choice of the best model and early stopping. `waiting` and
 `verified_reduction` have the additional rules of secure, robust and private jobs.
 
 ===========================  =================================================
 key                          value
 ===========================  =================================================
-``proposed/<job>``           `Proposed`: terms and proposer, which never change
+``proposed/<job>``           `Proposed`: terms and proposer; an early start removes participants
 ``job/<job>``                `Job`: state, weights, absent members, last model
 ``round/<job>/<number>``     `TrainingRound`
 ``figures/<job>/<number>``   `RoundMetrics` of this training round's model, from members with enough held-out rows
@@ -22,6 +22,7 @@ key                          value
 ``false-sums/<job>``         `FalseSums`; only for robust jobs in which a reducer was outvoted
 ``holds-out/<job>``          empty; present if the participants hold out rows
 ``patience/<job>``           `Patience`; only for jobs with early stopping
+``start-with/<job>``         `StartWith`; only for jobs that may start early
 ``listed/all/...``           jobs, newest first: `Context.enlist`
 ``listed/of-<org>/...``      jobs that started with this participant
 ===========================  =================================================
@@ -32,6 +33,15 @@ from node.ledger.contracts.contract import Call, Contract, Examples, Method
 from node.ledger.contracts.training.aggregation import AGGREGATION_SINCE, Aggregation, Rule
 from node.ledger.contracts.training.commitments import commit, commit_evaluated, commit_from
 from node.ledger.contracts.training.data_rights import why_not_used
+from node.ledger.contracts.training.early_start import (
+    EARLY_START_SINCE,
+    START_WITH_MIN,
+    EarlyStartTerms,
+    Start,
+    propose_with_early_start,
+    start,
+    why_not_early_start,
+)
 from node.ledger.contracts.training.jobs import (
     approve,
     present,
@@ -63,6 +73,7 @@ from node.ledger.contracts.training.secure import approve_secure, commit_masked,
 from node.ledger.contracts.training.store import (
     CONTRACT,
     JobView,
+    active_jobs,
     awaited,
     changed_jobs,
     job,
@@ -136,6 +147,8 @@ TRAINING = Contract(
         "propose-patient": Method(PatientTerms, propose_patient),
         "propose-with-leaves": Method(LeafTerms, propose_with_leaves),
         "propose-with-aggregation": Method(AggregationTerms, propose_with_aggregation, since=AGGREGATION_SINCE),
+        "propose-with-early-start": Method(EarlyStartTerms, propose_with_early_start, since=EARLY_START_SINCE),
+        "start": Method(Start, start, since=EARLY_START_SINCE),
         "withdraw": Method(Withdraw, withdraw),
         "approve": Method(Approve, approve),
         "approve-secure": Method(ApproveSecure, approve_secure, since=AGGREGATION_SINCE),
@@ -165,10 +178,12 @@ __all__ = [
     "CONTRACT",
     "DEADLINE_MS_MAX",
     "DEADLINE_MS_MIN",
+    "EARLY_START_SINCE",
     "LEAF_VALUES_MAX",
     "PARTICIPANTS_MAX",
     "REASON_CHARACTERS_MAX",
     "ROUNDS_MAX",
+    "START_WITH_MIN",
     "TRAINING",
     "Aggregation",
     "AggregationTerms",
@@ -181,6 +196,7 @@ __all__ = [
     "Commitment",
     "Complaint",
     "EarlyCommit",
+    "EarlyStartTerms",
     "EvaluatedCommit",
     "FalseSum",
     "Have",
@@ -208,6 +224,7 @@ __all__ = [
     "ReportedMetric",
     "RoundMetrics",
     "Rule",
+    "Start",
     "Stop",
     "TrainingRound",
     "Unable",
@@ -215,6 +232,7 @@ __all__ = [
     "Used",
     "Version",
     "Withdraw",
+    "active_jobs",
     "awaited",
     "awaited_in",
     "by_span",
@@ -236,6 +254,7 @@ __all__ = [
     "training_rounds",
     "upgrade_helps",
     "why_not_aggregation",
+    "why_not_early_start",
     "why_not_leaves",
     "why_not_used",
 ]

@@ -162,14 +162,19 @@ def accept_approval(context: Context, call: Approve) -> None:
     if len(job.approvals) < len(proposed.terms.participants):
         context.store(job_key(call.job), job)
         return
+    begin(context, call.job, proposed.terms, job)
+
+
+def begin(context: Context, id_: Digest, terms: JobTerms, job: Job) -> None:
+    """Fix the weights and open training round 0 of a job that all of `terms.participants` have approved."""
     ordered = tuple(sorted(job.approvals, key=lambda approval: approval.org))
-    weights = weights_of([approval.rows for approval in ordered], proposed.terms.weight_cap_permille)
+    weights = weights_of([approval.rows for approval in ordered], terms.weight_cap_permille)
     job = replace(
         job, state=JobState.PREPARING, approvals=ordered, weights=weights, started=context.height, training_round=0
     )
-    for org in proposed.terms.participants:
-        context.enlist(f"of-{org}", call.job.hex())
-    open_round(context, call.job, proposed.terms, job)
+    for org in terms.participants:
+        context.enlist(f"of-{org}", id_.hex())
+    open_round(context, id_, terms, job)
 
 
 def refuse(context: Context, call: Refuse) -> None:
@@ -185,7 +190,7 @@ def refuse(context: Context, call: Refuse) -> None:
 
 def withdraw(context: Context, call: Withdraw) -> None:
     """Withdraw a job as its proposer, before all participants have approved it."""
-    proposed, job = _load(context, call.job)
+    proposed, job = load_job(context, call.job)
     if context.org != proposed.proposer:
         raise Rejected("not-proposer", f"only {proposed.proposer}, who proposed the job, withdraws it")
     if job.state is not JobState.PROPOSED:
@@ -197,7 +202,7 @@ def withdraw(context: Context, call: Withdraw) -> None:
 
 def present(context: Context, call: Present) -> None:
     """Rejoin a job after being dropped: from the next round, or immediately if the open one is short of members."""
-    proposed, job = _load(context, call.job)
+    proposed, job = load_job(context, call.job)
     _require_participant(proposed, context.org)
     if job.state not in (JobState.PREPARING, JobState.TRAINING):
         raise Rejected("wrong-state", f"the job is {job.state.name.lower()}; there is no training round to join")
@@ -232,14 +237,15 @@ def _join_pair(context: Context, id_: Digest) -> None:
 
 
 def _proposed_for(context: Context, id_: Digest) -> tuple[Proposed, Job]:
-    proposed, job = _load(context, id_)
+    proposed, job = load_job(context, id_)
     _require_participant(proposed, context.org)
     if job.state is not JobState.PROPOSED:
         raise Rejected("wrong-state", f"the job is {job.state.name.lower()} and takes no more answers")
     return proposed, job
 
 
-def _load(context: Context, id_: Digest) -> tuple[Proposed, Job]:
+def load_job(context: Context, id_: Digest) -> tuple[Proposed, Job]:
+    """A job's records. Raises `Rejected` for an unknown id."""
     proposed, job = context.load(Proposed, proposed_key(id_)), context.load(Job, job_key(id_))
     if proposed is None or job is None:
         raise Rejected("unknown-job", "no job has this id; list the jobs to see theirs")

@@ -26,6 +26,7 @@ from node.ledger.contracts.training.types import (
     Phase,
     Proposed,
     RoundMetrics,
+    StartWith,
     TrainingRound,
     Version,
     leaf_count,
@@ -80,6 +81,8 @@ class JobView:
     """In a secure job, the commitments to shares in the current and the previous round."""
     false_sums: tuple[FalseSum, ...] = ()
     """In a robust job, the reducers that were outvoted. They are also in `left_out`."""
+    start_with: int | None = None
+    """The number of approvals with which the proposer may start the job; None if it needs all."""
 
     @property
     def waits(self) -> bool:
@@ -182,6 +185,14 @@ def jobs_of(view: View, org: OrgId) -> list[JobView]:
     return _listed(view, f"of-{org}", None)
 
 
+def active_jobs(view: View) -> list[JobView]:
+    """The jobs that are preparing or training."""
+    running = (JobState.PREPARING, JobState.TRAINING)
+    keys = [key for key, value in view.scan("job/") if decode(Job, value).state in running]
+    jobs = (job(view, Digest(bytes.fromhex(key.removeprefix("job/")))) for key in keys)
+    return [job_view for job_view in jobs if job_view is not None]
+
+
 def _listed(view: View, name: str, count: int | None) -> list[JobView]:
     jobs = (job(view, Digest(bytes.fromhex(id_))) for id_ in view.listed(name, count))
     return [job_view for job_view in jobs if job_view is not None]
@@ -241,6 +252,7 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         keys=job_keys(view, id_) if stored.aggregation.secure else (),
         share_roots=_recent_share_roots(view, id_, record.training_round) if stored.aggregation.secure else (),
         false_sums=false_sums(view, id_) if stored.aggregation.is_robust else (),
+        start_with=start_with(view, id_),
     )
 
 
@@ -269,6 +281,12 @@ def aggregation_of(view: View, id_: Digest) -> AggregationRecord:
     return stored or AggregationRecord(Aggregation(), None)
 
 
+def start_with(view: View, id_: Digest) -> int | None:
+    """The number of approvals with which a job's proposer may start it; None if it needs all."""
+    stored = view.load(StartWith, start_with_key(id_))
+    return None if stored is None else stored.approvals
+
+
 def leaf_values_max(view: View, id_: Digest) -> int:
     """Maximum number of values in one leaf of a job's updates."""
     size = view.load(LeafSize, leaves_key(id_))
@@ -276,7 +294,7 @@ def leaf_values_max(view: View, id_: Digest) -> int:
 
 
 def proposed_key(id_: Digest) -> str:
-    """The key of a job's `Proposed` record, which never changes."""
+    """The key of a job's `Proposed` record."""
     return f"proposed/{id_.hex()}"
 
 
@@ -343,6 +361,11 @@ def holds_out_key(id_: Digest) -> str:
 def patience_key(id_: Digest) -> str:
     """The key of a job's patience."""
     return f"patience/{id_.hex()}"
+
+
+def start_with_key(id_: Digest) -> str:
+    """The key of a job's `StartWith`."""
+    return f"start-with/{id_.hex()}"
 
 
 def awaited(record: TrainingRound) -> tuple[OrgId, ...]:

@@ -287,7 +287,7 @@ class Present:
 
 @dataclass(frozen=True, slots=True)
 class Proposed:
-    """The immutable part of a job."""
+    """The immutable part of a job. Only an early start changes it, by removing participants."""
 
     terms: JobTerms
     """The job's settings, with the participants filled in."""
@@ -326,12 +326,12 @@ class Job:
     weights: tuple[int, ...]
     """Per participant, in their order; empty until the last approval."""
     started: Height
-    """The height of the last approval; 0 before."""
+    """The height of the last approval or of the early start; 0 before."""
     training_round: int
     absent: tuple[OrgId, ...]
     """Participants that take no part in the next training round."""
     left_out: tuple[LeftOut, ...]
-    """Participants that take no part in any later training round."""
+    """Participants that take no part in any later training round, and those that an early start removed."""
     preparation: Digest | None
     length: int
     """Values in the flat model; 0 until training round 0 is closed."""
@@ -463,6 +463,13 @@ class Patience:
     """Early stopping: the number of rounds without improvement after which a job ends."""
 
     rounds: int
+
+
+@dataclass(frozen=True, slots=True)
+class StartWith:
+    """The number of approvals with which the proposer may start a job."""
+
+    approvals: int
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,8 @@ PRIVATE = {"privacy": {"epsilon": 4.0, "rounds": 10}, "columns": [{}], "held_out
 def summary(aggregation=PLAIN, *, count=4, minimum=3, recipe=None, cost=None, rounds=10):
     view = SimpleNamespace(terms=SimpleNamespace(recipe=json.dumps(recipe).encode(), rounds=rounds), privacy_cost=cost)
     job = {
+        "state": "proposed",
+        "start_with": None,
         "participants": [f"m{index}" for index in range(count)],
         "minimum": minimum,
         "aggregation": aggregation_as_json(aggregation),
