@@ -16,11 +16,11 @@ BATCH_ROWS_MIN: Final = 32
 BATCH_ROWS_MAX: Final = 1_024
 BATCHES_PER_EPOCH: Final = 40
 """The batch size grows with the table to keep about this many, which bounds both the time and the members' drift."""
-EPOCHS: Final = {"classification": 2, "regression": 3}
-STEPS_PER_ROUND_MAX: Final = 500
-"""A table that needs more steps than this gets one epoch."""
-LEARNING_RATE: Final = 0.01
-DECAY_EPOCHS: Final = {"classification": 3, "regression": 20}
+STEPS_PER_ROUND: Final = {"classification": 30, "regression": 80}
+"""Rounded to whole epochs. Classifiers overfit with more, and members with different rows drift apart."""
+EPOCHS_MAX: Final = 5
+LEARNING_RATE: Final = {"classification": 0.01, "regression": 0.005}
+DECAY_EPOCHS: Final = {"classification": 2, "regression": 40}
 """The weight decay makes AdamW average its updates over this many epochs (Wang and Aitchison 2024)."""
 BINS_MAX: Final = 32
 ROWS_PER_BIN_MIN: Final = 50
@@ -71,10 +71,10 @@ def _mlp(task: str, rows: float, numeric_columns: int) -> str:
     bins = min(BINS_MAX, rows / ROWS_PER_BIN_MIN, ENCODED_FEATURES_MAX / numeric_columns) if numeric_columns else 0
     return templates.MLP.format(
         bins=2 * int(bins / 2),
-        epochs=max(1, min(EPOCHS[task], int(STEPS_PER_ROUND_MAX / batches))),
+        epochs=min(max(round(STEPS_PER_ROUND[task] / batches), 1), EPOCHS_MAX),
         batch_rows=batch_rows,
-        rate=LEARNING_RATE,
-        decay=_rounded(1 / (LEARNING_RATE * batches * DECAY_EPOCHS[task])),
+        rate=LEARNING_RATE[task],
+        decay=_rounded(1 / (LEARNING_RATE[task] * batches * DECAY_EPOCHS[task])),
     )
 
 
