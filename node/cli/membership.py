@@ -290,7 +290,8 @@ def _describe_motion(motion: Motion) -> str:
     if "protocol" in about:
         return f"upgrade to protocol version {about['protocol']}"
     key = about["card"]["organisation_key"] if "card" in about else about.get("key")
-    return f"{motion['kind']} {motion['org'] or about['cel_version']}" + ("" if key is None else f", key {key[:16]}")
+    summary = f"{motion['kind']} {motion['org'] or about['cel_version']}" + ("" if key is None else f", key {key[:16]}")
+    return f"{summary}, verification code {code}" if (code := motion.get("code")) else summary
 
 
 def _vote(
