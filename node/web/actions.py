@@ -25,7 +25,7 @@ from node.web.uploads import Uploads
 ACTIONS = frozenset(
     (
         *("jobs.propose", "jobs.continue_from", "jobs.approve", "jobs.refuse", "jobs.withdraw", "jobs.stop"),
-        *("jobs.leave", "models.restore", "programs.allow"),
+        *("jobs.start", "jobs.leave", "models.restore", "programs.allow"),
         *("data.add", "sharing.authorize", "sharing.unauthorize", "sharing.fetch"),
         *("requests.ask", "requests.grant", "requests.refuse", "requests.revoke", "requests.cancel"),
         *("agreements.draft", "agreements.sign", "agreements.withdraw"),
@@ -40,6 +40,11 @@ ACTIONS = frozenset(
         ),
     )
 )
+LOGGED_FIELDS = frozenset(
+    ("job", "model", "which", "data_set", "data", "name", "to", "request", "agreement", "lease", "task", "release")
+) | {"org", "card", "motion"}
+"""The fields that identify what an action applies to."""
+LOGGED_CHARACTERS_MAX = 200
 FORM_BYTES_MAX = 1 << 20
 SEEN, BACK, LIST, UPLOAD = "_seen", "_back", "[]", "@"
 """`SEEN` and `BACK` are reserved fields: the digest of the confirmed prompt, and the page to return to. `LIST` and
@@ -68,6 +73,8 @@ class Actions:
         confirmed_digest, back = dict(fields).get(SEEN, ""), _local(dict(fields).get(BACK, "/"))
         remarks: list[str] = []
         finished_uploads = [value for name, value in fields if name.endswith(UPLOAD)]
+        logged = request.state.logged
+        logged["fields"] = {name: value[:LOGGED_CHARACTERS_MAX] for name, value in fields if name in LOGGED_FIELDS}
 
         def confirm(question: Question) -> None:
             if digest_of(question) != confirmed_digest:
@@ -79,6 +86,7 @@ class Actions:
             async with Member(self._folder, confirm=confirm, say=remarks.append) as member:
                 outcome = await _call(member, request.path_params["action"], self._arguments(fields))
         except Unconfirmed as unconfirmed:
+            logged["outcome"] = "unconfirmed"
             # Keep the uploads for the confirmed submission.
             finished_uploads.clear()
             resubmitted = [field for field in fields if field[0] != SEEN]
@@ -91,13 +99,16 @@ class Actions:
                 request, "question.html", unconfirmed.question.words, {**facts, "remarks": remarks}
             )
         except EXPLAINED as error:
+            logged["outcome"] = "failed"
             return self._pages.render(
                 request, "outcome.html", "Action failed", {"why": str(error), "remarks": remarks, "back": back}, 422
             )
         finally:
             self._uploads.remove(finished_uploads)
         self._pages.clear_cache()
+        logged["outcome"] = "done"
         if isinstance(outcome, Outcome):
+            logged["transaction"] = outcome.id
             remarks += outcome.notes
             back = back.replace("{id}", outcome.id)
         if isinstance(outcome, Invited):

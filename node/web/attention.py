@@ -17,6 +17,17 @@ class Need:
     """The page on which to act, or empty if there is none."""
 
 
+def warnings(status: Status, *, with_details: bool) -> list[Need]:
+    """The daemon's warnings. The details of a training error may quote the member's data."""
+    errors = [status["silent_because"], status["unfit_because"], *status["warnings"]]
+    items = [Need("{trouble}", {"trouble": error}) for error in errors if error]
+    if status["trouble"] and with_details:
+        items.append(Need("This member cannot train: {trouble}", {"trouble": status["trouble"]}))
+    elif status["trouble"]:
+        items.append(Need("This member cannot train. Its operator can see why.", {}))
+    return items
+
+
 def needs(
     status: Status,
     jobs: Sequence[JobSummary],
@@ -27,10 +38,7 @@ def needs(
 ) -> list[Need]:
     """The items that need attention, daemon errors first. The arguments are operator API responses."""
     org = status["org"]
-    errors = [status["silent_because"], status["unfit_because"], *status["warnings"]]
-    if status["trouble"]:
-        errors.append(status["trouble"])
-    items = [Need("{trouble}", {"trouble": error}) for error in errors if error]
+    items = warnings(status, with_details=True)
     items += [
         Need("{by} proposed a training job: {job}", {"by": job["proposer"], "job": job["name"]}, f"/jobs/{job['id']}")
         for job in jobs

@@ -27,7 +27,8 @@ async def model_card(request: Request) -> Response:
     """The verifiable card of a job's result: `/jobs/ID/card.html`."""
     member: Member = request.app.state.member
     job = request.path_params["job"]
-    page = await member.model_cards.create(job)
+    async with request.app.state.exports:
+        page = await member.model_cards.create(job)
     return Response(page, media_type="text/html", headers=_attachment(f"card-{job[:8]}.html"))
 
 
@@ -44,7 +45,7 @@ async def audit(request: Request) -> Response:
     subject = {name: request.query_params.get(name, "") for name in ("data", "org")}
     directory = tempfile.TemporaryDirectory(prefix="lepton-audit-")
     try:
-        await run_audit(request.app.state.folder, subject, f"--out={directory.name}/audit.json")
+        await run_audit(request, subject, f"--out={directory.name}/audit.json")
         file = await asyncio.to_thread(_one_file, Path(directory.name))
     except BaseException:
         directory.cleanup()

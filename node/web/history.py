@@ -5,7 +5,6 @@ import json
 import sys
 from asyncio.subprocess import PIPE
 from collections.abc import Mapping
-from pathlib import Path
 
 from starlette.requests import Request
 
@@ -38,19 +37,22 @@ async def transaction(member: Member, request: Request) -> PageData:
 async def audit(member: Member, request: Request) -> PageData:
     """The page `/history/audit`, for a data set or an organisation that the query names."""
     subject = {name: request.query_params.get(name, "").strip() for name in ("data", "org")}
-    report = None if not any(subject.values()) else json.loads(await run_audit(request.app.state.folder, subject))
+    report = None if not any(subject.values()) else json.loads(await run_audit(request, subject))
     return PageData("audit.html", "Data access audit", {"subject": subject, "audit": report}, is_live=False)
 
 
-async def run_audit(folder: Path, subject: Mapping[str, str], *options: str) -> bytes:
+async def run_audit(request: Request, subject: Mapping[str, str], *options: str) -> bytes:
     """Run `lepton audit --json` and return its output. Raises `InvalidArgument`.
 
-    It runs in a subprocess because scanning the ledger can be slow and must not block consensus.
+    It runs in a subprocess because scanning the ledger can be slow and must not block consensus. Audits run one at a
+    time, so that a user cannot exhaust the machine.
     """
+    folder = request.app.state.folder
     filters = [f"--{name}={value}" for name, value in subject.items() if value]
     command = (sys.executable, "-P", "-m", "node.cli", "--dir", str(folder), "audit", "--json", *filters, *options)
-    process = await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE, env=child_environment())
-    out, errors = await process.communicate()
+    async with request.app.state.exports:
+        process = await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE, env=child_environment())
+        out, errors = await process.communicate()
     if process.returncode:
         raise InvalidArgument(errors.decode(errors="replace").removeprefix("lepton: ").strip())
     return out

@@ -6,6 +6,8 @@ from pathlib import Path
 
 from starlette.requests import Request
 
+from node.web.messages import parse
+
 LANGUAGES = {"en": "English", "zh": "中文"}
 COOKIE = "lepton-language"
 
@@ -21,6 +23,28 @@ class Translations:
         """Translate `text` and fill its placeholders from `facts`."""
         translated = self._texts.get(text, text)
         return translated.format_map(facts) if facts else translated
+
+    def message(self, text: str) -> str:
+        """Translate a message that the daemon or the ledger has already formatted. An unknown one stays in English."""
+        if self.language == "en":
+            return text
+        template, facts = parse(text)
+        return self(template, **{name: self._value(name, value) for name, value in facts.items()})
+
+    def _value(self, name: str, value: str) -> str:
+        """Translate the placeholders that hold English words. The others hold names and numbers."""
+        if name == "days":
+            return self("{count} d", count=value.partition(" ")[0])
+        return self(value) if name == "fate" else value
+
+    def duration(self, time_ms: int) -> str:
+        """A duration in its two largest units."""
+        minutes, seconds = divmod(max(1, round(time_ms / 1000)), 60)
+        hours, minutes = divmod(minutes, 60)
+        days, hours = divmod(hours, 24)
+        parts = (("{count} d", days), ("{count} h", hours), ("{count} min", minutes), ("{count} s", seconds))
+        first = next(at for at, (_, count) in enumerate(parts) if count)
+        return " ".join(self(unit, count=count) for unit, count in parts[first : first + 2] if count)
 
 
 def language_of(request: Request) -> str:

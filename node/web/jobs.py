@@ -1,66 +1,151 @@
-"""Training pages: the job list, and a job's learning curves, contributors and models."""
+"""Training pages: the job list, comparisons, and a job's learning curves, contributors and models."""
 
 import asyncio
 import json
+from collections.abc import Collection, Iterator
 from typing import Any
+from urllib.parse import urlencode
 
 from starlette.requests import Request
 
-from node.api import Member
+from node.api import InvalidArgument, Member
 from node.api.job_files import format_bytes
+from node.api.shapes import Job, ModelVersion
 from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
-from node.base.selection import metric_title, selection_of
+from node.base.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
+from node.base.selection import selection_of
 from node.learning.spec.recipe import custom_program_in
 from node.operator import DaemonRefused
+from node.web import charts
+from node.web.i18n import Translations, language_of
 from node.web.pages import PageData
+from node.web.rounds import TIMED_ROUNDS, Metrics, read_curves, read_proposal_times, read_timings
+from node.web.sessions import is_read_only
 
 GRID_ROUNDS_MAX = 60
 """The width of the contributor grid. Longer jobs show only their latest rounds."""
+LOCAL_COLUMNS_MAX = 3
+"""How many of a program's other metrics the table of models shows. The chart offers all of them."""
 
 
 async def job_list(member: Member, request: Request) -> PageData:
     """The page `/jobs`."""
-    return PageData("jobs.html", "Training jobs", {"jobs": await member.jobs.list()})
+    jobs = await member.jobs.list()
+    proposed = await read_proposal_times(request.app.state.folder, [job["id"] for job in jobs])
+    return PageData("jobs.html", "Training jobs", {"jobs": jobs, "proposed": proposed})
 
 
 async def job_detail(member: Member, request: Request) -> PageData:
-    """The page `/jobs/ID`."""
-    id_ = request.path_params["job"]
-    job, versions, status, data = await asyncio.gather(
-        member.jobs.get(id_), member.models.list(id_), member.status(), member.data.list()
-    )
-    is_worked_on = status["worked_on"] == job["id"]
-    usable = [entry["data"] for entry in data if entry["owner"] == status["org"] or entry["here"]]
-    is_asked = job["state"] == "proposed" and status["org"] in set(job["participants"]) - set(job["approved"])
-    program = custom_program_in(json.dumps(job["recipe"]).encode())
+    """The page `/jobs/ID`. The query parameter `metric` selects the second chart."""
+    id_, folder = request.path_params["job"], request.app.state.folder
+    job, versions, status = await asyncio.gather(member.jobs.get(id_), member.models.list(id_), member.status())
+    metrics, timings = await read_curves(folder, job["id"]), await read_timings(folder, [job["id"]])
+    org, translate = status["org"], Translations(language_of(request))
+    is_worked_on, is_operator = status["worked_on"] == job["id"], not is_read_only(request)
+    selected, names = selection_of(job["recipe"]).name, charts.local_names(job, metrics)
+    shown = name if (name := request.query_params.get("metric")) in names else next(iter(names), None)
     return PageData(
         "job.html",
         job["name"],
         {
             "job": job,
-            "org": status["org"],
-            "usable": usable,
-            "folders": member.programs.data_folders() if program and not job["recipe"].get("columns") else [],
-            "download": format_bytes(sum(program.shared.values())) if is_asked and program and program.shared else "",
+            "org": org,
+            "timing": timings[job["id"]],
+            "approval": await _approval(member, job, org) if is_operator else None,
             "protections": [(TOPICS[line.topic], line) for line in describe(job)],
-            "charges": await _charges(member, job["id"], usable) if is_asked else [],
-            "program": await _program_to_review(member, job, status["org"]),
-            "measure": metric_title(job["recipe"]),
-            "other_metrics": _other_metrics(job),
-            "versions": versions[::-1],
-            "result": next(
-                (version for version in versions if version["is_result"] and version["training_round"] > 0), None
-            ),
+            "measure": charts.title_of(selected, translate),
+            "other_metrics": [
+                (name, charts.title_of(name, translate)) for name in _other_metrics(job)[:LOCAL_COLUMNS_MAX]
+            ],
+            "versions": [one for at, one in enumerate(versions[::-1]) if at < TIMED_ROUNDS or one["is_result"]],
+            "result": next((one for one in versions if one["is_result"] and one["training_round"] > 0), None),
             "grid": _grid(job, versions),
-            "curves": _curves(job) or (_losses(status) if is_worked_on else None),
-            "is_evaluated": any(entry["training_round"] > 0 for entry in job["figures"]),
-            "holds_out": isinstance(job["recipe"], dict) and bool(job["recipe"].get("held_out")),
+            "metrics": metrics,
+            "is_evaluated_here": selected in metrics.local,
+            "selection_chart": charts.selection_chart(job, metrics, org, translate),
+            "local_chart": None if shown is None else charts.local_chart(job, metrics, shown, org, translate),
+            "choices": [
+                (charts.title_of(name, translate), f"?{urlencode({'metric': name})}", name == shown) for name in names
+            ],
+            "explanations": list(explanations(job, metrics, org, status["protocol"], translate)),
             "progress": sorted(status["progress"].items()) if is_worked_on else [],
-            "trouble": status["trouble"] if is_worked_on else "",
-            "notes": [*job["notes"], *(status["notes"] if is_worked_on else ())],
+            # Errors and notes may quote the member's data.
+            "trouble": status["trouble"] if is_worked_on and is_operator else "",
+            "notes": [*job["notes"], *(status["notes"] if is_worked_on else ())] if is_operator else [],
         },
     )
+
+
+async def comparison(member: Member, request: Request) -> PageData:
+    """The page `/jobs/compare?job=ID&job=ID`. The query parameter `metric` selects the curve."""
+    ids = list(dict.fromkeys(request.query_params.getlist("job")))
+    if not 1 <= len(ids) <= charts.COLOURS:
+        raise InvalidArgument("Select up to eight jobs to compare.")
+    folder, translate = request.app.state.folder, Translations(language_of(request))
+    found = {job["id"]: job for job in [await member.jobs.get(id_) for id_ in ids]}
+    jobs = [(job, await read_curves(folder, id_)) for id_, job in found.items()]
+    keys = charts.comparison_keys(jobs)
+    shown = key if (key := request.query_params.get("metric")) in keys else next(iter(keys), None)
+    query = urlencode([("job", id_) for id_ in found])
+    return PageData(
+        "comparison.html",
+        "Compare jobs",
+        {
+            "rows": [(job, metrics, charts.comparable(job, metrics).get(shown or "", {})) for job, metrics in jobs],
+            "timings": await read_timings(folder, list(found)),
+            "chart": None if shown is None else charts.comparison_chart(jobs, shown, translate),
+            "choices": [
+                (charts.comparison_title(key, translate), f"?{query}&{urlencode({'metric': key})}", key == shown)
+                for key in keys
+            ],
+        },
+    )
+
+
+def explanations(job: Job, metrics: Metrics, org: str, protocol: int, translate: Translations) -> Iterator[str]:
+    """Why metrics are missing from the charts and tables."""
+    recipe = job["recipe"] if isinstance(job["recipe"], dict) else {}
+    selection = selection_of(recipe)
+    if not recipe.get("held_out"):
+        yield translate("This job has no held-out data, so its models are not evaluated.")
+    elif recipe.get("privacy") is not None:
+        yield translate("Members of a private job publish no metrics, so its result is the last round's model.")
+    elif selection.bounds is None and protocol < 2:
+        yield translate("Members can publish this metric only after the network runs lepton network upgrade.")
+    elif job["state"] in ("preparing", "training") and job["training_round"] <= 2:
+        yield translate("A round's model is evaluated during the next round.")
+    elif silent := [member for member, curve in metrics.published.items() if not curve]:
+        yield translate(
+            "No published metrics from {members}. A member publishes them only if it takes part in the next round and "
+            "has at least {rows} held-out rows, with {class_rows} in each class.",
+            members=", ".join(silent),
+            rows=REPORTED_ROWS_MIN,
+            class_rows=REPORTED_CLASS_ROWS_MIN,
+        )
+    if org not in job["participants"]:
+        yield translate("This member does not take part, so it has no metrics of its own.")
+    elif metrics.local and selection.name not in metrics.local:
+        yield translate("The job's metric is undefined on this member's held-out rows, which may have only one class.")
+    if metrics.stride > 1:
+        yield translate("The charts show one round in {count}.", count=metrics.stride)
+
+
+async def _approval(member: Member, job: Job, org: str) -> dict[str, Any] | None:
+    """What this member needs to decide on a proposed job; None if it has nothing to decide."""
+    if job["state"] != "proposed" or org not in job["participants"]:
+        return None
+    usable = [entry["data"] for entry in await member.data.list() if entry["owner"] == org or entry["here"]]
+    is_asked = org not in job["approved"]
+    program = custom_program_in(json.dumps(job["recipe"]).encode())
+    return {
+        "is_asked": is_asked,
+        "usable": usable,
+        "folders": member.programs.data_folders() if program and not (job["recipe"] or {}).get("columns") else [],
+        "download": format_bytes(sum(program.shared.values())) if is_asked and program and program.shared else "",
+        "charges": await _charges(member, job["id"], usable) if is_asked else [],
+        "program": await _program_to_review(member, job),
+    }
 
 
 async def _charges(member: Member, job: str, data_sets: list[str]) -> list[tuple[str, str]]:
@@ -74,10 +159,8 @@ async def _charges(member: Member, job: str, data_sets: list[str]) -> list[tuple
     return charges
 
 
-async def _program_to_review(member: Member, job: dict[str, Any], org: str) -> str | None:
+async def _program_to_review(member: Member, job: Job) -> str | None:
     """The source of the job's program, if this member has to allow it before it can take part."""
-    if job["state"] != "proposed" or org not in job["participants"]:
-        return None
     try:
         program = await member.programs.get(job["id"])
     except ExplainedError:
@@ -91,40 +174,17 @@ async def _program_to_review(member: Member, job: dict[str, Any], org: str) -> s
     )
 
 
-def _other_metrics(job: dict[str, Any]) -> list[str]:
+def _other_metrics(job: Job) -> list[str]:
     """The names of the program's metrics that don't select the best model. Only this member knows their values."""
     names = (name for entry in job["figures"] if entry["here"] for name in entry["here"].get("metrics", ()))
     selected = selection_of(job["recipe"]).name
     return [name for name in dict.fromkeys(names) if name != selected]
 
 
-def _curves(job: dict[str, Any]) -> dict[str, Any] | None:
-    """The metrics per round, for `page.js` to plot. None if no model was evaluated."""
-    # The model of round 0 is untrained.
-    entries = [entry for entry in job["figures"] if entry["training_round"] > 0]
-    if not entries:
-        return None
-    orgs = [org for org in job["participants"] if any(org in entry["members"] for entry in entries)]
-    return {
-        "rounds": [entry["training_round"] for entry in entries],
-        "together": [entry["together"] for entry in entries],
-        "here": [None if entry["here"] is None else entry["here"]["headline"] for entry in entries],
-        "members": {org: [entry["members"].get(org) for entry in entries] for org in orgs},
-    }
-
-
-def _losses(status: dict[str, Any]) -> dict[str, Any] | None:
-    """The local training loss per round, plotted when the job has no held-out data."""
-    losses = {int(number): loss for number, loss in status["losses"].items()}
-    if not losses:
-        return None
-    return {"rounds": list(losses), "together": [None] * len(losses), "here": list(losses.values()), "members": {}}
-
-
-def _grid(job: dict[str, Any], versions: list[dict[str, Any]]) -> dict[str, Any]:
+def _grid(job: Job, versions: list[ModelVersion]) -> dict[str, Any]:
     """The contributor grid: an SVG path per member, with a unit square for each round that it contributed to."""
     # Round 0 is preprocessing and has no contributors.
-    rounds = {
+    rounds: dict[int, Collection[str]] = {
         version["training_round"]: version["contributors"] for version in versions if version["training_round"] > 0
     }
     if job["training_round"] > 0 and job["phase"] not in (None, "closed"):

@@ -38,7 +38,7 @@ class Dashboard(Capability):
         listen = self._settings.listen or ANY_PORT
         try:
             with _listener(listen) as listener:
-                login = Login(_address(listener, listen))
+                login = Login(_address(listener, listen), url=self._settings.url)
                 publish(self._folder, login)
                 await _wait_for_connection(listener)
                 # The import takes about 0.3 s, which must not block consensus.

@@ -8,12 +8,14 @@ from node.api import Member
 from node.api.shapes import Membership
 from node.app.formats.invites import code_of
 from node.web.pages import PageData
+from node.web.sessions import is_read_only
 
 
 async def members(member: Member, request: Request) -> PageData:
     """The page `/members`."""
     network, status = await asyncio.gather(member.network.members(), member.status())
-    facts = {"network": network, "org": status["org"], "applicants": await applicants(member, network)}
+    waiting = [] if is_read_only(request) else await applicants(member, network)
+    facts = {"network": network, "org": status["org"], "applicants": waiting}
     return PageData("members.html", "Members", facts)
 
 

@@ -6,9 +6,12 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.api.shapes import Membership, Status
-from node.web.attention import needs
+from node.web.attention import needs, warnings
 from node.web.members import applicants
+from node.web.messages import connection_failure
 from node.web.pages import PageData
+from node.web.rounds import read_timings
+from node.web.sessions import is_read_only
 
 ACTIVE = ("proposed", "preparing", "training")
 
@@ -18,14 +21,20 @@ async def now(member: Member, request: Request) -> PageData:
     # Sequential on purpose: these run in the daemon's process, where tasks would only queue behind other work.
     status, jobs, network = await member.status(), await member.jobs.list(), await member.network.members()
     requests, agreements = await member.requests.list(), await member.agreements.list()
+    running = [job for job in jobs if job["state"] in ACTIVE]
+    if is_read_only(request):
+        attention = warnings(status, with_details=False)
+    else:
+        attention = needs(status, jobs, network, requests, agreements, await applicants(member, network))
     return PageData(
         "now.html",
         status["org"],
         {
             "status": status,
             "linked": _linked(status),
-            "needs": needs(status, jobs, network, requests, agreements, await applicants(member, network)),
-            "jobs": [job for job in jobs if job["state"] in ACTIVE],
+            "needs": attention,
+            "jobs": running,
+            "timings": await read_timings(request.app.state.folder, [job["id"] for job in running]),
             "ended": [job for job in jobs if job["state"] not in ACTIVE][:3],
             "members": _members(status, network),
         },
@@ -51,6 +60,7 @@ def _members(status: Status, network: Membership) -> list[dict[str, Any]]:
             "state": member["state"],
             "is_self": member["org"] == status["org"],
             "peer": peers.get(member["org"]),
+            "failure": connection_failure(peers[member["org"]].get("failure")) if member["org"] in peers else "",
             "doing": status["progress"].get(member["org"], ""),
         }
         for member in network["members"]

@@ -24,8 +24,10 @@ from node.api import Member
 from node.api.audit_wording import display_text
 from node.app.common.timestamps import iso
 from node.base.errors import ExplainedError
+from node.base.metrics import format_metric
 from node.ledger.contracts.contract import is_text
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
+from node.web.sessions import is_read_only, user_of
 
 log = structlog.get_logger()
 
@@ -33,6 +35,8 @@ FRESH_S = 1.0
 """The cache lifetime of a page, and the polling interval for live updates."""
 STREAM_S = 600.0
 """Streams end after this long, so that the browser reconnects and its session is checked again."""
+KEEPALIVE_S = 20.0
+"""An idle stream gets a comment this often, because proxies close silent connections."""
 CACHED_PAGES_MAX = 64
 YEAR_S = 365 * 24 * 3_600
 
@@ -79,7 +83,10 @@ class Pages:
             auto_reload=False,
         )
         self._templates.filters.update(
-            utc=_utc, audit_wording=display_text, readable=partial(json.dumps, indent=1, ensure_ascii=False)
+            utc=_utc,
+            audit_wording=display_text,
+            metric=format_metric,
+            readable=partial(json.dumps, indent=1, ensure_ascii=False),
         )
         self.exception_handlers = {
             ExplainedError: self._explained_error,
@@ -94,7 +101,9 @@ class Pages:
             if (language := request.query_params.get("language")) in LANGUAGES:
                 return _set_language(request, str(language))
             if "live" in request.query_params:
-                return StreamingResponse(self._changes(view, request), media_type="text/event-stream")
+                # The header stops nginx from holding events back.
+                headers = {"X-Accel-Buffering": "no"}
+                return StreamingResponse(self._changes(view, request), headers=headers, media_type="text/event-stream")
             return self._full_page(request, await self._content(view, request))
 
         return handle
@@ -104,7 +113,7 @@ class Pages:
     ) -> Response:
         """Render an uncached page."""
         page = PageData(template, title, facts, is_live=False)
-        return self._full_page(request, self._render_content(page, language_of(request)), status)
+        return self._full_page(request, self._render_content(page, request), status)
 
     def notice(self, request: Request, status: int, text: str) -> Response:
         """Render an error page."""
@@ -116,12 +125,15 @@ class Pages:
 
     async def _changes(self, view: View, request: Request) -> AsyncIterator[str]:
         """Yield the page's main content as an event whenever it changes."""
-        until, sent = time.monotonic() + STREAM_S, None
+        until, sent, sent_at = time.monotonic() + STREAM_S, None, 0.0
         while time.monotonic() < until:
             content = await self._content(view, request)
             if content.main != sent:
-                sent = content.main
+                sent, sent_at = content.main, time.monotonic()
                 yield "".join(f"data: {line}\n" for line in content.main.splitlines()) + "\n"
+            elif time.monotonic() - sent_at > KEEPALIVE_S:
+                sent_at = time.monotonic()
+                yield ":\n"
             await asyncio.sleep(FRESH_S)
 
     async def _content(self, view: View, request: Request) -> _Content:
@@ -130,20 +142,22 @@ class Pages:
         key = (language, _page_url(request))
         started, rendering = self._cache.get(key, (0.0, None))
         if rendering is None or (rendering.done() and now - started > FRESH_S):
-            rendering = asyncio.create_task(self._read(view, request, language))
+            rendering = asyncio.create_task(self._read(view, request))
             self._cache.pop(key, None)
             self._cache[key] = (now, rendering)
             while len(self._cache) > CACHED_PAGES_MAX:
                 del self._cache[next(iter(self._cache))]
         return await asyncio.shield(rendering)
 
-    async def _read(self, view: View, request: Request, language: str) -> _Content:
-        return self._render_content(await view(self._member, request), language)
+    async def _read(self, view: View, request: Request) -> _Content:
+        return self._render_content(await view(self._member, request), request)
 
-    def _render_content(self, page: PageData, language: str) -> _Content:
-        translate = Translations(language)
+    def _render_content(self, page: PageData, request: Request) -> _Content:
+        translate = Translations(language_of(request))
         title = translate(page.title)
-        main = self._templates.get_template(page.template).render(_=translate, title=title, **page.facts)
+        main = self._templates.get_template(page.template).render(
+            _=translate, title=title, read_only=is_read_only(request), **page.facts
+        )
         return _Content(title, main, page.is_live)
 
     def _full_page(self, request: Request, content: _Content, status: int = 200) -> Response:
@@ -158,7 +172,7 @@ class Pages:
             is_live=content.is_live,
             path=request.scope["path"],
             place=_page_url(request),
-            is_in=status != 401,
+            user=None if status == 401 else user_of(request),
         )
         return HTMLResponse(text, status)
 
@@ -167,6 +181,8 @@ class Pages:
 
     def _not_found(self, request: Request, error: Exception) -> Response:
         assert isinstance(error, HTTPException)
+        if is_read_only(request) and not request.scope["path"].startswith("/static/"):
+            return self.notice(request, 403, "This page or file is not available with read-only access.")
         return self.notice(request, error.status_code, "Page not found.")
 
     def _internal_error(self, request: Request, error: Exception) -> Response:

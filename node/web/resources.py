@@ -7,6 +7,7 @@ from starlette.requests import Request
 from node.api import Member
 from node.app.common.units import format_duration, format_mb
 from node.web.pages import PageData
+from node.web.sessions import is_read_only
 
 
 async def resources(member: Member, request: Request) -> PageData:
@@ -23,7 +24,8 @@ async def resources(member: Member, request: Request) -> PageData:
             "status": status,
             "resources": lending,
             "tasks": tasks,
-            "held": held,
+            # Results that nobody has reviewed may contain rows.
+            "held": [] if is_read_only(request) else held,
             "largest": largest,
             "size": format_mb,
             "time": format_duration,

@@ -15,12 +15,14 @@ from starlette.staticfiles import StaticFiles
 from node.api import Member
 from node.app.folder.login import Login
 from node.app.folder.settings import Folder, read_settings
+from node.app.folder.web_users import WebUsers
 from node.operator import OperatorBackend
 from node.operator.in_process import InProcessClient
 from node.web import data, files, history, jobs, members, overview, resources
 from node.web.actions import Actions
 from node.web.guard import Guard
 from node.web.pages import Pages
+from node.web.sessions import Sessions
 from node.web.uploads import Uploads
 
 STATIC = Path(__file__).with_name("static")
@@ -38,34 +40,49 @@ register_url_convertor("number", _Number())
 
 def application(member: Member, org: str, folder: Path, login: Login, uploads: Uploads) -> Guard:
     """Build the dashboard's ASGI application."""
-    pages = Pages(member, org)
-    app = Starlette(
+    # Each kind of access has its own cache of rendered pages.
+    pages, reader_pages = Pages(member, org), Pages(member, org)
+    full = Starlette(
+        # New routes go here, where read-only users cannot reach them.
         routes=[
-            Route("/", pages.endpoint(overview.now)),
-            Route("/jobs", pages.endpoint(jobs.job_list)),
-            Route("/jobs/{job}", pages.endpoint(jobs.job_detail)),
             Route("/jobs/{job}/models/{training_round:number}", files.model),
-            Route("/jobs/{job}/card.html", files.model_card),
-            Route("/data", pages.endpoint(data.data)),
-            Route("/requests/{request}", pages.endpoint(data.request)),
-            Route("/agreements/{agreement}", pages.endpoint(data.agreement)),
-            Route("/resources", pages.endpoint(resources.resources)),
-            Route("/members", pages.endpoint(members.members)),
-            Route("/history", pages.endpoint(history.blocks)),
-            Route("/history/search", files.search),
-            Route("/history/blocks/{height:number}", pages.endpoint(history.block)),
-            Route("/history/transactions/{transaction}", pages.endpoint(history.transaction)),
-            Route("/history/transactions/{transaction}/proof.json", files.proof),
-            Route("/history/audit", pages.endpoint(history.audit)),
-            Route("/history/audit/file", files.audit),
             Route("/do/{action}", Actions(folder, pages, uploads).submit, methods=["POST"]),
             Route("/uploads/{name}", uploads.upload, methods=["POST"]),
-            Mount("/static", StaticFiles(directory=STATIC)),
+            *_read_only_routes(pages),
         ],
         exception_handlers=pages.exception_handlers,
     )
-    app.state.member, app.state.folder = member, folder
-    return Guard(app, login, pages.notice)
+    read_only = Starlette(
+        routes=[*_read_only_routes(reader_pages), Mount("/static", StaticFiles(directory=STATIC))],
+        exception_handlers=reader_pages.exception_handlers,
+    )
+    for app in (full, read_only):
+        app.state.member, app.state.folder, app.state.exports = member, folder, asyncio.Lock()
+    sessions = Sessions(login, WebUsers(Folder(folder)))
+    return Guard(full=full, read_only=read_only, login=login, sessions=sessions, notice=pages.notice)
+
+
+def _read_only_routes(pages: Pages) -> list[Route]:
+    """The routes that read-only users may use too. None may change anything, or return data or model parameters."""
+    return [
+        Route("/", pages.endpoint(overview.now)),
+        Route("/jobs", pages.endpoint(jobs.job_list)),
+        Route("/jobs/compare", pages.endpoint(jobs.comparison)),
+        Route("/jobs/{job}", pages.endpoint(jobs.job_detail)),
+        Route("/jobs/{job}/card.html", files.model_card),
+        Route("/data", pages.endpoint(data.data)),
+        Route("/requests/{request}", pages.endpoint(data.request)),
+        Route("/agreements/{agreement}", pages.endpoint(data.agreement)),
+        Route("/resources", pages.endpoint(resources.resources)),
+        Route("/members", pages.endpoint(members.members)),
+        Route("/history", pages.endpoint(history.blocks)),
+        Route("/history/search", files.search),
+        Route("/history/blocks/{height:number}", pages.endpoint(history.block)),
+        Route("/history/transactions/{transaction}", pages.endpoint(history.transaction)),
+        Route("/history/transactions/{transaction}/proof.json", files.proof),
+        Route("/history/audit", pages.endpoint(history.audit)),
+        Route("/history/audit/file", files.audit),
+    ]
 
 
 async def serve(

@@ -65,36 +65,44 @@ class Visitor:
         if name in self._looked_at:
             return
         self._looked_at.add(name)
+        await self.shoot(name)
         found = await self.page.evaluate("axe.run()")
         faults = [fault for fault in found["violations"] if fault["impact"] in SEVERE]
         assert not faults, [(fault["id"], fault["nodes"][0]["html"]) for fault in faults]
-        if self._shots is not None:
-            await self.shoot(name)
+        assert await self.page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "the page overflows"
 
     async def shoot(self, name):
         """Keep a picture of the page as it is."""
+        if self._shots is None:
+            return
         self._shots.mkdir(exist_ok=True)
         await self.page.screenshot(path=self._shots / f"{self._org}-{name}.png", full_page=True)
 
 
 @pytest.fixture
-async def visit(browser, network, request):
-    """Opens a member's dashboard as `lepton web` says."""
+async def open_link(browser, request):
+    """Opens a login link in a new browser context."""
     shots = request.config.getoption("shots")
     visitors = []
 
-    async def opened(org, **kind):
+    async def opened(name, link, **kind):
         context = await browser.new_context(**{"locale": "en-GB", "viewport": {"width": 1200, "height": 800}, **kind})
         await context.add_init_script(path=AXE)
         context.set_default_timeout(60_000)
-        login = login_of(Folder(network.folder(org)))
-        visitor = Visitor(await context.new_page(), org, login.address, shots)
+        visitor = Visitor(await context.new_page(), name, link.partition("/enter")[0], shots)
         visitors.append(visitor)
-        await visitor.page.goto(login.link())
-        await visitor.page.wait_for_url(f"{login.address}/")
+        await visitor.page.goto(link)
+        await visitor.page.wait_for_url(f"{visitor.address}/")
         return visitor
 
     yield opened
     for visitor in visitors if shots is not None else ():
         print(visitor.address, visitor.faults)
-        await visitor.shoot("end")
+        if not visitor.page.is_closed():
+            await visitor.shoot("end")
+
+
+@pytest.fixture
+def visit(network, open_link):
+    """Opens a member's dashboard with the link that `lepton web` prints."""
+    return lambda org, **kind: open_link(org, login_of(Folder(network.folder(org))).link(), **kind)

@@ -125,7 +125,7 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
             for member in members
         )
     )
-    await page.locator("figure canvas").wait_for()
+    await page.locator("figure canvas").first.wait_for()
     await north.look("job-done")
     async with page.expect_download() as downloading:
         await page.get_by_role("link", name="Download model", exact=True).click()
@@ -155,6 +155,8 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
     assert [member.faults for member in members] == [[], [], [], []]
 
     # The same pages for other eyes.
+    for member in members:
+        await member.page.close()
     kinds = {
         "dark": {"color_scheme": "dark"},
         "phone": {"viewport": {"width": 390, "height": 844}},
@@ -165,3 +167,4 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
         for page in ("", "data", "resources", "members", "history", f"jobs/{job['id']}"):
             await other.page.goto(f"{other.address}/{page}")
             await other.look(f"{name}-{page.partition('/')[0] or 'now'}")
+        await other.page.close()

@@ -78,7 +78,7 @@ async def dashboard(cluster, **web):
         await cluster.until(member.folder.web.exists)
         login = login_of(member.folder)
         browser = Browser(login)
-        await browser.open(login.link().removeprefix(login.address))
+        await browser.open(login.link().removeprefix(login.url or login.address))
         yield member, login, browser
         serving.cancel()
         with suppress(asyncio.CancelledError):

@@ -33,24 +33,27 @@ class Login:
     address: str
     """The base URL, such as `http://127.0.0.1:43211`."""
     secret: str = field(default_factory=lambda: secrets.token_hex(32), repr=False)
+    url: str | None = None
+    """The base URL of a reverse proxy, from the settings."""
 
-    def link(self) -> str:
-        """A login URL that is valid for `LINK_S` seconds."""
-        return f"{self.address}/enter?token={self.token('link', LINK_S)}"
+    def link(self, token: str | None = None) -> str:
+        """The login URL for a named user's token, or else one with full access that is valid for `LINK_S` seconds."""
+        return f"{self.url or self.address}/enter?token={token or self.token('link', LINK_S)}"
 
-    def token(self, use: Use, seconds: int) -> str:
-        """A token that is valid for `seconds`."""
+    def token(self, use: Use, seconds: int, subject: str = "") -> str:
+        """A token that is valid for `seconds`, and only for this `subject`."""
         until = str(int(time.time()) + seconds)
-        return f"{until}.{self._mac(use, until)}"
+        return f"{until}.{self._mac(use, until, subject)}"
 
-    def admits(self, use: Use, token: str) -> bool:
-        """Whether the token is authentic, unexpired and issued for `use`."""
+    def admits(self, use: Use, token: str, subject: str = "") -> bool:
+        """Whether the token is authentic, unexpired and issued for `use` and `subject`."""
         until, _, mac = token.partition(".")
-        is_authentic = hmac.compare_digest(mac.encode(), self._mac(use, until).encode())
+        is_authentic = hmac.compare_digest(mac.encode(), self._mac(use, until, subject).encode())
         return is_authentic and int(until) > time.time()
 
-    def _mac(self, use: Use, until: str) -> str:
-        return hmac.new(self.secret.encode(), f"{use}.{until}".encode(), hashlib.sha256).hexdigest()[:MAC_DIGITS]
+    def _mac(self, use: Use, until: str, subject: str) -> str:
+        message = f"{use}.{until}.{subject}".encode()
+        return hmac.new(self.secret.encode(), message, hashlib.sha256).hexdigest()[:MAC_DIGITS]
 
 
 def publish(folder: Folder, login: Login) -> None:

@@ -6,8 +6,11 @@ can be fetched again until the training round closes, so only secure jobs write 
 
 import hashlib
 import json
+import os
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 
 from node.base.codec import DecodeError, decode, encode
@@ -34,6 +37,7 @@ MODELS_KEPT = 20
 METRICS_KEPT = 1_000
 """The number of rounds whose local metrics are kept for each job."""
 _METRICS_FILE = "figures.json"
+_LOSSES_FILE = "losses.csv"
 _SLICE_BYTES = 4 << 20
 """A model is hashed and written in slices, so that the disk works meanwhile."""
 
@@ -145,13 +149,19 @@ class TrainingFiles:
     def metrics(self, job: Digest) -> dict[int, Evaluation]:
         """This member's metrics for a job's models, by round."""
         try:
-            content = read_object((self._folder(job) / _METRICS_FILE).read_bytes())
-            return {int(number): Evaluation(**fields) for number, fields in content.items()}
-        except FileNotFoundError:
-            return {}
+            return read_metrics(self._models, job)
         except (TypeError, ValueError) as error:
             self._log(f"cannot read the metrics of earlier rounds: {error}")
             return {}
+
+    def append_loss(self, job: Digest, training_round: int, loss: float) -> None:
+        """Record a round's training loss. It is only displayed, so it is not synced and a failure is only logged."""
+        try:
+            make_private_folder(self._folder(job))
+            with open(self._folder(job) / _LOSSES_FILE, "a", opener=partial(os.open, mode=PRIVATE_MODE)) as file:
+                file.write(f"{training_round},{loss:.6g}\n")
+        except OSError as error:
+            self._log(f"cannot record the training loss of round {training_round}: {error}")
 
     def find_model(self, job: Digest, training_round: int, digest: Digest) -> Path | None:
         """The path of a training round's model, if the file exists and has this SHA-256."""
@@ -272,6 +282,29 @@ class TrainingFiles:
         except (DecodeError, FileError) as error:
             self._log(f"ignoring {name}, which is corrupt: {error}")
             return None
+
+
+def read_metrics(models: Path, job: Digest) -> dict[int, Evaluation]:
+    """The metrics stored under `models`, by round. Raises `TypeError` or `ValueError` if the file is corrupt."""
+    try:
+        content = read_object((models / _short(job) / _METRICS_FILE).read_bytes())
+    except FileNotFoundError:
+        return {}
+    return {int(number): Evaluation(**fields) for number, fields in content.items()}
+
+
+def read_losses(models: Path, job: Digest) -> dict[int, float]:
+    """The training losses stored under `models`, by round. Skips lines that a crash has damaged."""
+    try:
+        lines = (models / _short(job) / _LOSSES_FILE).read_bytes().split(b"\n")[:-1]
+    except FileNotFoundError:
+        return {}
+    losses = {}
+    for line in lines:
+        number, _, loss = line.partition(b",")
+        with suppress(ValueError):
+            losses[int(number)] = float(loss)
+    return losses
 
 
 def start_path(models: Path, digest: Digest) -> Path:

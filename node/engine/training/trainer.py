@@ -133,6 +133,7 @@ class Trainer:
             parameters = cast("bytes", base.parameters)
             trained = await learner.train(job.id, base.preparation, data, number, parameters, beat.line)
         self._on_trained(number, trained.loss)
+        await asyncio.to_thread(self._member.store.append_loss, job.id, number, trained.loss)
         if trained.judged is not None:
             await asyncio.to_thread(self._member.store.write_metrics, job.id, number - 1, trained.judged)
         seed = self._member.entropy.bytes(SEED_BYTES)

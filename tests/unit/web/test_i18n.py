@@ -1,5 +1,6 @@
-"""Every text of the dashboard has a translation that takes the same facts."""
+"""Every text of the dashboard has a translation with the same placeholders."""
 
+import ast
 import json
 import re
 from pathlib import Path
@@ -8,27 +9,37 @@ import pytest
 
 import node.web
 from node.app.jobs import protections
+from node.web import charts, messages
+from node.web.i18n import Translations
 
 PLACE = Path(node.web.__file__).parent
-TEXT = r'"((?:[^"\\]|\\.)+)"'
+TEXT_ARGUMENTS = {
+    "Need": 0,
+    "translate": 0,
+    "InvalidArgument": 0,
+    "PageData": 1,
+    "notice": 2,
+    "_notice": 2,
+    "render": 2,
+}
+MESSAGE_SOURCES = (
+    *("app/daemon/key_reload.py", "engine/signing_permit.py", "engine/training/*.py", "learning/data/*.py"),
+    *("learning/training/*.py", "learning/worker/*.py", "ledger/contracts/training/*.py"),
+)
 
 
 def english():
-    """The texts in templates, the titles of pages, what a person is told, and what waits for one."""
-    found = {text for name, text in vars(protections).items() if name.isupper() and isinstance(text, str)}
-    found |= set(protections.TOPICS.values())
+    """The texts in templates, page titles, notices, charts and recognized messages."""
+    texts = {text for name, text in vars(protections).items() if name.isupper() and isinstance(text, str)}
+    texts |= {*protections.TOPICS.values(), *messages.TEMPLATES, messages.UNKNOWN_FAILURE}
+    texts |= {sentence for _, sentence in messages.FAILURES} | {title for title, _ in charts.METRICS.values()}
     for path in PLACE.glob("templates/*.html"):
-        found |= {one or other for one, other in re.findall(r"""\b_\(\s*(?:"([^"]+)"|'([^']+)')""", path.read_text())}
+        texts |= {one or other for one, other in re.findall(r"""\b_\(\s*(?:"([^"]+)"|'([^']+)')""", path.read_text())}
     for path in PLACE.glob("*.py"):
-        text = path.read_text()
-        for call in (
-            r"Need\(\s*",
-            r'PageData\(\s*"[^"]+",\s*',
-            r"notice\(request, [\w.]+, ",
-            r'render\(\s*request,\s*"[^"]+",\s*',
-        ):
-            found |= set(re.findall(call + TEXT, text))
-    return found
+        for call in (one for one in ast.walk(ast.parse(path.read_text())) if isinstance(one, ast.Call)):
+            at = TEXT_ARGUMENTS.get(ast.unparse(call.func).rpartition(".")[2], len(call.args))
+            texts |= {argument.value for argument in call.args[at : at + 1] if isinstance(argument, ast.Constant)}
+    return texts
 
 
 @pytest.mark.parametrize("language", [path.stem for path in PLACE.glob("languages/*.json")])
@@ -42,3 +53,54 @@ def test_every_text_is_translated_with_the_same_facts(language):
 
     assert not missing
     assert not other
+
+
+def test_the_recognized_messages_are_those_in_the_daemons_source():
+    written = set()
+    for path in (path for pattern in MESSAGE_SOURCES for path in PLACE.parent.glob(pattern)):
+        for one in ast.walk(ast.parse(path.read_text())):
+            if isinstance(one, ast.JoinedStr):
+                written.add("".join(part.value if isinstance(part, ast.Constant) else "{}" for part in one.values))
+            elif isinstance(one, ast.Constant):
+                written.add(one.value)
+
+    assert [text for text in messages.TEMPLATES if re.sub(r"{\w+}", "{}", text) not in written] == []
+
+
+def test_a_formatted_message_is_translated_with_its_values():
+    chinese = Translations("zh")
+    lost = "the vote log was lost; to avoid voting twice, voting resumes at height 120; run lepton recover"
+
+    assert chinese.message("epoch 2 of 10") == "第 2 个 epoch，共 10 个"  # noqa: RUF001
+    assert "将从区块 120 起恢复投票; run lepton recover" in chinese.message(lost)
+    assert "将在 3 天后过期" in chinese.message("the TLS certificate expires in 3 days: run lepton keys rotate tls")
+    assert "{0.x}" in chinese.message("receiving from {0.x}")
+    assert chinese.message("something {new}") == "something {new}"
+
+
+@pytest.mark.parametrize(
+    ("failure", "words"),
+    [
+        (
+            "unavailable: failed to connect to all addresses; last error: UNKNOWN: ipv4:127.0.0.1:7400: Failed to "
+            "connect to remote host: Connection refused",
+            "was refused",
+        ),
+        ("cannot connect to proxy.dns.example:7400: Connection refused", "was refused"),
+        ("cannot connect to east.example:7400: DNS lookup of east.example failed (no such name)", "resolved"),
+        ("unavailable: last error: UNKNOWN: Ssl handshake failed: CERTIFICATE_VERIFY_FAILED", "TLS"),
+        ("cannot connect to e:1: the proxy p:3128 does not allow CONNECT to e:1 (HTTP 403)", "proxy"),
+        ("nothing arrived for 30 s", "not respond"),
+        ("unavailable: Socket closed", "was closed"),
+        ("unknown: call +1 555 0100 for support", "The connection failed."),
+    ],
+)
+def test_a_connection_error_becomes_a_sentence(failure, words):
+    assert words in messages.connection_failure(failure)
+
+
+def test_a_duration_has_its_two_largest_units():
+    durations = [Translations("en").duration(ms) for ms in (0, 59_600, 61_000, 3_601_000, 90_061_000)]
+
+    assert durations == ["1 s", "1 min", "1 min 1 s", "1 h", "1 d 1 h"]
+    assert Translations("zh").duration(3_720_000) == "1 小时 2 分钟"

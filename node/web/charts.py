@@ -1,0 +1,178 @@
+"""Chooses and labels the curves that `charts.js` plots."""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from node.api.shapes import Job
+from node.base.metrics import C_INDEX
+from node.base.selection import LOSS, selection_of
+from node.web.i18n import Translations
+from node.web.rounds import Curve, Metrics
+
+COLOURS = 8
+TRAINING_LOSS = "local:"
+"""The key of the training loss. No metric has an empty name."""
+METRICS: Mapping[str, tuple[str, bool]] = {
+    "auc": ("AUC", True),
+    "accuracy": ("Accuracy", True),
+    "f1": ("F1", True),
+    "log_loss": ("Log loss", False),
+    "calibration_error": ("Calibration error", False),
+    "r_squared": ("R²", True),
+    "mean_error": ("Mean absolute error", False),
+    C_INDEX: ("C-index", True),
+    LOSS: ("Loss", False),
+}
+"""The title of each built-in metric, and whether higher values are better."""
+
+
+@dataclass(frozen=True, slots=True)
+class Series:
+    """A line in a chart."""
+
+    label: str
+    colour: str
+    """The name of a CSS variable."""
+    style: str
+    """bold, thin or dashed."""
+    curve: Curve
+    best_round: int | None = None
+    """The point to circle."""
+
+
+@dataclass(frozen=True, slots=True)
+class Chart:
+    """One metric by training round. All texts are translated."""
+
+    title: str
+    caption: str
+    axis: str
+    series: Sequence[Series]
+    best_round: int | None = None
+    """The round to mark with a vertical line."""
+
+    def as_json(self, translate: Translations) -> dict[str, Any]:
+        """The chart's description for `charts.js`."""
+        rounds = sorted({number for series in self.series for number in series.curve})
+        return {
+            "x": translate("Training round"),
+            "y": self.axis,
+            "best": self.best_round if self.best_round in rounds else None,
+            "bestLabel": translate("Best: round {number}", number=self.best_round),
+            "rounds": rounds,
+            "series": [
+                {
+                    "label": series.label,
+                    "colour": series.colour,
+                    "style": series.style,
+                    "best": series.best_round if series.best_round in series.curve else None,
+                    "values": [float(f"{series.curve[at]:.6g}") if at in series.curve else None for at in rounds],
+                }
+                for series in self.series
+            ],
+        }
+
+
+def title_of(name: str, translate: Translations) -> str:
+    """A metric's title. A program's own metrics keep their names."""
+    return translate(METRICS[name][0]) if name in METRICS else name
+
+
+def selection_chart(job: Job, metrics: Metrics, org: str, translate: Translations) -> Chart | None:
+    """The metric that selects the best round: the published values, and this member's exact ones."""
+    name = selection_of(job["recipe"]).name
+    members = [
+        Series(member, f"c{at % COLOURS}", "thin", metrics.published.get(member, {}))
+        for at, member in enumerate(job["participants"])
+    ]
+    exact = Series(translate("{org} (exact)", org=org), _colour(job, org), "dashed", metrics.local.get(name, {}))
+    if metrics.mean:
+        source = translate("Members publish rounded values. The mean is weighted by rows.")
+    else:
+        source, exact = translate("Known only to this member."), replace(exact, label=org, style="bold")
+    mean = Series(translate("Mean of members"), "ink", "bold", metrics.mean, metrics.best_round)
+    series = [one for one in (mean, *members, exact) if one.curve]
+    title = title_of(name, translate)
+    heading, caption = translate("{measure} on held-out data", measure=title), _direction(name, job, translate) + source
+    return Chart(heading, caption, title, series, metrics.best_round) if series else None
+
+
+def local_names(job: Job, metrics: Metrics) -> list[str]:
+    """The metrics that `local_chart` can show, starting with the loss."""
+    names = [name for name in metrics.local if name not in (selection_of(job["recipe"]).name, LOSS)]
+    return [LOSS, *names] if metrics.training_loss or LOSS in metrics.local else names
+
+
+def local_chart(job: Job, metrics: Metrics, name: str, org: str, translate: Translations) -> Chart:
+    """One of this member's unpublished metrics. The loss is shown for both training and held-out rows."""
+    title, held_out = title_of(name, translate), metrics.local.get(name, {})
+    if name == LOSS:
+        series = [
+            Series(translate("Training loss"), "quiet", "dashed" if held_out else "bold", metrics.training_loss),
+            Series(translate("Held-out loss"), _colour(job, org), "bold", held_out),
+        ]
+    else:
+        series = [Series(translate("{measure} on held-out data", measure=title), _colour(job, org), "bold", held_out)]
+    return Chart(
+        translate("{measure} at {org}", measure=title, org=org),
+        _direction(name, job, translate) + translate("Known only to this member."),
+        title,
+        [one for one in series if one.curve],
+        metrics.best_round,
+    )
+
+
+def comparable(job: Job, metrics: Metrics) -> dict[str, Curve]:
+    """A job's curves by `SOURCE:NAME`. Published and local values never share a key: they describe different rows."""
+    curves = {
+        f"published:{selection_of(job['recipe']).name}": metrics.mean,
+        **{f"local:{name}": curve for name, curve in metrics.local.items()},
+        TRAINING_LOSS: metrics.training_loss,
+    }
+    return {key: curve for key, curve in curves.items() if curve}
+
+
+def comparison_keys(jobs: Sequence[tuple[Job, Metrics]]) -> list[str]:
+    """The curves that the jobs have: those that most share first, and among them the selection metrics."""
+    counts = Counter(key for job, metrics in jobs for key in comparable(job, metrics))
+    selected = {selection_of(job["recipe"]).name for job, _ in jobs}
+    return sorted(
+        counts, key=lambda key: (-counts[key], key.partition(":")[2] not in selected, key.startswith("local"))
+    )
+
+
+def comparison_title(key: str, translate: Translations) -> str:
+    """The title of a key of `comparable`."""
+    source, _, name = key.partition(":")
+    if key == TRAINING_LOSS:
+        return translate("Training loss")
+    text = "{measure}, this member" if source == "local" else "{measure}, all members"
+    return translate(text, measure=title_of(name, translate))
+
+
+def comparison_chart(jobs: Sequence[tuple[Job, Metrics]], key: str, translate: Translations) -> Chart:
+    """One metric, with a line for each job that has it."""
+    name = key.partition(":")[2] or LOSS
+    having = [(at, job, metrics) for at, (job, metrics) in enumerate(jobs) if key in comparable(job, metrics)]
+    series = [
+        Series(f"{job['name']} ({job['id'][:8]})", f"c{at}", "bold", comparable(job, metrics)[key], metrics.best_round)
+        for at, job, metrics in having
+    ]
+    directions = {_direction(name, job, translate) for _, job, _ in having}
+    caption = (directions.pop() if len(directions) == 1 else "") + translate("A circle marks a job's best round.")
+    return Chart(comparison_title(key, translate), caption, title_of(name, translate), series)
+
+
+def _direction(name: str, job: Job, translate: Translations) -> str:
+    """Which values are better, with a trailing space. Empty for a program's metric that the recipe doesn't describe."""
+    selection = selection_of(job["recipe"])
+    if name != selection.name and name not in METRICS:
+        return ""
+    is_maximized = selection.maximize if name == selection.name else METRICS[name][1]
+    return (translate("Higher is better.") if is_maximized else translate("Lower is better.")) + " "
+
+
+def _colour(job: Job, org: str) -> str:
+    return f"c{job['participants'].index(org) % COLOURS}" if org in job["participants"] else "ink"

@@ -1,0 +1,184 @@
+"""Reads a job's timing and its metrics for every round from the member's folder.
+
+The operator API returns only the latest rounds, because it shares the event loop with consensus. This uses a thread.
+"""
+
+import asyncio
+import math
+from bisect import bisect_left
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from itertools import pairwise
+from pathlib import Path
+from statistics import median
+
+from node.app.folder.settings import Folder
+from node.app.formats.jobfile import recipe_for_display
+from node.base.codec import decode
+from node.base.metrics import BUILT_IN_METRICS, Evaluation
+from node.base.selection import selection_of
+from node.base.types import Digest, Height
+from node.edge.storage import SqliteReader
+from node.engine.training.files import read_losses, read_metrics
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
+
+PLOTTED_ROUNDS_MAX = 1_000
+"""A longer job is sampled at equal intervals."""
+TIMED_ROUNDS = 20
+"""How many of the latest rounds are timed."""
+END_SEARCH_BLOCKS = 500
+"""How far after the start of a job's last round to look for its end."""
+
+Curve = Mapping[int, float]
+"""Values by round."""
+
+
+@dataclass(frozen=True, slots=True)
+class Timing:
+    """A job's times in ledger time. None where one doesn't apply, or this member lacks the block."""
+
+    proposed_ms: int | None
+    started_ms: int | None
+    ended_ms: int | None
+    closed_ms: Mapping[int, int]
+    """When the latest rounds, and the best one, ended."""
+    round_ms: int | None
+    """The median duration of the latest rounds, which a pause does not distort."""
+    remaining_ms: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Metrics:
+    """A job's curves. Round 0, whose model is untrained, is left out."""
+
+    stride: int
+    best_round: int | None
+    mean: Curve
+    """The mean of the published values, weighted by row count."""
+    published: Mapping[str, Curve]
+    """The selection metric by member."""
+    local: Mapping[str, Curve]
+    """This member's metrics on its held-out rows, by name."""
+    training_loss: Curve
+
+
+async def read_timings(folder: Path, jobs: Sequence[str]) -> dict[str, Timing]:
+    """The timing of each job, by its full id."""
+
+    def read() -> dict[str, Timing]:
+        with closing(SqliteReader(Folder(folder).ledger, frozen=True)) as reader:
+            return {id_: _timing(reader, _job(reader, id_)) for id_ in jobs}
+
+    return await asyncio.to_thread(read) if jobs else {}
+
+
+async def read_proposal_times(folder: Path, jobs: Sequence[str]) -> dict[str, int | None]:
+    """When each job was proposed. Much cheaper than `read_timings`."""
+
+    def read() -> dict[str, int | None]:
+        with closing(SqliteReader(Folder(folder).ledger, frozen=True)) as reader:
+            return {id_: _time_of(reader, _job(reader, id_).proposed) for id_ in jobs}
+
+    return await asyncio.to_thread(read)
+
+
+async def read_curves(folder: Path, id_: str) -> Metrics:
+    """The published and local metrics of the job with this full id."""
+    return await asyncio.to_thread(_metrics, Folder(folder), id_)
+
+
+def plotted_rounds(last: int, best: int | None) -> tuple[list[int], int]:
+    """The rounds to plot, which include the first, the best and the last two, and the interval between the others."""
+    stride = max(1, math.ceil(last / PLOTTED_ROUNDS_MAX))
+    numbers = {*range(stride, last, stride), 1, best or 0, last - 1, last}
+    return sorted(number for number in numbers if 0 < number <= last), stride
+
+
+def _job(reader: SqliteReader, id_: str) -> training.JobView:
+    job = training.job(view(reader, training.TRAINING.name), Digest(bytes.fromhex(id_)))
+    assert job is not None, "the daemon has listed this job"
+    return job
+
+
+def _metrics(folder: Folder, id_: str) -> Metrics:
+    with closing(SqliteReader(folder.ledger, frozen=True)) as reader:
+        job, entries = _job(reader, id_), view(reader, training.TRAINING.name)
+        best = None if job.best is None else job.best.training_round
+        numbers, stride = plotted_rounds(min(job.training_round, job.terms.rounds), best)
+        records = {number: training.metrics_of(entries, job.id, number) for number in numbers}
+    selection = selection_of(recipe_for_display(job.terms.recipe))
+    rows = {approval.org: approval.rows for approval in job.approvals}
+    published: dict[str, dict[int, float]] = {org: {} for org in job.terms.participants}
+    mean = {}
+    for number, record in records.items():
+        values = {report.org: selection.value_of(report.steps) for report in (record.reported if record else ())}
+        for org, value in values.items():
+            published[org][number] = value
+        if total := sum(rows[org] for org in values):
+            mean[number] = sum(value * rows[org] for org, value in values.items()) / total
+    try:
+        evaluations = read_metrics(folder.models, job.id)
+    except (TypeError, ValueError):
+        # The daemon logs a corrupt file.
+        evaluations = {}
+    losses = read_losses(folder.models, job.id)
+    return Metrics(
+        stride,
+        best,
+        mean,
+        published,
+        _by_name({number: evaluations[number] for number in numbers if number in evaluations}),
+        {number: losses[number] for number in numbers if math.isfinite(losses.get(number, math.nan))},
+    )
+
+
+def _by_name(evaluations: Mapping[int, Evaluation]) -> dict[str, dict[int, float]]:
+    curves: dict[str, dict[int, float]] = {}
+    for number, evaluation in evaluations.items():
+        for name in (*evaluation.metrics, *BUILT_IN_METRICS):
+            if (value := evaluation.value_of(name)) is not None and math.isfinite(value):
+                curves.setdefault(name, {})[number] = value
+    return curves
+
+
+def _timing(reader: SqliteReader, job: training.JobView) -> Timing:
+    proposed_ms, started_ms = _time_of(reader, job.proposed), _time_of(reader, job.started)
+    if job.current is None:
+        return Timing(proposed_ms, started_ms, None, {}, None, None)
+    entries, last = view(reader, training.TRAINING.name), job.current.training_round
+    ended_ms = None if job.active else _end_of(reader, job.id, job.current.opened_ms)
+    recent = range(max(0, last - TIMED_ROUNDS), last)
+    # A round ends when the next one opens.
+    following = {
+        number: training.training_round(entries, job.id, number + 1)
+        for number in (*recent, *(() if job.best is None else (job.best.training_round,)))
+    }
+    closed_ms = {number: record.opened_ms for number, record in following.items() if record is not None}
+    if ended_ms is not None and job.current.model is not None:
+        closed_ms[last] = ended_ms
+    ends = [closed_ms[number] for number in (*recent, last) if number in closed_ms]
+    round_ms = round(median(later - earlier for earlier, later in pairwise(ends))) if len(ends) > 1 else None
+    rounds_left = job.terms.rounds - last + 1 if job.active and not job.shortfall else 0
+    remaining_ms = round_ms * rounds_left if round_ms is not None and rounds_left > 0 else None
+    return Timing(proposed_ms, started_ms, ended_ms, closed_ms, round_ms, remaining_ms)
+
+
+def _end_of(reader: SqliteReader, job: Digest, last_opened_ms: int) -> int | None:
+    """The time of the block in which a job ended, which the state does not record."""
+    heights = range(reader.base(), reader.height() + 1)
+    first = bisect_left(heights, last_opened_ms, key=lambda height: _time_of(reader, height) or 0)
+    for height in heights[first : first + END_SEARCH_BLOCKS]:
+        events = (event for receipt in reader.receipts(Height(height)) or () for event in receipt.events)
+        ends = (
+            event for event in events if event.contract == training.TRAINING.name and event.name in ("done", "failed")
+        )
+        if any(decode(training.JobEvent, event.body).job == job for event in ends):
+            return _time_of(reader, height)
+    return None
+
+
+def _time_of(reader: SqliteReader, height: int) -> int | None:
+    certified = reader.certified_header(Height(height)) if height else None
+    return None if certified is None else certified.header.time_ms

@@ -1,0 +1,171 @@
+"""The job pages of every kind of job, as a read-only user sees them. `scripts/browser` runs it."""
+
+import asyncio
+import json
+import math
+import random
+import re
+
+import pytest
+
+from node.api import Member
+from node.app.folder.web_users import WebUsers
+from node.testing.cluster import Cluster
+from tests.members.test_web import dashboard
+
+LONG_ROUNDS = 230
+"""More than the operator API returns."""
+PHONE = {"viewport": {"width": 360, "height": 740}, "has_touch": True, "device_scale_factor": 2}
+PROGRAM = """
+import torch
+
+def build_model(config):
+    return torch.nn.Linear(config["inputs"], config["outputs"])
+
+def evaluate(model, batches, config):
+    errors = torch.cat([(model(x).sigmoid().flatten() - y.flatten()).abs() for x, y in batches])
+    return {"brier": (errors**2).mean(), "worst error": errors.max()}
+"""
+RECIPE = {
+    "label": "ill",
+    "columns": [{"kind": "numeric", "name": name, "range": [0, 100]} for name in ("age", "weight")],
+    "model": {"kind": "logistic"},
+    "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.3},
+    "held_out": True,
+    "seed": 0,
+}
+
+
+def write_rows(member, count):
+    rng = random.Random(member.org)
+    lines = ["age,weight,days,ill"]
+    for _ in range(count):
+        age, weight = rng.randint(20, 90), rng.randint(50, 100)
+        risk = rng.gauss(age / 20 - weight / 30, 1)
+        lines.append(f"{age},{weight},{1 + round(300 * math.exp(-risk))},{int(risk > 0.2)}")
+    (member.folder.root / "rows.csv").write_text("\n".join(lines))
+
+
+async def start(cluster, file, name, orgs, rounds, recipe, **terms):
+    """Propose a job and approve it everywhere. Returns its id."""
+    job = {"name": name, "purpose": "health research", "rounds": rounds, "recipe": RECIPE | recipe, **terms}
+    file.write_text(json.dumps(job))
+    async with Member(cluster["m1"].folder.root) as member:
+        proposed = await member.jobs.propose(file, participants=orgs, minimum=len(orgs))
+    await cluster.until_height(proposed.height)
+    for org in orgs:
+        async with Member(cluster[org].folder.root, say=print) as member:
+            if "model" in recipe:
+                await member.programs.allow(proposed.id)
+            await member.jobs.approve(proposed.id, cluster[org].folder.root / "rows.csv")
+    return proposed.id
+
+
+async def legend(page, at=0):
+    """The labels and values of a chart's legend."""
+    rows = page.locator(".plot").nth(at).locator(".u-series")
+    await rows.first.wait_for()
+    return dict(await rows.evaluate_all("rows => rows.map(row => [...row.cells].map(cell => cell.textContent))"))
+
+
+@pytest.mark.timeout(900)
+async def test_charts_of_every_kind_of_job(open_link, tmp_path, monkeypatch):
+    async with Cluster(members=4, network="memory") as cluster, dashboard(cluster) as (m1, login, _):
+
+        def job(id_):
+            return m1.up.backend.jobs(bytes.fromhex(id_))[0]
+
+        for org, count in (("m1", 600), ("m2", 100), ("m3", 500)):
+            write_rows(cluster[org], count)
+        file, ids = tmp_path / "job.json", {}
+        (tmp_path / "program.py").write_text(PROGRAM)
+        program = {
+            "model": {"kind": "program", "file": "program.py"},
+            "metric": {"name": "brier", "direction": "minimize"},
+        }
+        for name, orgs, rounds, recipe, terms in (
+            ("survival", ["m1", "m2"], 8, {"label": {"kind": "survival", "name": "days", "event": "ill"}}, {}),
+            ("private", ["m1"], 12, {}, {"privacy": {"epsilon": 4}}),
+            ("program", ["m1"], LONG_ROUNDS, program, {}),
+        ):
+            ids[name] = await start(cluster, file, f"A {name} job <b>", orgs, rounds, recipe, **terms)
+            await cluster.until(lambda name=name: job(ids[name])["state"] in ("done", "failed"), 300)
+            assert job(ids[name])["state"] == "done", job(ids[name])["reason"]
+
+        # A running job's chart grows in place. The job pauses when it loses one of its three members.
+        link = login.link(WebUsers(m1.folder).issue("alice", read_only=True, valid_s=900))
+        alice = await open_link("alice", link)
+        page, secure = alice.page, {"aggregation": {"secure": True}}
+        ids["secure"] = await start(cluster, file, "A secure job", ["m1", "m2", "m3"], 5_000, {}, **secure)
+        await page.goto(f"{alice.address}/jobs/{ids['secure']}")
+        await page.get_by_text("Time remaining").wait_for()
+        await page.locator(".plot canvas").nth(1).wait_for()
+        while await page.evaluate("[...plots.values()][0].data[0].length") < 12:  # noqa: ASYNC110 browser state
+            await asyncio.sleep(0.2)
+        await alice.shoot("running")
+        await cluster.kill("m3")
+        await page.get_by_text("This round is paused. Participants still needed: 1. Missing: m3.").wait_for()
+        assert not await page.get_by_text("Time remaining").count()
+        # The contract's own tests produce real false sums. Here only the message matters.
+        jobs, false_sums = m1.up.backend.jobs, {"false_sums": [{"org": "m3", "training_round": 4}]}
+        with monkeypatch.context() as patch:
+            patch.setattr(m1.up.backend, "jobs", lambda id_: [one | false_sums for one in jobs(id_)])
+            await page.get_by_text("m3 signed a false sum in training round 4").wait_for()
+            await alice.look("false-sum")
+
+        phone = await open_link("phone", login.link(), **PHONE)
+        for name, id_ in ids.items():
+            await page.goto(f"{alice.address}/jobs/{id_}")
+            await legend(page)
+            await alice.look(name)
+        await phone.page.goto(f"{phone.address}/jobs/{ids['program']}")
+        await legend(phone.page)
+        await phone.look("program")
+        link_box = await phone.page.get_by_role("link", name="Download", exact=True).first.bounding_box()
+        assert link_box["x"] + link_box["width"] <= PHONE["viewport"]["width"] - 15
+        chinese = await open_link("chinese", link, locale="zh-CN", **PHONE)
+        await chinese.page.goto(f"{chinese.address}/jobs/{ids['secure']}")
+        assert "成员均值" in await legend(chinese.page)
+        await chinese.look("secure")
+        await chinese.page.locator(".u-over").first.tap(position={"x": 1, "y": 50})
+        await chinese.page.locator(".u-value").first.get_by_text("1", exact=True).wait_for()
+
+        await page.goto(f"{alice.address}/jobs/{ids['survival']}")
+        values = await legend(page)
+        assert list(values) == ["Training round", "Mean of members", "m1", "m1 (exact)"]
+        assert values["Training round"] == str(job(ids["survival"])["model_round"])
+        await page.get_by_role("heading", name="C-index on held-out data").wait_for()
+        await page.get_by_text("No published metrics from m2").wait_for()
+
+        await page.goto(f"{alice.address}/jobs/{ids['private']}")
+        assert list(await legend(page)) == ["Training round", "m1"]
+        await page.get_by_text("Members of a private job publish no metrics").wait_for()
+
+        await page.goto(f"{alice.address}/jobs/{ids['program']}")
+        await page.get_by_text("Lower is better. Members publish").wait_for()
+        await page.locator(".u-over").first.hover(position={"x": 0.4, "y": 50})
+        await page.locator(".u-value").first.get_by_text("1", exact=True).wait_for()
+        await page.get_by_role("link", name="worst error").click()
+        await page.get_by_role("heading", name="worst error at m1").wait_for()
+        last = job(ids["program"])
+        (best,) = (entry for entry in last["figures"] if entry["training_round"] == last["model_round"])
+        assert (await legend(page, 1))[
+            "worst error on held-out data"
+        ] == f"{best['here']['metrics']['worst error']:.3f}"
+
+        await page.get_by_role("link", name="Training", exact=True).click()
+        for name in ("private", "secure", "survival"):
+            await page.get_by_label(f"Compare A {name} job").check()
+        await alice.look("jobs")
+        await page.get_by_role("button", name="Compare selected jobs").click()
+        await page.get_by_role("link", name="AUC, this member").click()
+        await page.get_by_role("heading", name="AUC, this member").wait_for()
+        labels = [re.sub(r" \(\w+\)", "", label) for label in await legend(page)]
+        assert labels == ["Training round", "A secure job", "A private job <b>"]
+        await alice.look("comparison")
+        await chinese.page.goto(page.url)
+        await legend(chinese.page)
+        await chinese.look("comparison")
+        assert [alice.faults, phone.faults, chinese.faults] == [[], [], []]
+        for visitor in (alice, phone, chinese):
+            await visitor.page.close()

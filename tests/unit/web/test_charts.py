@@ -1,0 +1,85 @@
+"""What the charts plot, and what the page says about missing metrics."""
+
+import pytest
+
+from node.base.types import ZERO_DIGEST
+from node.engine.training.files import TrainingFiles, read_losses
+from node.web import charts
+from node.web.i18n import Translations
+from node.web.jobs import explanations
+from node.web.rounds import PLOTTED_ROUNDS_MAX, Metrics, plotted_rounds
+
+ENGLISH = Translations("en")
+DICE = {"held_out": True, "metric": {"name": "dice", "direction": "maximize", "range": [0, 1]}}
+PUBLISHED = Metrics(
+    stride=1,
+    best_round=2,
+    mean={1: 0.5, 2: 0.6},
+    published={"east": {}, "north": {1: 0.5, 2: 0.6}},
+    local={"dice": {1: 0.504, 2: 0.597}, "loss": {1: 0.9, 2: 0.8}, "hd95": {1: 7.0}},
+    training_loss={1: 1.0, 2: 0.7, 3: 0.6},
+)
+PRIVATE = Metrics(1, None, {}, {"east": {}, "north": {}}, {"dice": {1: 0.4}}, {})
+
+
+def job(recipe, id_="ab"):
+    return {"id": id_, "name": "scan", "recipe": recipe, "participants": ["east", "north"], "state": "done"}
+
+
+def lines(chart):
+    return {series["label"]: series["values"] for series in chart.as_json(ENGLISH)["series"]}
+
+
+def test_published_and_local_curves_are_labelled_and_aligned_by_round():
+    selected = charts.selection_chart(job(DICE), PUBLISHED, "north", ENGLISH)
+    loss = charts.local_chart(job(DICE), PUBLISHED, "loss", "north", ENGLISH)
+    other = charts.local_chart(job(DICE), PUBLISHED, "hd95", "north", ENGLISH)
+
+    assert lines(selected) == {"Mean of members": [0.5, 0.6], "north": [0.5, 0.6], "north (exact)": [0.504, 0.597]}
+    assert lines(loss) == {"Training loss": [1.0, 0.7, 0.6], "Held-out loss": [0.9, 0.8, None]}
+    assert charts.local_names(job(DICE), PUBLISHED) == ["loss", "hd95"]
+    assert [chart.caption.split()[0] for chart in (selected, loss, other)] == ["Higher", "Lower", "Known"]
+    assert [chart.as_json(ENGLISH)["best"] for chart in (selected, loss, other)] == [2, 2, None]
+
+
+def test_a_comparison_starts_with_a_curve_that_all_jobs_have_and_never_mixes_sources():
+    jobs = [(job(DICE), PUBLISHED), (job(DICE, "cd"), PRIVATE)]
+
+    assert charts.comparison_keys(jobs)[:2] == ["local:dice", "published:dice"]
+    assert lines(charts.comparison_chart(jobs, "local:dice", ENGLISH))["scan (cd)"] == [0.4, None]
+    assert list(lines(charts.comparison_chart(jobs, "published:dice", ENGLISH))) == ["scan (ab)"]
+
+
+@pytest.mark.parametrize(
+    ("recipe", "org", "protocol", "words"),
+    [
+        (DICE, "north", 2, "No published metrics from east."),
+        (DICE, "west", 2, "does not take part"),
+        (None, "north", 2, "no held-out data"),
+        (DICE | {"privacy": {}}, "north", 2, "private job"),
+        ({"held_out": True}, "north", 1, "network upgrade"),
+        ({"held_out": True, "label": "ill"}, "north", 2, "undefined"),
+    ],
+)
+def test_missing_metrics_are_explained(recipe, org, protocol, words):
+    assert words in " ".join(explanations(job(recipe), PUBLISHED, org, protocol, ENGLISH))
+
+
+def test_a_long_job_is_sampled_with_its_first_best_and_last_rounds():
+    numbers, stride = plotted_rounds(100_000, 777)
+
+    assert (stride, {1, 777, 100_000} <= set(numbers)) == (100, True)
+    assert len(numbers) <= PLOTTED_ROUNDS_MAX + 3
+    assert plotted_rounds(600, 0) == (list(range(1, 601)), 1)
+    assert plotted_rounds(0, None) == ([], 1)
+
+
+def test_training_losses_survive_a_restart_and_a_torn_line(tmp_path):
+    files = TrainingFiles(tmp_path, tmp_path / "inputs", None, print)
+    for number, loss in ((1, 0.9), (2, 0.5), (2, 0.25)):
+        files.append_loss(ZERO_DIGEST, number, loss)
+    (path,) = tmp_path.glob("*/losses.csv")
+    path.write_bytes(path.read_bytes() + b"\0\0\n3,0.")
+
+    assert read_losses(tmp_path, ZERO_DIGEST) == {1: 0.9, 2: 0.25}
+    assert path.stat().st_mode & 0o077 == 0
