@@ -8,6 +8,7 @@
 """
 
 import asyncio
+import logging
 import re
 from collections import Counter
 from collections.abc import Callable
@@ -23,7 +24,8 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from node.app.folder.login import VISIT_S, Login
 from node.web.sessions import Sessions, User, user_of
 
-log = structlog.get_logger()
+log = structlog.wrap_logger(None, wrapper_class=structlog.make_filtering_bound_logger(logging.INFO))
+"""Records who did what, whatever the daemon's `log_level` is."""
 
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
