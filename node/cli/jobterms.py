@@ -7,7 +7,7 @@ from node.api.shapes import Aggregation, Job
 from node.app.common.units import counted
 from node.cli.common import print_table
 from node.cli.jobprotections import print_protections, print_waived_protections
-from node.cli.jobstatus import UPGRADE_ADVICE, false_sums, paused, unused_rows
+from node.cli.jobstatus import UPGRADE_ADVICE, false_sums, job_state, paused, start_advice, unused_rows
 
 
 def print_job(job: Job) -> None:
@@ -26,7 +26,9 @@ def _terms(job: Job) -> list[tuple[str, object]]:
         ("id", job["id"]),
         ("purpose", job["purpose"]),
         ("proposed by", job["proposer"]),
-        ("state", f"{job['state']}: {job['reason']}" if job["reason"] else job["state"]),
+        ("state", f"{job['state']}: {job['reason']}" if job["reason"] else job_state(job)),
+        ("early start", start_advice(job)),
+        ("started without", ", ".join(org for org in job["left_out"] if org not in job["participants"])),
         ("training round", f"{job['training_round']} of {job['rounds']}{phase}"),
         ("waiting for", ", ".join(job["awaited"])),
         ("to continue", job["upgrade_helps"] and UPGRADE_ADVICE),
