@@ -107,7 +107,7 @@ def test_multi_label(tmp_path):
 
     assert results["overall"]["metrics_together"]["mAP"] > 0.95
     with (how_to.folder / "tags.csv").open() as file:
-        assert len(next(csv.reader(file))) == 1 + len(CUES)
+        assert next(csv.reader(file)) == ["example", "prediction_id", *(f"prediction_{label}" for label in CUES)]
 
 
 def test_instruction_tuning(tmp_path):
