@@ -24,6 +24,9 @@ DECAY_EPOCHS: Final = {"classification": 2, "regression": 40}
 """The weight decay makes AdamW average its updates over this many epochs (Wang and Aitchison 2024)."""
 BINS_MAX: Final = 32
 ROWS_PER_BIN_MIN: Final = 50
+TAIL_ROWS_MIN: Final = 8_000
+"""With this many rows, the tails of skewed columns have enough of them for their own bins."""
+TAIL_BINS_MAX: Final = 128
 ENCODED_FEATURES_MAX: Final = 1_024
 """Limit on the bins of all numeric columns together."""
 
@@ -69,8 +72,12 @@ def _mlp(task: str, rows: float, numeric_columns: int) -> str:
     batch_rows = min(max(2 ** round(math.log2(rows / BATCHES_PER_EPOCH)), BATCH_ROWS_MIN), BATCH_ROWS_MAX)
     batches = rows / batch_rows
     bins = min(BINS_MAX, rows / ROWS_PER_BIN_MIN, ENCODED_FEATURES_MAX / numeric_columns) if numeric_columns else 0
+    covers_tails = rows >= TAIL_ROWS_MIN and 0 < numeric_columns * 2 * BINS_MAX <= ENCODED_FEATURES_MAX
+    if covers_tails:
+        bins = min(TAIL_BINS_MAX, ENCODED_FEATURES_MAX / numeric_columns)
     return templates.MLP.format(
         bins=2 * int(bins / 2),
+        bins_limit=6 if covers_tails else 3,
         epochs=min(max(round(STEPS_PER_ROUND[task] / batches), 1), EPOCHS_MAX),
         batch_rows=batch_rows,
         rate=LEARNING_RATE[task],

@@ -54,9 +54,10 @@ weight_decay = 0.01
 """
 MLP = """\
 [recipe.model]
-kind = "mlp"    # a small neural network. For small data sets, use kind = "logistic" without hidden and bins
+kind = "mlp"    # a small neural network. For small data sets, use kind = "logistic" and remove the other fields
 hidden = [128, 64]
 bins = {bins}    # piecewise-linear encoding of each numeric column; 0 turns it off
+bins_limit = {bins_limit}    # the bins cover this many standard deviations on each side of the mean
 
 [recipe.training]    # local training, per member and round; chosen for the size of your table
 epochs = {epochs}

@@ -5,15 +5,13 @@ Members share no quantiles, so here the edges divide a fixed interval of the sta
 """
 
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any
 
 import numpy as np
 
 from node.learning.spec.preprocessing import Preprocessing
+from node.learning.spec.recipe import Perceptron, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
-
-EDGE_MAX: Final = 3.0
-"""The bins cover this many standard deviations on each side of the mean."""
 
 Vector = np.ndarray[Any, np.dtype[np.float32]]
 
@@ -30,11 +28,13 @@ class Bins:
     lows: Vector
 
 
-def bins_of(count: int) -> Bins:
-    """Return an even number of bins, from the lowest to the highest."""
+def bins_of(recipe: Recipe) -> Bins:
+    """Return the bins of the recipe's MLP, from the lowest to the highest."""
+    assert isinstance(recipe.model, Perceptron), "only an MLP has bins"
+    count = recipe.model.bins
     starts = np.arange(-count // 2, count // 2, dtype=np.float32)
     lows = -(starts < 0).astype(np.float32)
-    return Bins(count / (2 * EDGE_MAX), starts - lows, lows)
+    return Bins(count / (2 * recipe.model.bins_limit), starts - lows, lows)
 
 
 def merge_sparse_bins(preprocessing: Preprocessing, features: Vector) -> None:
@@ -42,22 +42,23 @@ def merge_sparse_bins(preprocessing: Preprocessing, features: Vector) -> None:
 
     Each bin has its own weights, so an update would reveal those rows as it would a rare category.
     """
-    if count := preprocessing.recipe.bins:
+    if preprocessing.recipe.bins:
         for index in preprocessing.numeric_features:
-            merge_sparse_bins_of(features[:, index], count)
+            merge_sparse_bins_of(features[:, index], preprocessing.recipe)
 
 
-def merge_sparse_bins_of(column: Vector, count: int) -> None:
-    """`merge_sparse_bins` for one feature with `count` bins."""
+def merge_sparse_bins_of(column: Vector, recipe: Recipe) -> None:
+    """`merge_sparse_bins` for one feature."""
     # Missing values are 0, which belongs to no bin.
-    column[column != 0] = _merged(column[column != 0], count)
+    column[column != 0] = _merged(column[column != 0], recipe)
 
 
-def _merged(values: Vector, count: int) -> Vector:
+def _merged(values: Vector, recipe: Recipe) -> Vector:
     """Group adjacent bins until each group has five rows, and collapse it into its full bin, or else to its mean."""
     if len(values) < CATEGORY_ROWS_MIN:
         return np.zeros_like(values)
-    positions = np.clip(values * np.float32(bins_of(count).scale), -count / 2 - 0.5, count / 2 + 0.5)
+    count = recipe.bins
+    positions = np.clip(values * np.float32(bins_of(recipe).scale), -count / 2 - 0.5, count / 2 + 0.5)
     # A value on an edge gets a cell of its own, because it cannot hide a value inside the bin.
     cells = (np.floor(positions) + np.ceil(positions)).astype(np.int64) + count + 1
     sizes = np.bincount(cells)

@@ -71,12 +71,12 @@ class LazyFeatures:
         return replace(self, overrides={**merged.overrides, **constants})
 
     def _merged_bins(self) -> dict[int, Matrix]:
-        if not (count := self.preprocessing.recipe.bins):
+        if not self.preprocessing.recipe.bins:
             return {}
         indices = list(self.preprocessing.numeric_features)
         columns = np.concatenate([block[:, indices] for block in self.blocks()]).T
         for column in columns:
-            merge_sparse_bins_of(column, count)
+            merge_sparse_bins_of(column, self.preprocessing.recipe)
         return dict(zip(indices, columns, strict=True))
 
 

@@ -224,7 +224,7 @@ class _Graph:
 
     def _embedding(self, preprocessing: Preprocessing, features: str) -> str:
         """Append the bins of the numeric features, matching `embedding.PiecewiseLinear`."""
-        bins = bins_of(preprocessing.recipe.bins)
+        bins = bins_of(preprocessing.recipe)
         scale, offsets, lows, highs = (
             self.constant(value, np.float32) for value in (bins.scale, bins.offsets, bins.lows, bins.lows + 1)
         )

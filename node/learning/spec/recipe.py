@@ -182,11 +182,13 @@ class Logistic(StrictModel):
 class Perceptron(StrictModel):
     """A multilayer perceptron with ReLU hidden layers of the given widths."""
 
-    added = ("bins",)
+    added = ("bins", "bins_limit")
     kind: Literal["mlp"]
     hidden: tuple[Annotated[int, Field(ge=1, le=16_384)], ...] = Field(min_length=1, max_length=8)
     bins: int = Field(default=0, ge=0, le=256, multiple_of=2)
     """Number of bins in the piecewise-linear encoding of each numeric column (Gorishniy et al. 2022); 0 for none."""
+    bins_limit: int = Field(default=3, ge=1, le=100)
+    """The bins cover this many standard deviations on each side of the mean."""
 
 
 class Program(StrictModel):

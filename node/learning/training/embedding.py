@@ -19,7 +19,7 @@ class PiecewiseLinear(nn.Module):
 
     def __init__(self, preprocessing: Preprocessing) -> None:
         super().__init__()
-        bins = bins_of(preprocessing.recipe.bins)
+        bins = bins_of(preprocessing.recipe)
         self._scale = bins.scale
         indices = torch.tensor(preprocessing.numeric_features, dtype=torch.int64)
         self.register_buffer("indices", indices, persistent=False)
@@ -29,5 +29,5 @@ class PiecewiseLinear(nn.Module):
     def forward(self, inputs: torch.Tensor) -> torch.Tensor:
         """Map (rows, width) to (rows, width + numeric features * bins)."""
         positions = inputs.index_select(1, self.indices).unsqueeze(2) * self._scale
-        encoded = (positions - self.offsets).clamp(self.lows, self.lows + 1)
+        encoded = (positions - self.offsets).clamp_(self.lows, self.lows + 1)
         return torch.cat([inputs, encoded.flatten(1)], 1)

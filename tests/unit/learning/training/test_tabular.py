@@ -80,6 +80,12 @@ def test_no_bin_is_trained_on_fewer_than_five_rows(values):
     assert all(count == 0 or count >= 5 for count in (*inside, sum(present > 3), sum(present < -3)))
 
 
+def test_the_limit_sets_the_interval_that_the_bins_divide():
+    recipe = parse_recipe(recipe_json(NUMBER, model={"kind": "mlp", "hidden": [8], "bins": 4, "bins_limit": 8}))
+    encode = PiecewiseLinear(prepare(recipe, Scaling({"x": (0.0, 1.0), "y": (0.0, 1.0)}, {})))
+    assert encode(torch.tensor([[6.0, 0]])).tolist() == [[6, 0, 0, 0, 1, 0.5]]
+
+
 def test_only_the_values_of_sparse_bins_are_moved():
     values = np.array([-9, -1.9, -1.7, -1.5, -1.3, -1.1, 0.1, 0.3, 0.5, 0.7, 0.9, 2.5], np.float32)
     features, _, _ = training_data(unscaled(NUMBER), Rows(12, {"x": values}, {}, np.arange(12.0), ()))
