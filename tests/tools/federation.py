@@ -13,9 +13,9 @@ from node.base.types import ZERO_DIGEST
 from node.core.averaging import Layout, apply_sums, encode_update, flat, reduce_range
 from node.core.averaging.masking import Masker, Unmasker
 from node.core.averaging.shares import SecureRound, derive_seeds, revealed_seeds
-from node.learning.data.examples import read_rows
+from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import statistics_of, training_data
-from node.learning.evaluation.predict import evaluate_rows
+from node.learning.evaluation.validation import evaluate_rows
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import train
@@ -38,7 +38,7 @@ class Federation:
         self._orgs = tuple(share.org for share in shares)
         recipe, start = with_start_file(parse_recipe(self._terms.recipe))
         rows = [read_rows(recipe, share.train, labelled=True) for share in shares]
-        self._test_rows = [read_rows(recipe, share.held_out, labelled=True) for share in shares]
+        self._test_rows = read_all_rows(recipe, [share.held_out for share in shares])
         blobs = {org: statistics_of(recipe, own) for org, own in zip(self._orgs, rows, strict=True)}
         self._preprocessing, self._initial = prepare_from(recipe, combine(recipe, blobs), start)
         self._data = [training_data(self._preprocessing, own) for own in rows]
