@@ -1,0 +1,97 @@
+"""The Dask client process's part in running a process on a worker: it places it, and relays its pipes."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from distributed import Client
+
+from node.base.work import WorkError
+from node.edge.compute.dask import hosting
+
+CALL_S: Final = 60.0
+"""A worker that takes longer to answer counts as lost."""
+RENEW_S: Final = 10.0
+PRIORITY: Final = 100
+"""Above task items, because other members wait for a training round."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Placed:
+    client: Client
+    worker: str
+    renewing: "asyncio.Task[None]"
+
+
+class Pipes:
+    """Serves the requests of `RemoteProcess`."""
+
+    def __init__(self, connect: Callable[[], Awaitable[Client]]) -> None:
+        self._connect = connect
+        self._placed: dict[str, _Placed] = {}
+
+    async def serve(self, header: Mapping[str, Any], parts: Sequence[bytes], respond: Callable[[bytes], None]) -> None:
+        """Perform one operation. Raises `WorkError`."""
+        name = header["name"]
+        match header["operation"]:
+            case "start":
+                await self._start(name, header["module"])
+            case "write":
+                await self._call(name, hosting.write, parts[0])
+            case "read":
+                respond(await self._call(name, hosting.read))
+            case _:
+                await self._stop(name)
+
+    async def close(self) -> None:
+        """Stop all processes."""
+        await asyncio.gather(*map(self._stop, tuple(self._placed)))
+
+    async def _start(self, name: str, module: str) -> None:
+        client = await self._connect()
+        try:
+            # Only the placement is a task. One that lasted as long as the job would block a thread between rounds.
+            async with asyncio.timeout(CALL_S):
+                worker, threads = await client.submit(hosting.locate, pure=False, priority=PRIORITY)
+        except Exception as error:
+            # Dask has many errors for lost machines and missing packages.
+            raise WorkError(f"No worker of the Dask cluster is available: {_describe(error)}.") from error
+        self._placed[name] = _Placed(client, worker, asyncio.create_task(self._renew(name)))
+        try:
+            await self._call(name, hosting.start, module, threads)
+        except BaseException:
+            self._placed.pop(name).renewing.cancel()
+            raise
+
+    async def _stop(self, name: str) -> None:
+        # If the worker is unreachable, the lease runs out.
+        with suppress(WorkError):
+            try:
+                await self._call(name, hosting.stop)
+            finally:
+                if (placed := self._placed.pop(name, None)) is not None:
+                    placed.renewing.cancel()
+
+    async def _renew(self, name: str) -> None:
+        while True:
+            await asyncio.sleep(RENEW_S)
+            with suppress(WorkError):
+                await self._call(name, hosting.renew)
+
+    async def _call(self, name: str, function: Callable[..., Any], *arguments: Any) -> Any:
+        placed = self._placed.get(name)
+        if placed is None or placed.client.status != "running":
+            raise WorkError("The connection to the Dask cluster was closed.")
+        try:
+            async with asyncio.timeout(CALL_S):
+                results = await placed.client.run(function, name, *arguments, workers=[placed.worker])
+            return results[placed.worker]
+        except Exception as error:
+            # Dask has many errors for lost machines.
+            raise WorkError(f"Lost the process on the Dask worker {placed.worker}: {_describe(error)}.") from error
+
+
+def _describe(error: Exception) -> str:
+    return f"no answer within {CALL_S:.0f} s" if isinstance(error, TimeoutError) else str(error) or type(error).__name__

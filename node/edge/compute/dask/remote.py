@@ -1,0 +1,65 @@
+"""The daemon's handle on a process that runs on a Dask worker, and speaks the frames of a child process."""
+
+import asyncio
+import secrets
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from node.base.work import WorkError
+from node.programs.framing import HEAD, frame_head, read_head
+
+WRITE_BYTES: Final = 8 << 20
+
+Request = Callable[[Mapping[str, Any], list[bytes], Callable[[bytes], None]], Awaitable[None]]
+"""Sends a request to the Dask client process, and passes on the bodies of its responses."""
+
+
+class RemoteProcess:
+    """Methods raise `WorkError` if the process is lost. After a cancellation, only `stop` may be called."""
+
+    def __init__(self, request: Request, client_pid: Callable[[], int | None]) -> None:
+        """`client_pid` identifies the Dask client process. The remote process ends with it."""
+        self._request = request
+        self._client_pid = client_pid
+        self._started_by: int | None = None
+        self._name = secrets.token_hex(8)
+        self._received = bytearray()
+
+    async def start(self, module: str) -> None:
+        """Run the module's `main` on a worker that the scheduler chooses."""
+        header = {"do": "pipe", "operation": "start", "name": self._name, "module": module}
+        await self._request(header, [], self._received.extend)
+        self._started_by = self._client_pid()
+
+    async def send(self, *frames: tuple[Mapping[str, Any], Sequence[bytes]]) -> None:
+        """Send frames, each a header and its parts."""
+        data = b"".join(piece for header, parts in frames for piece in (frame_head(header, parts), *parts))
+        for start in range(0, len(data), WRITE_BYTES):
+            writing = asyncio.ensure_future(self._perform("write", data[start : start + WRITE_BYTES]))
+            writing.add_done_callback(lambda task: task.cancelled() or task.exception())
+            # Half a request would end the client process, which tasks and other jobs share.
+            await asyncio.shield(writing)
+
+    async def receive(self) -> tuple[bytes, bytes]:
+        """The next frame's header and body. Also raises `FrameError`."""
+        header_length, body_length = read_head(await self._read(HEAD.size))
+        return await self._read(header_length), await self._read(body_length)
+
+    async def stop(self) -> None:
+        """Stop the process and delete its folder. Never fails: a worker stops a process that its client has left."""
+        with suppress(WorkError):
+            await self._perform("stop")
+
+    async def _read(self, length: int) -> bytes:
+        while len(self._received) < length:
+            await self._perform("read")
+        data = bytes(self._received[:length])
+        del self._received[:length]
+        return data
+
+    async def _perform(self, operation: str, *parts: bytes) -> None:
+        if self._started_by is None or self._started_by != self._client_pid():
+            raise WorkError("The connection to the Dask cluster was closed.")
+        header = {"do": "pipe", "operation": operation, "name": self._name}
+        await self._request(header, list(parts), self._received.extend)
