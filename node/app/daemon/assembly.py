@@ -30,7 +30,7 @@ from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.vaults import vault_of, write_private
 from node.app.tasks.allowlist import learner_of
-from node.app.tasks.engines import engine_of
+from node.app.tasks.engines import cluster_of, engine_of
 from node.app.tasks.policy import OwnDataSets, program_rule
 from node.base.crypto import verify
 from node.base.ports import BulkServer, Clock, OnLink, OnMessage, Transport, Writes
@@ -303,7 +303,8 @@ class MemberNode:
 
     def _assemble_training(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         key = split_key(self._folder.split_key, entropy)
-        learner = learner_of(self._folder, self._settings, key)
+        self._cluster = cluster_of(self._settings, self._folder.root)
+        learner = learner_of(self._folder, self._settings, key, self._cluster)
         sealer, egress = FileSealer(*self._keys.data), EgressPolicy(**self._settings.egress.model_dump())
         rows = ApprovedRows(self.org, self._folder, self.store.state, clock, self._vault)
         self._stack.push_async_callback(rows.close)
@@ -379,7 +380,7 @@ class MemberNode:
         )
 
     def _assemble_tasks(self, clock: Clock, rows: ApprovedRows) -> None:
-        work, limits = engine_of(self._settings, self._folder.root), self._settings.tasks
+        work, limits = engine_of(self._settings, self._cluster), self._settings.tasks
         self._stack.push_async_callback(work.close)
         self.monitor = Monitor(work)
 

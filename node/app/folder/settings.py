@@ -168,6 +168,10 @@ class Learning(_Strict):
     """The folder with programs' extra files, such as pretrained weights. Relative to the member's folder."""
     unconfined: bool = False
     """Whether other members' programs may run without a sandbox if none is available."""
+    workers: Annotated[int, Field(ge=1, le=64)] = 1
+    """The number of ranks that train each job with DistributedDataParallel."""
+    engine: Literal["local", "dask"] = "local"
+    """Where jobs train: on this machine, or on the cluster in `[compute]`."""
 
 
 class MetricsAddress(_Strict):
@@ -244,6 +248,12 @@ class Settings(_Strict):
     compute: Compute = Compute()
     tasks: Tasks = Tasks()
     web: Web = Web()
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.learning.engine == "dask" and not (self.compute.scheduler or self.compute.cluster):
+            raise ValueError('engine = "dask" in [learning] needs `scheduler` or `cluster` in [compute]')
+        return self
 
     @property
     def org_id(self) -> OrgId:

@@ -15,10 +15,12 @@ from node.app.tasks.builtin import TASK_PROGRAMS
 from node.base.errors import ExplainedError
 from node.base.machine import usable_cores
 from node.base.types import Digest, OrgId
+from node.edge.compute.dask.engine import DaskEngine
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.learning.program.catalog import is_builtin
 from node.learning.spec.recipe import Program, custom_program_in
 from node.learning.worker.learner import ProcessLearner
+from node.learning.worker.remote import HostSettings, RemoteWorker
 from node.programs.bundle import BundleError, files_in
 from node.programs.extra_files import ExtraFiles
 from node.programs.requirements import RequirementError, require_installed
@@ -103,17 +105,28 @@ def _versions(digest: str) -> Sequence[str]:
     return [digest] if name is None else TASK_PROGRAMS.digests[name]
 
 
-def learner_of(folder: Folder, settings: Settings, split_key: bytes) -> ProcessLearner:
+def learner_of(
+    folder: Folder, settings: Settings, split_key: bytes, cluster: DaskEngine | None = None
+) -> ProcessLearner:
     """The learner for a member's daemon, configured by its settings. It runs only allowed programs.
 
-    `split_key` is the key of the hash that assigns rows to the holdout set.
+    `split_key` is the key of the hash that assigns rows to the holdout set. `cluster` is the member's Dask cluster.
     """
-    programs, logs = Programs(folder), job_logs(folder)
+    programs, logs, learning = Programs(folder), job_logs(folder), settings.learning
+    remote = None
+    if learning.engine == "dask":
+        assert cluster is not None, "the settings name a cluster"
+        host = HostSettings(
+            learning.memory_mb, learning.device, learning.threads, learning.workers, learning.unconfined
+        )
+        remote = partial(RemoteWorker, cluster.remote_process, host)
     return _learner(
         folder,
         settings,
         extra_files_of(folder, settings),
         split_key=split_key,
+        workers=learning.workers,
+        remote=remote,
         isolates_jobs=True,
         allows=programs.is_allowed,
         output=lambda job, lines: logs.append(job.hex(), lines),

@@ -11,17 +11,20 @@ from node.edge.compute.local import LocalEngine
 from node.edge.compute.usage import whole_machine
 
 
-def engine_of(settings: Settings, root: Path | None = None) -> WorkEngine:
-    """The engine of the member in `root`. Without `root`, a local engine for commands that run a program once.
+def cluster_of(settings: Settings, root: Path) -> DaskEngine | None:
+    """The engine for the Dask cluster of the member in `root`, if it has one. Tasks and training share it."""
+    if not (settings.compute.scheduler or settings.compute.cluster):
+        return None
+    return DaskEngine(settings.compute, root, _needs_sandbox, unconfined=settings.learning.unconfined)
 
-    Built-in programs run without the sandbox.
-    """
 
-    def needs_sandbox(program: WorkProgram) -> bool:
-        return not is_builtin(program)
-
-    unconfined = settings.learning.unconfined
-    if root is not None and (settings.compute.scheduler or settings.compute.cluster):
-        return CurrentBuiltins(DaskEngine(settings.compute, root, needs_sandbox, unconfined=unconfined))
+def engine_of(settings: Settings, cluster: DaskEngine | None = None) -> WorkEngine:
+    """The engine that runs items on `cluster`, or without one on this machine."""
+    if cluster is not None:
+        return CurrentBuiltins(cluster)
     total = settings.compute.within(whole_machine())
-    return CurrentBuiltins(LocalEngine(total, needs_sandbox=needs_sandbox, unconfined=unconfined))
+    return CurrentBuiltins(LocalEngine(total, needs_sandbox=_needs_sandbox, unconfined=settings.learning.unconfined))
+
+
+def _needs_sandbox(program: WorkProgram) -> bool:
+    return not is_builtin(program)

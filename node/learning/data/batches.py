@@ -102,13 +102,21 @@ class Batches(_Reader):
         """A batch has at least `rows_min` rows."""
         super().__init__(recipe, features, labels, weights, device)
         self._training = recipe.training
-        self._rows_min = rows_min
+        self.rows_min = rows_min
         self._orders = batches_of(seed, self.rows, recipe.training.batch_rows, rows_min)
         self._progress = progress
 
     def epoch(self, number: int) -> Iterator[tuple[Indices, Batch]]:
         """Yield one shuffled epoch, with the row indices of each batch."""
-        return self._with_progress(number, self._read(next(self._orders), training=True))
+        return self.read(number, self.shuffle())
+
+    def shuffle(self) -> list[Indices]:
+        """Return the row indices of each batch of the next epoch."""
+        return next(self._orders)
+
+    def read(self, number: int, batches: Sequence[Indices]) -> Iterator[tuple[Indices, Batch]]:
+        """Yield these batches as epoch `number`."""
+        return self._with_progress(number, self._read(batches, training=True))
 
     def chunks(self, number: int, rows_max: int) -> Iterator[torch.Tensor]:
         """Yield the row indices of a private job's epoch: every row exactly once, in chunks of up to `rows_max`."""
@@ -136,7 +144,7 @@ class Batches(_Reader):
 
     def __len__(self) -> int:
         """Number of steps across all epochs, for learning rate schedulers."""
-        return self._training.epochs * len(next(batches_of("", self.rows, self._training.batch_rows, self._rows_min)))
+        return self._training.epochs * len(next(batches_of("", self.rows, self._training.batch_rows, self.rows_min)))
 
 
 class ValidationBatches(_Reader):

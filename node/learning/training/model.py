@@ -42,6 +42,7 @@ from node.learning.training.embedding import PiecewiseLinear
 from node.learning.training.forward import free_outputs, scores_of
 from node.learning.training.losses import loss_function
 from node.learning.training.optimizers import Adam, MasterWeights, Optimizer, Sgd
+from node.learning.training.parallel import Rank, parallel_loop
 from node.learning.training.proximal import ProximalTerm
 
 PROBE_ROWS_MAX: Final = 32
@@ -119,6 +120,7 @@ def train(
     stream: str,
     progress: Callable[[str], None],
     add_noise: bool = True,
+    rank: Rank | None = None,
 ) -> tuple[bytes, float]:
     """Run one round of local training.
 
@@ -132,6 +134,7 @@ def train(
         stream: The member's name. It seeds the shuffle, along with the data, the recipe's seed and the round.
         progress: Called with a progress line at least once per epoch.
         add_noise: False omits a private job's noise, for local previews.
+        rank: This process's place among several that train together. See `why_one_process`.
 
     Returns:
         The new parameters and the mean loss of the last epoch.
@@ -155,6 +158,8 @@ def train(
             batches = Batches(recipe, features, labels, weights, seed, device, progress, rows_min=rows_min)
             if (custom := program_function(recipe, "train")) is not None:
                 loss = _custom_loop(custom, recipe, network, batches, training_round)
+            elif rank is not None:
+                loss = parallel_loop(rank, recipe, network, batches, _stepper(recipe, network, training_round), seed)
             else:
                 loss = _default_loop(recipe, network, batches, training_round)
         parameters = dump(preprocessing, network)
@@ -273,6 +278,9 @@ def chunk_rows(preprocessing: Preprocessing) -> int:
     """How many rows to predict at once. Even a small model can have thousands of activations per row."""
     widest = max((size for tensor in preprocessing.layout for size in tensor.shape), default=1)
     step = min(CHUNK_ROWS_MAX, max(1, CHUNK_VALUES_MAX // widest))
+    if preprocessing.recipe.bins:
+        # The encoding needs several temporary tensors as wide as the first layer's input.
+        return max(1, step // 8)
     if isinstance(preprocessing.recipe.model, Program):
         # A program's activation sizes are unknown, but a training batch is known to fit in memory.
         return min(step, preprocessing.recipe.training.batch_rows or step)

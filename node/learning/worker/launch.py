@@ -19,6 +19,8 @@ from node.programs.output import Output, printable
 from node.programs.process import ChildProcess
 from node.programs.sandbox import FILES, SandboxCommand, SandboxError, confine, linked_path
 
+WORKERS_VARIABLE: Final = "LEPTON_WORKERS"
+"""Holds the number of ranks that train together."""
 SHARED_MEMORY_MB: Final = 4096
 """The size of /dev/shm, through which data loader workers pass batches, if there is no memory limit."""
 ARCHIVE_NOTE: Final = (
@@ -40,7 +42,7 @@ class Launch:
 
     command: Sequence[str]
     hardware: Mapping[str, str]
-    """Environment variables that select the device and thread count."""
+    """Environment variables that select the device and the numbers of threads and ranks."""
     memory_mb: int | None
     source: str | None = None
     """The program's source. None disables programs in the worker."""
@@ -83,8 +85,12 @@ class StartedWorker:
         try:
             if launch.source is not None:
                 sandbox = await asyncio.to_thread(self._prepare, environment, as_archive)
+            elif launch.hardware.get(WORKERS_VARIABLE, "1") != "1":
+                environment["TMPDIR"] = str(await asyncio.to_thread(self._make_scratch))
+            # Without a program, only a crash prints anything, and the error message quotes that.
+            output = None if launch.source is None else launch.output
             self.process = await ChildProcess.start(
-                "training process", sandbox.command, environment, sandbox.descriptors, launch.output
+                "training process", sandbox.command, environment, sandbox.descriptors, output
             )
         except (SandboxError, DataFolderError, OSError) as error:
             await asyncio.to_thread(self._remove_scratch)
@@ -127,8 +133,7 @@ class StartedWorker:
     def _prepare(self, environment: dict[str, str], as_archive: bool) -> SandboxCommand:
         """Lay out a program's inputs, and add their places to the environment; blocking."""
         launch, data, linked = self._launch, self.data, list[Path]()
-        self._scratch = tempfile.TemporaryDirectory(prefix="lepton-job-", ignore_cleanup_errors=True)
-        scratch = Path(self._scratch.name)
+        scratch = self._make_scratch()
         if data is not None and data.is_dir():
             data, linked = self._present_folder(data, scratch / "data", as_archive)
         if launch.is_sandboxed:
@@ -159,6 +164,10 @@ class StartedWorker:
             return folder.root, []
         folder.rebuild(view := parent / folder.root.name, linked_path if launch.is_sandboxed else os.fspath)
         return view, [folder.root, *folder.targets]
+
+    def _make_scratch(self) -> Path:
+        self._scratch = tempfile.TemporaryDirectory(prefix="lepton-job-", ignore_cleanup_errors=True)
+        return Path(self._scratch.name)
 
     def _remove_scratch(self) -> None:
         if self._scratch is not None:

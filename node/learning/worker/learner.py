@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import psutil
 
@@ -29,12 +29,13 @@ from node.learning.spec.recipe import (
     start_in,
 )
 from node.learning.worker import messages
-from node.learning.worker.launch import Launch, StartedWorker
+from node.learning.worker.launch import WORKERS_VARIABLE, Launch, StartedWorker
 from node.learning.worker.messages import FinalReply
 from node.programs.background import command as in_background
 from node.programs.bundle import BundleError
 from node.programs.extra_files import ExtraFileError, ExtraFiles
 from node.programs.framing import FrameError, cut_body
+from node.programs.output import printable
 from node.programs.process import GONE, ChildProcess
 from node.programs.requirements import RequirementError, require_installed
 from node.programs.sandbox import uses_sandbox
@@ -44,6 +45,48 @@ PROCESSES_MAX: Final = 4
 _LEDGER_RECIPE_REQUESTS: Final = ("statistics", "start", "prepare")
 """The requests whose first part is a recipe as the ledger has it."""
 _EPOCH: Final = re.compile("epoch [0-9]{1,4} of [0-9]{1,4}")
+
+
+class JobProcess(Protocol):
+    """One job's worker, on this machine or another. It starts on the first request, and again after it dies."""
+
+    @property
+    def busy(self) -> bool:
+        """Whether a request is running."""
+        ...
+
+    @property
+    def process_id(self) -> int | None:
+        """The PID, if it runs on this machine."""
+        ...
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """Notes on the data for the operator."""
+        ...
+
+    def worked_s(self) -> float | None:
+        """The CPU time of its process tree, or None if that is unknown. Blocking."""
+        ...
+
+    def has_loaded(self, preprocessing: bytes, data: Path) -> bool:
+        """Whether a `load` request with these arguments would do nothing."""
+        ...
+
+    async def call(
+        self,
+        request: Mapping[str, Any],
+        parts: Sequence[bytes],
+        reply_type: type[FinalReply],
+        progress: Callable[[str], None],
+        data: Path | None = None,
+    ) -> tuple[FinalReply, list[bytes]]:
+        """Send a request that needs `data`, and return the reply with its parts. Requests run one at a time."""
+        ...
+
+    async def close(self) -> None:
+        """Stop the worker for good."""
+        ...
 
 
 class ProcessLearner:
@@ -64,6 +107,8 @@ class ProcessLearner:
         output: Callable[[Digest, list[str]], None] | None = None,
         device: str = "auto",
         threads: int = 1,
+        workers: int = 1,
+        remote: Callable[[Launch], JobProcess] | None = None,
         command: Sequence[str] | None = None,
     ) -> None:
         """Create a learner. No process starts until the first request.
@@ -81,6 +126,8 @@ class ProcessLearner:
             output: Receives the lines that a job's program prints, in another thread.
             device: The device for large models.
             threads: The number of CPU threads for large models.
+            workers: The number of ranks that train with DistributedDataParallel. They share the threads.
+            remote: Creates a job's worker on another machine.
             command: Replaces the worker command in tests.
         """
         self._org = org
@@ -93,10 +140,11 @@ class ProcessLearner:
         self._unconfined = unconfined
         self._allows = allows
         self._memory_mb = memory_mb
-        self._hardware = {DEVICE_VARIABLE: device, THREADS_VARIABLE: str(threads)}
+        self._hardware = {DEVICE_VARIABLE: device, THREADS_VARIABLE: str(threads), WORKERS_VARIABLE: str(workers)}
+        self._create: Callable[[Launch], JobProcess] = remote or _Process
         limit = () if memory_mb is None else (str(memory_mb),)
         self._command = tuple(command or in_background("node.learning.worker.process", *limit))
-        self._processes: dict[Digest, _Process] = {}
+        self._processes: dict[Digest, JobProcess] = {}
 
     async def statistics(self, job: Digest, recipe: bytes, data: Path) -> Statistics:
         request = {"do": "statistics", "split_key": self._split_key}
@@ -145,6 +193,8 @@ class ProcessLearner:
             progress(line if _EPOCH.fullmatch(line) else "training")
 
         reply, parts = await self.call(job, request, [preprocessing, base], messages.TrainReply, report, data)
+        if reply.notes and self._output is not None:
+            await asyncio.to_thread(self._output, job, [printable(note) for note in reply.notes])
         return Trained(parts[0], reply.loss, None if reply.metrics is None else reply.metrics.evaluation)
 
     async def judge(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
@@ -179,15 +229,8 @@ class ProcessLearner:
 
     def worked_s(self, job: Digest) -> float | None:
         """Return the CPU time of the job's process tree, including the sandbox, or None if it is not running."""
-        pid = self.process_id(job)
-        if pid is None:
-            return None
-        try:
-            process = psutil.Process(pid)
-            times = [entry.cpu_times() for entry in (process, *process.children(recursive=True))]
-        except psutil.Error:
-            return None
-        return sum(entry.user + entry.system for entry in times)
+        process = self._processes.get(job)
+        return None if process is None else process.worked_s()
 
     def process_id(self, job: Digest) -> int | None:
         """Return the PID of the job's worker, for measurements and tests."""
@@ -209,7 +252,7 @@ class ProcessLearner:
         if job not in self._processes:
             launch = await asyncio.to_thread(self._launch_for, job, parts[0])
             # A concurrent request may have added the worker during the await.
-            self._processes.setdefault(job, _Process(launch))
+            self._processes.setdefault(job, self._create(launch))
         # Reinsert to keep the dict in LRU order.
         process = self._processes.pop(job)
         self._processes[job] = process
@@ -217,7 +260,9 @@ class ProcessLearner:
 
     def _launch_for(self, job: Digest, document: bytes) -> Launch:
         """Determine how to launch the worker for an encoded recipe or preprocessing. Blocks; raises `LearnerError`."""
-        launch, program = Launch(self._command, self._hardware, self._memory_mb), custom_program_in(document)
+        output = None if self._output is None else partial(self._output, job)
+        launch = Launch(self._command, self._hardware, self._memory_mb, output=output)
+        program = custom_program_in(document)
         if program is None:
             return launch
         source = (program.source or self._source_of(program.digest)) if self._allows(program) else None
@@ -237,7 +282,6 @@ class ProcessLearner:
             files=files,
             is_sandboxed=not is_builtin(program) and uses_sandbox(unconfined=self._unconfined),
             protected=self._protected,
-            output=None if self._output is None else partial(self._output, job),
         )
 
     async def _make_room(self) -> None:
@@ -251,7 +295,7 @@ class ProcessLearner:
 
 
 class _Process:
-    """One job's worker. It starts on the first request, and restarts on the next request if it dies."""
+    """Implements `JobProcess` on this machine."""
 
     def __init__(self, launch: Launch) -> None:
         self._launch = launch
@@ -275,6 +319,17 @@ class _Process:
     def notes(self) -> tuple[str, ...]:
         return () if self._worker is None else self._worker.notes
 
+    def worked_s(self) -> float | None:
+        pid = self.process_id
+        if pid is None:
+            return None
+        try:
+            process = psutil.Process(pid)
+            times = [entry.cpu_times() for entry in (process, *process.children(recursive=True))]
+        except psutil.Error:
+            return None
+        return sum(entry.user + entry.system for entry in times)
+
     def has_loaded(self, preprocessing: bytes, data: Path) -> bool:
         return self._worker is not None and self._worker.process.lives and self._loaded == (preprocessing, data)
 
@@ -286,10 +341,6 @@ class _Process:
         progress: Callable[[str], None],
         data: Path | None = None,
     ) -> tuple[FinalReply, list[bytes]]:
-        """Send a request and return the reply with its parts. A job's requests run one at a time.
-
-        `data` is the file or folder that the request needs.
-        """
         async with self._lock:
             if request["do"] in _LEDGER_RECIPE_REQUESTS:
                 parts = [self._launch.with_source(parts[0]), *parts[1:]]

@@ -106,6 +106,8 @@ class TrainReply(StrictModel):
     parts: tuple[Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX)]]
     loss: float
     metrics: EvaluationMessage | None = None
+    notes: tuple[str, ...] = ()
+    """For the job's log."""
 
 
 class LoadReply(StrictModel):

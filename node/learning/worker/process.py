@@ -5,10 +5,13 @@ reports it and starts a new worker on the next request.
 """
 
 import json
+import os
 import sys
 import traceback
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -35,8 +38,11 @@ from node.learning.spec.preprocessing import Preprocessing, read_preprocessing, 
 from node.learning.spec.recipe import Recipe, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import check_private_program, train
+from node.learning.training.parallel import Rank, join
 from node.learning.training.start_model import build_start_file, prepare_from
+from node.learning.worker.launch import WORKERS_VARIABLE
 from node.learning.worker.messages import JSON_BYTES_MAX, EvaluationMessage
+from node.learning.worker.ranks import Ranks, use_own_gpu
 from node.programs.framing import FrameError
 from node.programs.serving import Answer, connect, limit_memory
 
@@ -62,8 +68,11 @@ class _Dataset:
 class Worker:
     """Handles requests, and caches the training data between rounds."""
 
-    def __init__(self, reply: Answer) -> None:
+    def __init__(self, reply: Answer, workers: int = 1, rank: Rank | None = None) -> None:
+        """Rank 0 starts the others if there are several `workers`, and they get their `rank`."""
         self._reply = reply
+        self._ranks = Ranks(workers)
+        self._rank = rank
         self._dataset: _Dataset | None = None
         self._loaded: tuple[tuple[Recipe, _FileVersion], Rows] | None = None
         """The raw rows, cached from the job's approval until its first round."""
@@ -76,13 +85,14 @@ class Worker:
                     recipe, data = parse_recipe(parts[0]), Path(header["data"])
                     loaded = self._load(recipe, data)
                     check_private_program(recipe, loaded)
-                    self._reply(*summarize(parts[0], data, _split_key(header), loaded))
+                    summary, body = summarize(parts[0], data, _split_key(header), loaded)
+                    self._reply({**summary, "notes": [*summary["notes"], *self._ranks.describe(recipe)]}, body)
                 case "start":
                     self._reply({"kind": "done"}, [build_start_file(parse_recipe(parts[0]))])
                 case "prepare":
                     self._prepare(parts[0], parts[1], dict(zip(header["orgs"], parts[2:], strict=True)))
                 case "load":
-                    self._dataset_for(parts[0], Path(header["data"]), _split_key(header))
+                    self._load_on_all_ranks(header, parts[0])
                     self._reply({"kind": "done"}, [])
                 case "train":
                     self._train(header, parts[0], parts[1])
@@ -125,10 +135,26 @@ class Worker:
             parts,
         )
 
+    def _load_on_all_ranks(self, header: dict[str, Any], preprocessing_json: bytes) -> _Dataset:
+        with self._ranks.loading(header, preprocessing_json):
+            return self._dataset_for(preprocessing_json, Path(header["data"]), _split_key(header))
+
     def _train(self, header: dict[str, Any], preprocessing_json: bytes, base: bytes) -> None:
-        dataset = self._dataset_for(preprocessing_json, Path(header["data"]), _split_key(header))
+        dataset = self._load_on_all_ranks(header, preprocessing_json)
+        train_as = partial(self._train_as, header, dataset, base)
+        if self._rank is not None:
+            train_as(self._rank)
+            return
         metrics = _evaluate(dataset, base)
-        parameters, loss = train(
+        parameters, loss = self._ranks.train(header, [preprocessing_json, base], train_as)
+        self._reply({"kind": "done", "loss": loss, "metrics": metrics, "notes": self._ranks.take_notes()}, [parameters])
+
+    def _train_as(
+        self, header: dict[str, Any], dataset: _Dataset, base: bytes, rank: Rank | None
+    ) -> tuple[bytes, float]:
+        if rank is not None:
+            join(rank)
+        return train(
             dataset.preprocessing,
             base,
             dataset.features,
@@ -137,8 +163,8 @@ class Worker:
             training_round=header["training_round"],
             stream=header["org"],
             progress=lambda line: self._reply({"kind": "progress", "line": line}, []),
+            rank=rank,
         )
-        self._reply({"kind": "done", "loss": loss, "metrics": metrics}, [parameters])
 
     def _dry_run(self, header: dict[str, Any], recipe: bytes) -> None:
         def progress(training_round: int) -> None:
@@ -233,8 +259,27 @@ def main() -> None:
     """Serve until stdin closes."""
     if len(sys.argv) > 1:
         limit_memory(int(sys.argv[1]) << 20)
+    _serve(lambda reply: Worker(reply, int(os.environ.get(WORKERS_VARIABLE, "1"))))
+
+
+def assist() -> None:
+    """Serve rank 0 as another rank. The arguments are the fields of `Rank`."""
+    rank = Rank(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3])
+    use_own_gpu(rank)
+
+    def forward(reply: Answer, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
+        if header["kind"] != "progress":
+            reply(header, parts)
+        if header["kind"] == "error":
+            # Rank 0 may be waiting in an all-reduce, which only this process's exit interrupts.
+            os._exit(1)
+
+    _serve(lambda reply: Worker(partial(forward, reply), rank=rank))
+
+
+def _serve(create: Callable[[Answer], Worker]) -> None:
     torch.set_num_threads(1)
     requests, reply = connect(REQUESTS_WAITING_MAX)
-    worker = Worker(reply)
+    worker = create(reply)
     for header, parts in requests:
         worker.serve(header, parts)

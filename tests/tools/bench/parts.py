@@ -12,6 +12,7 @@ from tests.tools.bench.catchup import measure_catch_up
 from tests.tools.bench.compute import measure_compute, measure_plans
 from tests.tools.bench.consensus import measure_consensus
 from tests.tools.bench.daemon import measure_daemon
+from tests.tools.bench.distributed import measure_dask, measure_ddp
 from tests.tools.bench.figures import Figure
 from tests.tools.bench.growth import COUNT, measure_growth
 from tests.tools.bench.jobcheck import measure_job_check
@@ -124,6 +125,8 @@ PARTS: Mapping[str, Benchmark] = {
         seconds_max=600,
         needs_sandbox=True,
     ),
+    "training-ddp": Benchmark(("ddp_over_torchrun",), lambda place: measure_ddp(place.root)),
+    "training-dask": Benchmark(("dask_round_over_local",), lambda place: measure_dask(place.root)),
     "scenarios": Benchmark(
         ("together_over_pooled",), lambda place: measure_scenarios(place.root), seconds_max=7_200, on_request=True
     ),

@@ -108,6 +108,8 @@ def test_the_parts_give_the_figures_that_were_promised():
         "training": ("round_over_training", "epoch_over_pytorch"),
         "training-cnn": ("cnn_round_over_training",),
         "training-mlp": ("mlp_round_over_training",),
+        "training-ddp": ("ddp_over_torchrun",),
+        "training-dask": ("dask_round_over_local",),
         "scenarios": ("together_over_pooled",),
         **{
             f"privacy-{name}": tuple(f"{name}_{figure}" for figure in privacy[2 * (name == "flights") :])

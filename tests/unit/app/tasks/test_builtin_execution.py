@@ -9,7 +9,7 @@ import torch
 
 from node.app.folder.settings import Settings
 from node.app.tasks.builtin import statistics
-from node.app.tasks.engines import engine_of
+from node.app.tasks.engines import cluster_of, engine_of
 from node.base.work import WorkRange
 from node.learning.program.loader import variables_of
 from node.learning.spec.recipe import FILES_VARIABLE
@@ -21,7 +21,8 @@ CLUSTER = {"cluster": "distributed.LocalCluster", "arguments": {"n_workers": 1},
 
 @pytest.mark.parametrize("compute", [{}, CLUSTER], ids=["local", "dask"])
 async def test_an_engine_runs_the_current_task_program(tmp_path, compute):
-    engine = engine_of(Settings.model_validate({"org": "ada", "listen": "127.0.0.1:1", "compute": compute}), tmp_path)
+    settings = Settings.model_validate({"org": "ada", "listen": "127.0.0.1:1", "compute": compute})
+    engine = engine_of(settings, cluster_of(settings, tmp_path))
     results = []
 
     try:

@@ -1,0 +1,148 @@
+"""The process that hosts a job's worker on another machine, for `remote.py`. It holds the job's data there.
+
+It runs the same learner as a daemon does, so this machine's sandbox and memory limit apply. When stdin closes, even
+because its parent was killed, it stops the worker and deletes the data.
+
+| frame | meaning |
+|---|---|
+| `configure` | the settings and the program's source |
+| `clear` | forget the data, because other data follows |
+| `append` | a piece of a data file or an extra file |
+| `call` | a request for the worker; answered by `progress`, `status` and `output` frames, then `done` or `error` |
+| `cancel` | kill the worker in its request, but keep the data |
+"""
+
+import asyncio
+import os
+import shutil
+import sys
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+import node
+from node.base.machine import memory_file, seal_memory_file
+from node.base.ports import LearnerError
+from node.base.types import Digest, OrgId
+from node.learning.worker import messages
+from node.learning.worker.learner import ProcessLearner
+from node.programs.extra_files import ExtraFiles
+from node.programs.framing import FrameError, read_request
+from node.programs.serving import Answer, take_stdout
+
+STATUS_S: Final = 0.5
+_JOB: Final = Digest(bytes(32))
+
+
+class Host:
+    """Serves one job."""
+
+    def __init__(self, folder: Path, threads: int, settings: Mapping[str, Any], source: str, respond: Answer) -> None:
+        self._folder = folder
+        self._respond = respond
+        self._responding = threading.Lock()
+        self._in_memory: int | None = None
+        self._call: asyncio.Task[None] | None = None
+        self._problem: str | None = None
+        """Why this host cannot serve requests."""
+        if settings["version"] != node.__version__:
+            self._problem = f"The Dask worker has Lepton {node.__version__}. Install {settings['version']} there."
+        self._learner = ProcessLearner(
+            OrgId("host"),
+            memory_mb=settings["memory_mb"],
+            files=ExtraFiles([folder / "files"]),
+            unconfined=settings["unconfined"],
+            source_of=lambda _digest: source,
+            output=lambda _job, lines: self._send({"kind": "output"}, ["\n".join(lines).encode()]),
+            device=settings["device"],
+            threads=settings["threads"] or threads,
+            workers=settings["workers"],
+        )
+
+    async def serve(self, stream: BinaryIO) -> None:
+        """Serve until the stream ends."""
+        try:
+            while (frame := await asyncio.to_thread(read_request, stream)) is not None:
+                await self._handle(*frame)
+        finally:
+            if self._call is not None:
+                self._call.cancel()
+                await asyncio.wait([self._call])
+            await self._learner.close_all()
+
+    async def _handle(self, header: dict[str, Any], parts: list[bytes]) -> None:
+        match header["do"]:
+            case "clear":
+                await self._learner.close_all()
+                shutil.rmtree(self._folder / "data", ignore_errors=True)
+                if self._in_memory is not None:
+                    os.close(self._in_memory)
+                self._in_memory = None
+            case "append":
+                try:
+                    self._append(self._folder / header["path"], parts[0], header["in_memory"], header["is_last"])
+                except OSError as error:
+                    self._problem = f"The Dask worker cannot store the job's data: {error.strerror or error}."
+            case "call":
+                self._call = asyncio.create_task(self._answer(header, parts))
+                # A task that is cancelled before it starts would never reply.
+                await asyncio.sleep(0)
+            case _:
+                if self._call is not None and not self._call.cancelling():
+                    self._call.cancel()
+
+    def _append(self, path: Path, piece: bytes, in_memory: bool, is_last: bool) -> None:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if in_memory and self._in_memory is None:
+            self._in_memory = memory_file(path.name)
+            if self._in_memory is None:
+                raise OSError("vault data needs in-memory files, which only Linux has")
+            path.symlink_to(f"/proc/{os.getpid()}/fd/{self._in_memory}")
+        with path.open("ab") as file:
+            file.write(piece)
+        if in_memory and is_last and self._in_memory is not None:
+            seal_memory_file(self._in_memory)
+
+    async def _answer(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
+        if self._problem is not None:
+            self._send({"kind": "error", "reason": self._problem})
+            return
+        reporting = asyncio.create_task(self._report_status())
+        try:
+            reply, body = await self._learner.call(
+                _JOB,
+                header["request"],
+                parts,
+                getattr(messages, header["reply"]),
+                lambda line: self._send({"kind": "progress", "line": line}),
+                header["data"] and self._folder / header["data"],
+            )
+            self._send(reply.model_dump(mode="json"), body)
+        except (LearnerError, OSError, asyncio.CancelledError) as error:
+            self._send({"kind": "error", "reason": str(error)})
+        finally:
+            reporting.cancel()
+
+    async def _report_status(self) -> None:
+        while True:
+            await asyncio.sleep(STATUS_S)
+            self._send({"kind": "status", "worked_s": await asyncio.to_thread(self._learner.worked_s, _JOB)})
+
+    def _send(self, header: Mapping[str, Any], parts: Sequence[bytes] = ()) -> None:
+        # The end of stdin shows that the parent is gone.
+        with self._responding, suppress(OSError):
+            self._respond(header, parts)
+
+
+def main() -> None:
+    """Serve until stdin closes. The arguments are a private folder, which is deleted then, and a thread count."""
+    folder, respond, stream = Path(sys.argv[1]), take_stdout(), os.fdopen(os.dup(0), "rb")
+    try:
+        with suppress(FrameError):
+            if (first := read_request(stream)) is not None:
+                settings, (source,) = first
+                asyncio.run(Host(folder, int(sys.argv[2]), settings, source.decode(), respond).serve(stream))
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)

@@ -1,0 +1,152 @@
+"""Rank 0's side of `[learning] workers`: it starts the other ranks, and repeats its requests to them.
+
+They are children of the worker, so they share its sandbox, priority and memory limit, and exit when it does. Only rank
+0 talks to the daemon. If the ranks fail, it trains the round alone, which also gives a faulty program its usual error.
+"""
+
+import os
+import secrets
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any, BinaryIO, Final, TypeVar, cast
+
+import torch
+
+from node.base.ports import LearnerError
+from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.spec.recipe import DEVICE_VARIABLE, Program, Recipe
+from node.learning.training.parallel import Rank, leave, why_one_process
+from node.programs.framing import FrameError, frame_head, read_request
+
+T = TypeVar("T")
+
+FAILURES_MAX: Final = 2
+"""After this many failures in a row, the worker stops starting ranks."""
+REASON_CHARACTERS_MAX: Final = 500
+_COMMAND: Final = (sys.executable, "-P", "-c", "from node.learning.worker.process import assist; assist()")
+_LOOPBACK: Final = "lo0" if sys.platform == "darwin" else "lo"
+
+
+class Ranks:
+    """The other ranks of a job's worker. With `size` 1, there are none."""
+
+    def __init__(self, size: int) -> None:
+        self._size = size
+        self._processes: list[subprocess.Popen[bytes]] = []
+        self._store = ""
+        self._failures = 0
+        self._notes: list[str] = []
+
+    def describe(self, recipe: Recipe) -> list[str]:
+        """Notes for the operator who approves this job. Raises `ProgramError`."""
+        if self._size == 1:
+            return []
+        if (reason := self._why_alone(recipe)) is not None:
+            return [f"this job trains in one process despite workers = {self._size}, because {reason}"]
+        if not isinstance(recipe.model, Program):
+            return []
+        return [
+            f"each batch is split across {self._size} workers: BatchNorm, and a loss that is not a mean over examples, "
+            "see only one slice, so their results differ from those of one process"
+        ]
+
+    def take_notes(self) -> list[str]:
+        """The failures since the last call."""
+        notes, self._notes = self._notes, []
+        return notes
+
+    @contextmanager
+    def loading(self, header: Mapping[str, Any], preprocessing: bytes) -> Iterator[None]:
+        """Have the other ranks load the data while this one does, starting them if they are needed."""
+        is_wanted = self._size > 1 and self._failures < FAILURES_MAX
+        if is_wanted and not self._processes and self._why_alone(read_preprocessing(preprocessing).recipe) is None:
+            self._start()
+        self._send({**header, "do": "load"}, [preprocessing])
+        try:
+            yield
+        except LearnerError:
+            self._stop()
+            raise
+        if reason := next(filter(None, map(_read_failure, self._processes)), None):
+            self._stop()
+            self._record_failure(reason)
+
+    def train(self, header: Mapping[str, Any], parts: Sequence[bytes], train: Callable[[Rank | None], T]) -> T:
+        """Call `train` as rank 0 while the others serve the same request, or with None to train alone."""
+        if not self._processes:
+            return train(None)
+        self._send(header, parts)
+        try:
+            result = train(Rank(0, self._size, self._store))
+        except Exception as error:
+            # torch and the program may raise anything. If the ranks were not the cause, it happens again below.
+            reason = str(error)
+        else:
+            self._failures = 0
+            return result
+        reason = self._stop() or reason
+        result = train(None)
+        self._record_failure(reason)
+        return result
+
+    def _why_alone(self, recipe: Recipe) -> str | None:
+        gpus = torch.cuda.device_count() if os.environ.get(DEVICE_VARIABLE) in ("auto", "cuda") else 0
+        if 0 < gpus < self._size:
+            return f"each worker needs its own GPU, and this machine has {gpus}"
+        return why_one_process(recipe)
+
+    def _start(self) -> None:
+        # Gradients travel unencrypted, so they must stay on this machine.
+        os.environ.update(GLOO_SOCKET_IFNAME=_LOOPBACK, NCCL_SOCKET_IFNAME=_LOOPBACK)
+        # The temporary folder is private to this worker, and is deleted with it.
+        self._store = os.path.join(tempfile.gettempdir(), f"ranks-{secrets.token_hex(8)}")
+        for index in range(1, self._size):
+            command = [*_COMMAND, str(index), str(self._size), self._store]
+            # In the sandbox, vault data is an inherited descriptor. The daemon's pipes are not inheritable.
+            self._processes.append(
+                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, close_fds=False)
+            )
+
+    def _send(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
+        for process in self._processes:
+            # A rank that has exited is noticed by whoever waits for it next.
+            with suppress(OSError):
+                stream = cast("BinaryIO", process.stdin)
+                stream.writelines([frame_head(header, parts), *parts])
+                stream.flush()
+
+    def _stop(self) -> str | None:
+        """Kill the other ranks, and return an error that one of them reported."""
+        processes, self._processes, reasons = self._processes, [], []
+        for process in processes:
+            process.kill()
+            with suppress(OSError), process:
+                # Its data loader's workers may hold the pipe open.
+                os.set_blocking(cast("BinaryIO", process.stdout).fileno(), False)
+                reasons.append(_read_failure(process, if_silent=None))
+        leave()
+        return next(filter(None, reasons), None)
+
+    def _record_failure(self, reason: str) -> None:
+        self._failures += 1
+        rest = "the rest of the job" if self._failures >= FAILURES_MAX else "this round"
+        self._notes.append(
+            f"Training on {self._size} workers failed, so one process trains {rest}: {reason[:REASON_CHARACTERS_MAX]}"
+        )
+
+
+def use_own_gpu(rank: Rank) -> None:
+    """Make `cuda` mean this rank's GPU."""
+    if os.environ.get(DEVICE_VARIABLE) in ("auto", "cuda") and torch.cuda.is_available():
+        torch.cuda.set_device(rank.index)
+
+
+def _read_failure(process: "subprocess.Popen[bytes]", if_silent: str | None = "a rank exited") -> str | None:
+    """Read a rank's next reply, and return its error, or None if it succeeded."""
+    with suppress(FrameError):
+        if (reply := read_request(cast("BinaryIO", process.stdout))) is not None:
+            return cast("str | None", reply[0].get("reason"))
+    return if_silent

@@ -1,0 +1,275 @@
+"""Runs a job's worker on another machine, through the process in `host.py`. Must not import torch or pyarrow.
+
+The data and the program's files are sent before the first request that needs them, and stay until the job's worker is
+closed. If the machine is lost, they are sent to another, which repeats the request.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import node
+from node.base.ports import LearnerError
+from node.base.work import WorkError
+from node.learning.worker import messages
+from node.learning.worker.launch import Launch
+from node.learning.worker.messages import FinalReply
+from node.programs.data_folder import DataFolderError, scan
+from node.programs.extra_files import digest_of
+from node.programs.framing import FrameError, cut_body, read_header
+from node.programs.output import printable
+
+HOST_MODULE: Final = "node.learning.worker.host"
+PIECE_BYTES: Final = 4 << 20
+
+
+class Link(Protocol):
+    """A process on another machine. Methods other than `stop` raise `WorkError` if it is lost."""
+
+    async def start(self, module: str) -> None:
+        """Run the module's `main`."""
+        ...
+
+    async def send(self, *frames: tuple[Mapping[str, Any], Sequence[bytes]]) -> None:
+        """Send frames, each a header and its parts."""
+        ...
+
+    async def receive(self) -> tuple[bytes, bytes]:
+        """The next frame's header and body. Also raises `FrameError`."""
+        ...
+
+    async def stop(self) -> None:
+        """Stop the process."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class HostSettings:
+    """The settings in `[learning]` that the other machine applies."""
+
+    memory_mb: int | None = None
+    device: str = "auto"
+    threads: int | None = None
+    """None means as many as that machine offers."""
+    workers: int = 1
+    unconfined: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Data:
+    """A data file or folder, as it was listed."""
+
+    name: str
+    files: Mapping[str, Path]
+    """By path on the host."""
+    in_memory: bool
+    version: object
+    """Equal only if the contents are."""
+    notes: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class _Call:
+    request: Mapping[str, Any]
+    parts: Sequence[bytes]
+    reply_type: type[Any]
+    progress: Callable[[str], None]
+    data: Path | None
+    abandoned: asyncio.Event
+
+
+class RemoteWorker:
+    """Implements `JobProcess`."""
+
+    process_id = None
+
+    def __init__(self, connect: Callable[[], Link], settings: HostSettings, launch: Launch) -> None:
+        self._connect = connect
+        self._settings = settings
+        self._launch = launch
+        self._link: Link | None = None
+        self._lock = asyncio.Lock()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._is_closed = False
+        self._sent: tuple[Path, _Data] | None = None
+        self._loaded: tuple[bytes, Path | None] | None = None
+        self._worked_s: float | None = None
+
+    @property
+    def busy(self) -> bool:
+        return bool(self._tasks)
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        return () if self._sent is None else self._sent[1].notes
+
+    def worked_s(self) -> float | None:
+        return self._worked_s
+
+    def has_loaded(self, preprocessing: bytes, data: Path) -> bool:
+        return self._loaded == (preprocessing, data)
+
+    async def call(
+        self,
+        request: Mapping[str, Any],
+        parts: Sequence[bytes],
+        reply_type: type[FinalReply],
+        progress: Callable[[str], None],
+        data: Path | None = None,
+    ) -> tuple[FinalReply, list[bytes]]:
+        call = _Call(request, parts, reply_type, progress, data, asyncio.Event())
+        # The exchange outlives a cancelled caller. Breaking off a frame would cost the host, and the data with it.
+        task = asyncio.create_task(self._run(call))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        try:
+            await asyncio.wait([task])
+        finally:
+            call.abandoned.set()
+        result = "The job's training process was shut down." if task.cancelled() else task.result()
+        if isinstance(result, str):
+            raise LearnerError(result)
+        return result
+
+    async def close(self) -> None:
+        self._is_closed = True
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(self._tasks)
+        await self._drop_link()
+
+    async def _run(self, call: _Call) -> tuple[Any, list[bytes]] | str:
+        """Return the reply and its parts, or the reason why there is none."""
+        async with self._lock:
+            reason = "The job's training process was shut down."
+            for is_retry in (False, True):
+                if self._is_closed or call.abandoned.is_set():
+                    break
+                has_started = self._link is not None
+                try:
+                    link = self._link or await self._start()
+                    has_started = True
+                    return await self._exchange(link, call)
+                except DataFolderError as error:
+                    return str(error)
+                except OSError as error:
+                    await self._drop_link()
+                    return f"Cannot read {error.filename}: {error.strerror}."
+                except (WorkError, FrameError) as error:
+                    reason = str(error)
+                    await self._drop_link()
+                    if is_retry or not has_started:
+                        break
+                    await self._log([f"{reason} Continuing on another worker."])
+            return reason
+
+    async def _start(self) -> Link:
+        link = self._link = self._connect()
+        await link.start(HOST_MODULE)
+        settings = {"do": "configure", "version": node.__version__, **asdict(self._settings)}
+        await link.send((settings, [(self._launch.source or "").encode()]))
+        await _upload(link, {f"files/{name}": path for name, path in self._launch.files.items()}, in_memory=False)
+        return link
+
+    async def _exchange(self, link: Link, call: _Call) -> tuple[Any, list[bytes]] | str:
+        self._loaded = self._worked_s = None
+        name = None if call.data is None else await self._send_data(link, call.data, call.reply_type)
+        if call.abandoned.is_set():
+            return "The request was cancelled."
+        header = {"do": "call", "request": call.request, "reply": call.reply_type.__name__, "data": name}
+        await link.send((header, call.parts))
+        reply, body = await self._receive_reply(link, call)
+        if isinstance(reply, messages.ErrorReply):
+            return reply.reason
+        if isinstance(reply, messages.TrainReply) and len(body) != len(call.parts[-1]):
+            raise FrameError("The Dask worker returned a model of another size than the base model.")
+        if isinstance(reply, messages.LoadReply | messages.TrainReply | messages.EvaluateReply):
+            self._loaded = (call.parts[0], call.data)
+        return reply, cut_body(reply.parts, body)
+
+    async def _receive_reply(self, link: Link, call: _Call) -> tuple[Any, bytes]:
+        is_cancelled = False
+        while True:
+            # Status frames arrive twice a second, so this is noticed soon.
+            if call.abandoned.is_set() and not is_cancelled:
+                is_cancelled = True
+                await link.send(({"do": "cancel"}, []))
+            text, body = await link.receive()
+            match read_header(text, len(body)):
+                case {"kind": "status", "worked_s": float() | None as worked_s}:
+                    self._worked_s = worked_s
+                case {"kind": "output"}:
+                    await self._log(body.decode("utf-8", "replace").split("\n"))
+                case _:
+                    reply = messages.read_reply(text, len(body), call.reply_type)
+                    if not isinstance(reply, messages.ProgressReply):
+                        return reply, body
+                    if not call.abandoned.is_set():
+                        call.progress(reply.line)
+
+    async def _send_data(self, link: Link, path: Path, reply_type: type[Any]) -> str:
+        """Send the data unless the host has it, and return its path there."""
+        # The daemon refuses to train on data that changed after its approval, which asked for the statistics.
+        if self._sent is None or self._sent[0] != path or reply_type is messages.StatisticsReply:
+            data = await asyncio.to_thread(_list, path, self._launch)
+            if self._sent is None or self._sent[1].version != data.version:
+                if self._sent is not None:
+                    await link.send(({"do": "clear"}, []))
+                await _upload(link, data.files, in_memory=data.in_memory)
+            self._sent = path, data
+        return self._sent[1].name
+
+    async def _log(self, lines: list[str]) -> None:
+        if self._launch.output is not None:
+            await asyncio.to_thread(self._launch.output, [printable(line) for line in lines])
+
+    async def _drop_link(self) -> None:
+        link, self._link, self._sent, self._loaded, self._worked_s = self._link, None, None, None, None
+        if link is not None:
+            await link.stop()
+
+
+def _list(path: Path, launch: Launch) -> _Data:
+    """Blocking. Raises `DataFolderError`, `OSError`."""
+    name, notes = f"data/{path.name}", tuple[str, ...]()
+    files = {name: path}
+    if path.is_dir():
+        if launch.source is None:
+            raise DataFolderError(f"{path} is a folder, but only a program's load_data can read one. Choose a file.")
+        folder = scan(path, launch.protected())
+        name, notes = f"data/{folder.root.name}", folder.notes
+        files = {f"{name}/{inner}": Path(real) for inner, real in folder.files.items()}
+    elif not path.stat().st_nlink:
+        # Vault data, which is decrypted to a new in-memory file for the approval and again for the job.
+        return _Data(name, files, True, (name, digest_of(path)), notes)
+    statuses = {inner: file.stat() for inner, file in files.items()}
+    version = {inner: (stat.st_ino, stat.st_size, stat.st_ctime_ns) for inner, stat in statuses.items()}
+    return _Data(name, files, False, version, notes)
+
+
+async def _upload(link: Link, files: Mapping[str, Path], *, in_memory: bool) -> None:
+    """Send files in pieces, and small ones together."""
+    groups = _frames_of(files, in_memory)
+    while frames := await asyncio.to_thread(next, groups, None):
+        await link.send(*frames)
+
+
+def _frames_of(files: Mapping[str, Path], in_memory: bool) -> Iterator[list[tuple[dict[str, Any], list[bytes]]]]:
+    frames: list[tuple[dict[str, Any], list[bytes]]] = []
+    size = 0
+    for name, path in files.items():
+        with path.open("rb") as file:
+            is_last = False
+            while not is_last:
+                piece = file.read(PIECE_BYTES)
+                is_last = len(piece) < PIECE_BYTES
+                frames.append(({"do": "append", "path": name, "in_memory": in_memory, "is_last": is_last}, [piece]))
+                size += len(piece) + len(name)
+                if size >= PIECE_BYTES:
+                    yield frames
+                    frames, size = [], 0
+    if frames:
+        yield frames

@@ -1,0 +1,157 @@
+"""`[learning] engine = "dask"` on a real scheduler with two workers. Too slow for the suite, so run it by name:
+
+scripts/test tests/compute/dask_training.py
+"""
+
+import asyncio
+import json
+import os
+from contextlib import asynccontextmanager
+
+import numpy as np
+import psutil
+import pytest
+
+from node.app.folder.settings import Folder, Settings
+from node.app.tasks.allowlist import Programs, learner_of
+from node.app.tasks.engines import cluster_of
+from node.base.machine import memory_file, seal_memory_file
+from node.base.ports import LearnerError
+from node.base.types import Digest, OrgId
+from node.learning.spec.modelfile import start_of
+from node.learning.spec.recipe import custom_program_in
+from node.learning.worker.learner import ProcessLearner
+from node.programs.sandbox import why_not
+from tests.tools.dask_cluster import dask_cluster
+
+pytestmark = pytest.mark.timeout(280)
+
+JOB, ORG, KEY = Digest(bytes(32)), OrgId("ada"), b"k" * 32
+ROWS = "age,ill\n" + "".join(f"{row},{int(row > 50)}\n" for row in range(101))
+TRAINING = {"epochs": 2, "batch_rows": 13, "optimiser": "sgd", "learning_rate": 0.1}
+TABLE = {
+    "label": "ill",
+    "columns": [{"kind": "numeric", "name": "age"}],
+    "model": {"kind": "logistic"},
+    "held_out": True,
+    "training": {**TRAINING, "epochs": 1000},
+    "seed": 0,
+}
+PROGRAM = """
+import os, pathlib, torch
+
+def build_model(config):
+    return torch.nn.Linear(1, 1)
+
+def load_data(path, config):
+    path = pathlib.Path(path)
+    print("sees the worker's folder:", os.path.exists(config["outside"]))
+    text = (path / "inner" / "rows.csv" if path.is_dir() else path).read_text()
+    rows = torch.tensor([[float(cell) for cell in line.split(",")] for line in text.split()[1:]])
+    return rows[:, :1] / 100, rows[:, 1]
+"""
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with dask_cluster(tmp_path) as started:
+        yield started
+
+
+@asynccontextmanager
+async def learner_on(address, root, **learning):
+    """The learner that a daemon with these settings has."""
+    fields = {"learning": {"engine": "dask", **learning}, "compute": {"scheduler": address}}
+    settings = Settings.model_validate({"org": ORG, "listen": "127.0.0.1:1", **fields})
+    root.mkdir()
+    engine = cluster_of(settings, root)
+    learner = learner_of(Folder(root), settings, KEY, engine)
+    try:
+        yield learner
+    finally:
+        await learner.close_all()
+        await engine.close()
+
+
+def copies(folders):
+    """The copies of the data on these workers."""
+    return [path for folder in folders for path in folder.rglob("rows.csv")]
+
+
+def log_of(root):
+    return "".join(path.read_text() for path in root.rglob(f"{JOB.hex()}.log"))
+
+
+def ignore(_line):
+    pass
+
+
+async def test_a_round_survives_a_cancellation_and_a_killed_worker(cluster, tmp_path):
+    (address, workers), data, recipe = cluster, tmp_path / "rows.csv", json.dumps(TABLE).encode()
+    data.write_text(ROWS)
+    local = ProcessLearner(ORG, split_key=KEY)
+    async with learner_on(address, tmp_path / "member") as learner:
+        plan = await learner.prepare(JOB, recipe, {ORG: (await learner.statistics(JOB, recipe, data)).blob})
+        arguments = (JOB, plan.preparation, data, 1, plan.initial)
+        try:
+            expected = await local.train(*arguments, ignore)
+        finally:
+            await local.close_all()
+        (copy,) = copies(workers)
+        written = copy.stat()
+
+        late = asyncio.create_task(learner.train(*arguments, lambda _line: late.cancel()))
+        await asyncio.wait([late])
+        assert late.cancelled()
+        assert await learner.train(*arguments, ignore) == expected
+        assert learner.worked_s(JOB) > 0
+        assert (copies(workers), copy.stat().st_mtime_ns) == ([copy], written.st_mtime_ns), "the data is sent once"
+
+        (victim,) = [process for folder, process in workers.items() if copy.is_relative_to(folder)]
+        orphans = psutil.Process(victim.pid).children(recursive=True)
+        assert await learner.train(*arguments, lambda _line: victim.kill()) == expected
+        assert "Continuing on another worker" in log_of(tmp_path / "member")
+        await asyncio.to_thread(psutil.wait_procs, orphans, 10)
+        assert not copy.exists(), "a killed worker leaves no data"
+        assert len(copies(workers)) == 1
+
+        await learner.close(JOB)
+        assert copies(workers) == []
+
+
+@pytest.mark.skipif(why_not() is not None, reason="needs the sandbox")
+async def test_a_program_trains_on_two_sandboxed_ranks_and_vault_data_stays_in_memory(cluster, tmp_path):
+    (address, workers), member = cluster, tmp_path / "member"
+    descriptor, data, folder = memory_file("rows"), tmp_path / "rows.csv", tmp_path / "scans"
+    os.write(descriptor, ROWS.encode())
+    seal_memory_file(descriptor)
+    data.symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}")
+    (folder / "inner").mkdir(parents=True)
+    (folder / "inner" / "rows.csv").write_text(ROWS)
+    model = {"kind": "program", "source": PROGRAM, "config": {"outside": str(next(iter(workers)))}}
+    fields = {"label": "ill", "model": model, "training": TRAINING, "seed": 0}
+    local = ProcessLearner(ORG, split_key=KEY)
+    async with learner_on(address, member, workers=2, unconfined=True) as learner:
+        with pytest.raises(LearnerError, match="not allowed"):
+            await learner.start(JOB, json.dumps(fields).encode())
+        Programs(Folder(member)).allow(custom_program_in(json.dumps(fields).encode()))
+        try:
+            start = await local.start(JOB, json.dumps(fields).encode())
+            recipe = json.dumps({**fields, "start": start_of(start).model_dump()}).encode()
+            blob = (await learner.statistics(JOB, recipe, folder)).blob
+            assert (await learner.statistics(JOB, recipe, data)).blob == blob
+            plan = await learner.prepare(JOB, recipe, {ORG: blob}, start)
+            one, two = [
+                await each.train(JOB, plan.preparation, data, 1, plan.initial, ignore) for each in (local, learner)
+            ]
+        finally:
+            await local.close_all()
+            os.close(descriptor)
+        (copy,) = copies(workers)
+        assert copy.is_symlink()
+        assert not copy.stat().st_nlink
+
+    assert one.parameters != plan.initial
+    assert np.abs(np.frombuffer(one.parameters, "<f4") - np.frombuffer(two.parameters, "<f4")).max() < 1e-5
+    assert set(log_of(member).splitlines()) == {"sees the worker's folder: False"}
+    assert copies(workers) == []

@@ -1,0 +1,131 @@
+"""`[learning] workers`: real ranks with gloo, compared with one process."""
+
+import json
+
+import numpy as np
+import psutil
+import pytest
+
+from node.base.types import Digest, OrgId
+from node.learning.spec.modelfile import start_of
+from node.learning.worker.learner import ProcessLearner
+
+pytestmark = pytest.mark.slow
+
+JOB, ORG = Digest(bytes(32)), OrgId("a")
+TRAINING = {"epochs": 2, "batch_rows": 13, "optimiser": "sgd", "learning_rate": 0.1, "momentum": 0.5}
+TABLE = {
+    "label": {"kind": "categorical", "name": "kind", "categories": ["a", "b", "c"]},
+    "columns": [{"kind": "numeric", "name": "x"}, {"kind": "numeric", "name": "y"}],
+    "model": {"kind": "mlp", "hidden": [8]},
+    "training": TRAINING,
+    "seed": 0,
+}
+PROGRAM = """
+import torch
+from torch import nn
+
+class Tagger(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.words, self.unused = nn.Embedding(20, 3, sparse=True), nn.Linear(2, 2)
+
+    def forward(self, words):
+        if self.fails and torch.distributed.is_initialized() and torch.distributed.get_rank():
+            raise ValueError("not on this rank")
+        return self.words(words).transpose(1, 2)
+
+def build_model(config):
+    Tagger.fails = config.get("fails")
+    return Tagger()
+
+def load_data(path, config):
+    words = torch.randint(20, (13, 6))
+    tags = torch.where(words < 9, -100, words % 3)
+    tags[:, 0] = 1
+    return words, tags
+"""
+
+
+class Pair:
+    """A learner with two ranks and one with a single process. They stay warm between tests' recipes."""
+
+    def __init__(self):
+        self.log = []
+        self.one = ProcessLearner(ORG, unconfined=True)
+        self.two = ProcessLearner(ORG, unconfined=True, workers=2, output=lambda _job, lines: self.log.extend(lines))
+
+    async def prepare(self, fields, data):
+        recipe, start = json.dumps(fields).encode(), None
+        if fields["model"]["kind"] == "program":
+            start = await self.one.start(JOB, recipe)
+            recipe = json.dumps({**fields, "start": start_of(start).model_dump()}).encode()
+        statistics = await self.two.statistics(JOB, recipe, data)
+        return await self.one.prepare(JOB, recipe, {ORG: statistics.blob}, start), statistics.notes
+
+    async def assert_equal_round(self, plan, data):
+        one, two = [
+            await learner.train(JOB, plan.preparation, data, 1, plan.initial, lambda _line: None)
+            for learner in (self.one, self.two)
+        ]
+        base, expected, actual = (np.frombuffer(raw, "<f4") for raw in (plan.initial, one.parameters, two.parameters))
+        assert np.abs(expected - base).max() > 1e-2
+        assert np.abs(expected - actual).max() < 1e-5
+        assert two.loss == pytest.approx(one.loss, abs=1e-5)
+        assert two.judged == one.judged
+
+    def other_ranks(self):
+        tree = psutil.Process(self.two.process_id(JOB)).children(recursive=True)
+        return [process for process in tree if "assist" in " ".join(process.cmdline())]
+
+
+@pytest.fixture
+async def pair():
+    pair = Pair()
+    yield pair
+    await pair.one.close_all()
+    await pair.two.close_all()
+
+
+@pytest.fixture
+def data(tmp_path):
+    rng = np.random.default_rng(0)
+    rows = [f"{rng.normal() + n % 3},{rng.normal()},{'abc'[n % 3]},{1 + n % 7},{n % 2}\n" for n in range(101)]
+    (tmp_path / "rows.csv").write_text("x,y,kind,weight,event\n" + "".join(rows))
+    return tmp_path / "rows.csv"
+
+
+async def test_two_ranks_match_one_process_and_survive_a_killed_rank(pair, data):
+    survival = {"kind": "survival", "name": "weight", "event": "event"}
+    plan, notes = await pair.prepare({**TABLE, "label": survival}, data)
+    await pair.assert_equal_round(plan, data)
+    assert "this job trains in one process despite workers = 2, because the Cox loss" in notes[-1]
+    assert not pair.other_ranks()
+
+    weighted = {**TRAINING, "class_weights": {"a": 3.0}, "proximal_mu": 0.5, "weight_decay": 0.01}
+    adam = {**TRAINING, "optimiser": "adam", "momentum": 0.0, "learning_rate": 0.01, "batch_rows": None}
+    for changes in ({"weight": "weight", "held_out": True, "training": weighted}, {"training": adam}):
+        plan, _ = await pair.prepare({**TABLE, **changes}, data)
+        await pair.assert_equal_round(plan, data)
+    assert pair.log == []
+
+    (rank,) = pair.other_ranks()
+    rank.kill()
+    await pair.assert_equal_round(plan, data)
+    assert pair.log == ["Training on 2 workers failed, so one process trains this round: a rank exited"]
+
+
+async def test_a_program_with_sparse_unused_and_ignored_parts_matches_one_process(pair, data):
+    # Batches of three leave a last one with a single example.
+    model, training = {"kind": "program", "source": PROGRAM}, {**TRAINING, "batch_rows": 3, "weight_decay": 0.1}
+    fields = {"label": TABLE["label"], "model": model, "training": training, "seed": 0}
+    plan, notes = await pair.prepare(fields, data)
+    await pair.assert_equal_round(plan, data)
+    assert "each batch is split across 2 workers" in notes[-1]
+    assert not [line for line in pair.log if "workers failed" in line]
+    assert len(pair.other_ranks()) == 1
+
+    plan, _ = await pair.prepare({**fields, "model": {**model, "config": {"fails": True}}}, data)
+    await pair.assert_equal_round(plan, data)
+    (failure,) = [line for line in pair.log if "workers failed" in line]
+    assert "ValueError: not on this rank" in failure
