@@ -121,7 +121,10 @@ def draft_from_rows(
     else:
         predicted = _time_label(label, event, table, np.concatenate([batch.rows for batch in batches]))
         del seen[label], seen[event]
-    inputs = [from_cells(column, plain(table[name].combine_chunks())) for name, column in seen.items()]
+    inputs = [
+        from_cells(column, plain(table[name].combine_chunks()), is_survival=event is not None)
+        for name, column in seen.items()
+    ]
     # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
     named = [column.name for column in inputs if column.kind == "categorical"]
     keep_markers = dict.fromkeys(named, NA_VALUES)

@@ -66,7 +66,7 @@ class Input:
         return not self.why_not
 
 
-def from_cells(column: DraftColumn, cells: Any) -> Input:
+def from_cells(column: DraftColumn, cells: Any, *, is_survival: bool = False) -> Input:
     """The entry for a feature column, inferred from its values."""
     if not column.values:
         return Input(column.name, why_not="all values are missing")
@@ -78,16 +78,19 @@ def from_cells(column: DraftColumn, cells: Any) -> Input:
         # Offer no entry for text: its values would be published as categories.
         entry = _numeric(column, cells) if column.type == "integer" else Input(column.name)
         return replace(entry, why_not=reason)
-    entry = _feature(column, cells, distinct)
+    entry = _feature(column, cells, distinct, is_survival)
     return replace(entry, why_not="all rows have the same value") if distinct == 1 and entry.kind else entry
 
 
-def _feature(column: DraftColumn, cells: Any, distinct: int) -> Input:
+def _feature(column: DraftColumn, cells: Any, distinct: int, is_survival: bool) -> Input:
     """Like `by_type`, but an integer may be a code, a count or an amount."""
     entry = by_type(column, cells)
     if column.type != "integer":
         return entry
     if entry.kind == "boolean":
+        # Standardizing a rare flag weakens the weight decay on it, and a Cox model with few events then overfits.
+        if is_survival and not is_named_as_count(column.name):
+            return _remarked(entry, "only 0 and 1 here; if it is a count, make it numeric")
         return _remarked(_numeric(column, cells), "only 0 and 1 here, but numeric in case it is a count")
     if evidence := why_code(column, cells):
         return _code(column, cells, evidence)
