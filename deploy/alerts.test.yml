@@ -18,6 +18,8 @@ tests:
       - {series: 'lepton_training_rounds_total{instance="north"}', values: 0+1x300}
       - {series: 'lepton_certificate_expiry_timestamp_seconds{instance="north"}', values: 31536000x300}
       - {series: 'lepton_disk_free_bytes{instance="north"}', values: 50000000000x300}
+      - {series: 'lepton_approvals_pending{instance="north", kind="job"}', values: 0x270 1x30}
+      - {series: 'lepton_compute_up{instance="north"}', values: 1x300}
     alert_rule_test:
       - {eval_time: 5h, alertname: LeptonDown}
       - {eval_time: 5h, alertname: LeptonWithoutQuorum}
@@ -29,6 +31,8 @@ tests:
       - {eval_time: 5h, alertname: LeptonTrainingStandsStill}
       - {eval_time: 5h, alertname: LeptonCertificateEnds}
       - {eval_time: 5h, alertname: LeptonDiskFull}
+      - {eval_time: 5h, alertname: LeptonApprovalWaiting}
+      - {eval_time: 5h, alertname: LeptonClusterDown}
 
   - name: a member that triggers every alert
     interval: 1m
@@ -46,6 +50,9 @@ tests:
       - {series: 'lepton_training_rounds_total{instance="north"}', values: 7x300}
       - {series: 'lepton_certificate_expiry_timestamp_seconds{instance="north"}', values: 864000x300}
       - {series: 'lepton_disk_free_bytes{instance="north"}', values: 1073741824x300}
+      - {series: 'lepton_approvals_pending{instance="north", kind="job"}', values: 2x300}
+      - {series: 'lepton_approvals_pending{instance="north", kind="motion"}', values: 0x300}
+      - {series: 'lepton_compute_up{instance="north"}', values: 0x300}
     alert_rule_test:
       - eval_time: 5h
         alertname: LeptonDown
@@ -107,3 +114,15 @@ tests:
           - exp_labels: {severity: warning, instance: north}
             exp_annotations:
               summary: "north has 1GiB of disk space left. Free some space, or the daemon will exit when the disk is full."
+      - eval_time: 5h
+        alertname: LeptonApprovalWaiting
+        exp_alerts:
+          - exp_labels: {severity: info, instance: north, kind: job}
+            exp_annotations:
+              summary: "2 decision(s) of the kind 'job' are waiting for the operator of north. Open lepton web, or run lepton task review for results."
+      - eval_time: 5h
+        alertname: LeptonClusterDown
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: north}
+            exp_annotations:
+              summary: "north cannot use its Dask cluster. Run lepton doctor."

@@ -69,3 +69,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left. Free some space, or the daemon will exit when the disk is full."
+
+      - alert: LeptonApprovalWaiting
+        expr: lepton_approvals_pending > 0
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $value }} decision(s) of the kind '{{ $labels.kind }}' are waiting for the operator of {{ $labels.instance }}. Open lepton web, or run lepton task review for results."
+
+      - alert: LeptonClusterDown
+        expr: lepton_compute_up == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its Dask cluster. Run lepton doctor."

@@ -11,9 +11,20 @@ from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.api.shapes import Lease, Lending
-from node.app.common.units import duration_ms, size_mb
+from node.app.common.units import duration_ms, rate_mbit_s, size_mb
+from node.app.formats.protection_tables import UPGRADE
 from node.base.errors import describe_errors
-from node.ledger.contracts.resources import Amount, Apply, Offer, Release, Renew
+from node.ledger.contracts.resources import (
+    BANDWIDTH_SINCE,
+    Amount,
+    Apply,
+    ApplyBandwidth,
+    Bandwidth,
+    Offer,
+    OfferBandwidth,
+    Release,
+    Renew,
+)
 from node.operator import Outcome, topics
 
 POLL_S = 0.5
@@ -21,6 +32,7 @@ RESPONSE_S_MAX = 5.0
 """The longest that a provider with free capacity takes to respond."""
 MEMORY_MB_PER_CORE = 1_000
 """The default memory requirement of a task item."""
+OFFLINE = "is not connected"
 EMPTY_OFFER = Offer(Amount(), Amount(), 0)
 
 
@@ -33,6 +45,7 @@ class AmountSpec(BaseModel):
     memory: str = ""
     gpu: Annotated[int, Field(ge=0)] = 0
     storage: str = "0 MB"
+    bandwidth: str = ""
 
     @property
     def amount(self) -> Amount:
@@ -72,22 +85,40 @@ class Resources:
         lending = await self._session.client.query(topics.RESOURCES, org=self._session.settings.org)
         connected = {peer["org"] for peer in (await self._session.client.status())["peers"] if peer["connected"]}
         online = {*connected, self._session.settings.org}
+        # The ledger keeps the offer of a member that is offline, and the leases that it cannot release.
+        for offer in lending["offers"]:
+            if offer["org"] not in online and offer["why_not"] and offer["is_possible"]:
+                offer["why_not"] = OFFLINE
+        for application in lending["waiting"]:
+            application["why_not"].update({org: OFFLINE for org in application["possible"] if org not in online})
         return {
-            # The ledger keeps the offer of a member that is offline.
             "offers": [{**offer, "stale": offer["org"] not in online} for offer in lending["offers"]],
             "leases": lending["leases"],
             "waiting": lending["waiting"],
             "accounts": lending["accounts"],
         }
 
-    async def offer(self, file: Path | str | None) -> Outcome:
-        """Replace this member's offer with a TOML file's, or withdraw it with None. Raises `InvalidArgument`."""
-        return await self._session.submit(
-            "resources", "offer", EMPTY_OFFER if file is None else _read_offer(Path(file))
-        )
+    async def offer(self, file: Path | str | None, *, bandwidth: str = "") -> Outcome:
+        """Replace this member's offer with a TOML file's, or withdraw it with None. Raises `InvalidArgument`.
+
+        `bandwidth`, such as `100 Mbit/s`, overrides the file's.
+        """
+        offer, rates = (EMPTY_OFFER, None) if file is None else _read_offer(Path(file), bandwidth)
+        if rates is None:
+            return await self._session.submit("resources", "offer", offer)
+        await self._require_bandwidth()
+        return await self._session.submit("resources", "offer-with-bandwidth", OfferBandwidth(offer, rates))
 
     async def lease(
-        self, length: str, *, cpu: int = 0, gpu: int = 0, memory: str = "", storage: str = "0MB", wait: str = ""
+        self,
+        length: str,
+        *,
+        cpu: int = 0,
+        gpu: int = 0,
+        memory: str = "",
+        storage: str = "0MB",
+        bandwidth: str = "",
+        wait: str = "",
     ) -> Lease:
         """Lease capacity from another member. This member's tasks use it automatically.
 
@@ -97,6 +128,7 @@ class Resources:
             gpu: The number of GPUs.
             memory: The memory, such as `16GB`. Defaults to 1 GB per core.
             storage: The disk space, such as `100GB`.
+            bandwidth: The rate to reserve for inputs, results and replicas, such as `100Mbit`. It is also their limit.
             wait: How long to wait for free capacity, such as `30m`.
 
         Raises:
@@ -108,7 +140,14 @@ class Resources:
         application = Apply(
             AmountSpec(cpu=cpu, memory=memory, gpu=gpu, storage=storage).amount, duration_ms(length), wait_ms or 60_000
         )
-        applied = await self._session.submit("resources", "apply", application)
+        if not bandwidth:
+            applied = await self._session.submit("resources", "apply", application)
+        elif application.amount == Amount():
+            raise InvalidArgument("bandwidth is leased together with cores or storage; add --cpu or --storage")
+        else:
+            await self._require_bandwidth()
+            call = ApplyBandwidth(application, rate_mbit_s(bandwidth))
+            applied = await self._session.submit("resources", "apply-with-bandwidth", call)
         return await self._wait_for_lease(applied.id, wait_ms / 1000)
 
     async def renew(self, lease: str, length: str) -> Outcome:
@@ -121,10 +160,15 @@ class Resources:
         id_ = await self._session.find("lease", lease)
         return await self._session.submit("resources", "release", Release(id_, why))
 
+    async def _require_bandwidth(self) -> None:
+        if (await self._session.client.status())["protocol"] < BANDWIDTH_SINCE:
+            raise InvalidArgument(f"bandwidth {UPGRADE}")
+
     async def _wait_for_lease(self, id_: str, wait_s: float) -> Lease:
         """Wait for an application to be granted. Raises `InvalidArgument` on timeout."""
         until_s = asyncio.get_running_loop().time() + max(wait_s, RESPONSE_S_MAX)
         why_not: dict[str, str | None] = {}
+        is_possible = True
         while True:
             lending = await self.get()
             if lease := next((entry for entry in lending["leases"] if entry["id"] == id_), None):
@@ -134,17 +178,29 @@ class Resources:
                 # The application expired or was withdrawn.
                 break
             why_not = waiting["why_not"]
+            if wait_s and is_possible and not waiting["possible"]:
+                self._session.say(f"Waiting for a new offer, because no current one allows this:{_reasons(why_not)}")
+            is_possible = bool(waiting["possible"])
             if asyncio.get_running_loop().time() >= until_s or (not wait_s and all(why_not.values())):
                 await self.release(id_, "nobody has room")
                 break
             await asyncio.sleep(POLL_S)
-        reasons = "".join(f"\n  {org}: {why or 'has capacity but did not respond'}" for org, why in why_not.items())
-        raise InvalidArgument(
-            f"no member can grant this lease now:{reasons or ' there are no offers'}\nTo wait for it, add --wait 2h"
-        )
+        if not is_possible:
+            advice = "Ask for less, or ask" if why_not else "Ask"
+            raise InvalidArgument(
+                f"no member can grant this lease now:{_reasons(why_not)}\n"
+                f"{advice} a member to offer enough with: lepton resource offer"
+            )
+        advice = "" if wait_s else "\nTo wait for it, add --wait 2h"
+        raise InvalidArgument(f"no member can grant this lease now:{_reasons(why_not)}{advice}")
 
 
-def _read_offer(path: Path) -> Offer:
+def _reasons(why_not: dict[str, str | None]) -> str:
+    lines = "".join(f"\n  {org}: {why or 'has capacity but did not respond'}" for org, why in why_not.items())
+    return lines or " there are no offers"
+
+
+def _read_offer(path: Path, bandwidth: str) -> tuple[Offer, Bandwidth | None]:
     try:
         spec = OfferFile.model_validate(tomllib.loads(path.read_text("utf-8-sig")))
     except OSError as error:
@@ -156,7 +212,11 @@ def _read_offer(path: Path) -> Offer:
     begin, _, end = spec.hours.partition("-")
     orgs = tuple(sorted(parse_org(org) for org in set(spec.orgs)))
     lease_limit = spec.amount if spec.lease is None else spec.lease.amount
-    return Offer(spec.amount, lease_limit, duration_ms(spec.longest), orgs, _minute(begin), _minute(end))
+    offer = Offer(spec.amount, lease_limit, duration_ms(spec.longest), orgs, _minute(begin), _minute(end))
+    total, per_lease = bandwidth or spec.bandwidth, spec.lease and spec.lease.bandwidth
+    if per_lease and not total:
+        raise InvalidArgument(f"{path} limits the bandwidth of a lease, so it also needs a total `bandwidth`")
+    return offer, Bandwidth(rate_mbit_s(total), rate_mbit_s(per_lease or total)) if total else None
 
 
 def _minute(clock: str) -> int:

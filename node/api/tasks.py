@@ -150,14 +150,25 @@ class Tasks:
 
     async def _require_machine(self, org: str, needs: Any) -> None:
         """Raise `InvalidArgument`, listing each provider's capacity, if no machine can run one item."""
-        own = (await self._session.client.status())["machines"]
+        status = await self._session.client.status()
+        own = status["machines"] if status["cluster"] is None else status["cluster"]["item_max"]
         lending = await self._session.client.query(topics.RESOURCES)
         capacities: dict[str, Mapping[str, Any]] = {org: own}
         capacities |= {offer["org"]: offer["total"] for offer in lending["offers"] if offer["org"] != org}
         wanted = {"cpu": needs.cpu, "memory_mb": needs.memory_mb, "gpu": needs.gpu}
-        if not any(all(capacity[name] >= count for name, count in wanted.items()) for capacity in capacities.values()):
-            available = "; ".join(f"{provider} has {_machine(capacity)}" for provider, capacity in capacities.items())
+        able = {provider for provider, has in capacities.items() if all(has[name] >= wanted[name] for name in wanted)}
+        if not able:
+            sizes = {provider: f"has {_machine(capacity)}" for provider, capacity in capacities.items()}
+            if status["cluster"] is not None:
+                sizes[org] += " on its smallest Dask worker"
+            if status["compute_error"] is not None:
+                sizes[org] = f"cannot run items: {status['compute_error']}"
+            available = "; ".join(f"{provider} {size}" for provider, size in sizes.items())
             raise InvalidArgument(f"no member can run this task: an item needs {_machine(wanted)}, and {available}")
+        if able <= {peer["org"] for peer in status["peers"] if not peer["connected"]}:
+            self._session.say(
+                f"The task will wait: no member that can run it is connected ({', '.join(sorted(able))})."
+            )
 
 
 def _machine(amount: Mapping[str, Any]) -> str:

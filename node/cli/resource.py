@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from node.api.shapes import Amount, Offer
+from node.api.shapes import Amount, Lease, Offer
 from node.app.common.units import counted, format_duration, format_mb
 from node.app.folder.settings import read_settings
 from node.cli.common import CommandError, Json, call_member, console, print_json, print_table, publish
@@ -27,6 +27,9 @@ def offer(
     end: Annotated[
         bool, typer.Option("--end", help="Withdraw your offer. Active leases run until they expire.")
     ] = False,
+    bandwidth: Annotated[
+        str, typer.Option(help="The limit for other members' inputs, results and replicas, such as 100Mbit.")
+    ] = "",
     json: Json = False,
 ) -> None:
     """Offer compute and storage to other members.
@@ -40,12 +43,14 @@ def offer(
     """
     if (file is None) != end:
         raise CommandError("specify either an offer file or --end")
+    if end and bandwidth:
+        raise CommandError("--bandwidth cannot be used with --end")
     done = (
         "Withdrew your offer. Active leases run until they expire."
         if end
         else "Published your offer. To see all offers, run: lepton resource list"
     )
-    publish(context.obj, lambda member: member.resources.offer(file), json=json, done=done)
+    publish(context.obj, lambda member: member.resources.offer(file, bandwidth=bandwidth), json=json, done=done)
 
 
 @commands.command(name="list")
@@ -62,8 +67,8 @@ def list_offers(context: typer.Context, json: Json = False) -> None:
     rows = [
         (
             entry["org"],
-            _format_amount(entry["free"]),
-            _format_amount(entry["most"]),
+            _format_amount(entry["free"], entry["bandwidth_mbit_s"]["free"]),
+            _format_amount(entry["most"], entry["bandwidth_mbit_s"]["most"]),
             ", ".join(entry["orgs"]) or "all",
             "your offer" if entry["org"] == own_org else _availability(entry),
         )
@@ -72,7 +77,7 @@ def list_offers(context: typer.Context, json: Json = False) -> None:
     print_table("offers", ["member", "free", "maximum per lease", "open to", "available to you"], rows)
     if resources["leases"]:
         rows = [
-            (entry["id"][:12], entry["holder"], entry["provider"] or "", _format_amount(entry), entry["until"])
+            (entry["id"][:12], entry["holder"], entry["provider"] or "", _format_lease(entry), entry["until"])
             for entry in resources["leases"]
         ]
         print_table("leases", ["lease", "holder", "provider", "resources", "expires"], rows)
@@ -81,7 +86,7 @@ def list_offers(context: typer.Context, json: Json = False) -> None:
             f"{org} {why or 'has capacity and has not responded yet'}" for org, why in entry["why_not"].items()
         )
         console.print(
-            f"Request {entry['id'][:12]} is waiting for {_format_amount(entry)}: {reasons or 'there are no offers'}",
+            f"Request {entry['id'][:12]} is waiting for {_format_lease(entry)}: {reasons or 'there are no offers'}",
             markup=False,
         )
 
@@ -94,6 +99,9 @@ def lease(
     gpu: Annotated[int, typer.Option(min=0, max=100_000, help="Number of GPUs.")] = 0,
     memory: Annotated[str, typer.Option(help="Memory, such as 16GB. Default: 1GB per core.")] = "",
     storage: Annotated[str, typer.Option(help="Storage for replicas of your data sets, such as 100GB.")] = "0MB",
+    bandwidth: Annotated[
+        str, typer.Option(help="Bandwidth to reserve, such as 100Mbit. Default: share what no lease reserves.")
+    ] = "",
     wait: Annotated[str, typer.Option(help="How long to wait for free capacity, such as 10min.")] = "",
     json: Json = False,
 ) -> None:
@@ -105,14 +113,16 @@ def lease(
     """
     granted = call_member(
         context.obj,
-        lambda member: member.resources.lease(length, cpu=cpu, gpu=gpu, memory=memory, storage=storage, wait=wait),
+        lambda member: member.resources.lease(
+            length, cpu=cpu, gpu=gpu, memory=memory, storage=storage, bandwidth=bandwidth, wait=wait
+        ),
         json=json,
     )
     if json:
         print_json(granted)
         return
     console.print(
-        f"Leased {_format_amount(granted)} from {granted['provider']} until {granted['until']}: lease {granted['id']}",
+        f"Leased {_format_lease(granted)} from {granted['provider']} until {granted['until']}: lease {granted['id']}",
         soft_wrap=True,
     )
 
@@ -181,11 +191,16 @@ def _availability(offer: Offer) -> str:
     return "stale: not connected" if offer["stale"] else "yes"
 
 
-def _format_amount(amount: Amount) -> str:
+def _format_lease(lease: Lease) -> str:
+    return _format_amount(lease, lease["bandwidth_mbit_s"])
+
+
+def _format_amount(amount: Amount, mbit_s: int) -> str:
     parts = [
         amount["cpu"] and counted(amount["cpu"], "core"),
         amount["memory_mb"] and f"{format_mb(amount['memory_mb'])} memory",
         amount["gpu"] and counted(amount["gpu"], "GPU"),
         amount["storage_mb"] and f"{format_mb(amount['storage_mb'])} storage",
+        mbit_s and f"{mbit_s} Mbit/s",
     ]
     return ", ".join(part for part in parts if part) or "nothing"

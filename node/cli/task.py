@@ -223,6 +223,7 @@ def _state(task: Task) -> str:
 
 async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:
     reported: dict[str, str] = {}
+    compute_error = None
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TextColumn("{task.fields[by]}"))
     with Progress(*columns, console=console, disable=quiet) as progress:
         bar = progress.add_task("items", by="")
@@ -234,6 +235,10 @@ async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:
                 if reported.get(org) != why:
                     reported[org] = why
                     typer.echo(sanitize(f"Not using {org}: {why}", keep_newlines=False), err=True)
+            error = (await member.status())["compute_error"]
+            if error is not None and error != compute_error:
+                typer.echo(sanitize(f"This member cannot run items: {error}", keep_newlines=False), err=True)
+            compute_error = error
             await asyncio.sleep(WATCH_INTERVAL_S)
         by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
         progress.update(bar, total=end["items"]["all"], completed=end["items"]["done"], by=by)

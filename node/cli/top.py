@@ -21,7 +21,7 @@ POOLS = {"": "tasks", "own": "own tasks", "others": "others' tasks"}
 def top(context: typer.Context, json: Json = False) -> None:
     """Show live resource usage of this machine and of each lease.
 
-    Covers CPU, memory, disk, network and GPUs. Press Ctrl-C to exit.
+    Covers CPU, memory, disk, network and GPUs, and the items that run on your Dask cluster. Press Ctrl-C to exit.
 
     Example: lepton resource top
     """
@@ -53,6 +53,8 @@ def load_table(load: dict[str, Any], now_s: float) -> Table:
         table.add_column(column, justify="left" if not column else "right")
     capacity = f" of {load['cores']}", f" of {_size(load['memory_bytes'])}"
     table.add_row("machine", *_cells(load["machine"], *capacity))
+    if load.get("cluster") is not None:
+        table.add_row("Dask cluster", *_cells(load["cluster"]))
     for name, usage in sorted(load["pools"].items()):
         table.add_row(escape(sanitize(POOLS.get(name, f"lease {name[:12]}"))), *_cells(usage))
     return table

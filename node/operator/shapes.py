@@ -31,6 +31,14 @@ class Peer(Link):
     conduct: dict[str, Any] | None
 
 
+class Cluster(TypedDict):
+    """The workers of a member's Dask scheduler."""
+
+    workers: int
+    item_max: "Amount"
+    """The most that one item can use: the size of the smallest worker."""
+
+
 class CapabilityStatus(TypedDict):
     """The status fields that the daemon's capabilities report, such as training and tasks."""
 
@@ -49,6 +57,16 @@ class CapabilityStatus(TypedDict):
     worked_on: str | None
     machines: dict[str, int]
     """The local capacity available to tasks and leases."""
+    compute_error: str | None
+    """Why this member's Dask cluster cannot be used."""
+    cluster: Cluster | None
+    """None unless `[compute]` names a scheduler that has workers."""
+    task_ranges: list[dict[str, Any]]
+    """The ranges of task items that this member is running."""
+    unfit_tasks: dict[str, str]
+    """By task id, why the cluster cannot run a waiting task's items."""
+    lent_bytes: dict[str, dict[str, int]]
+    """The bytes `sent` and `received` for each member's tasks and replicas since startup."""
     load: dict[str, Any] | None
     """The load of this machine and of each lease; None before the first measurement."""
     warnings: list[str]
@@ -484,6 +502,10 @@ class LedgerOffer(TypedDict):
     open_now: bool
     why_not: str | None
     """Why this member cannot lease from the offer now."""
+    is_possible: bool
+    """Whether the offer's terms admit this member at all."""
+    bandwidth_mbit_s: dict[str, int]
+    """`total`, `free` and `most` (per lease); zeros if the offer has no bandwidth."""
 
 
 class Offer(LedgerOffer):
@@ -501,6 +523,8 @@ class Lease(Amount):
     provider: str | None
     until: str
     until_ms: int
+    bandwidth_mbit_s: int
+    """0 if the lease reserves none."""
     ended_because: str
 
 
@@ -509,6 +533,8 @@ class Application(Lease):
 
     why_not: dict[str, str | None]
     """Each provider's reason for not granting it now."""
+    possible: list[str]
+    """The providers whose offers allow it, so that waiting for them can help."""
 
 
 class Account(TypedDict):

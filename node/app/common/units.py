@@ -6,6 +6,7 @@ from node.base.errors import ExplainedError
 
 _TIMES_MS = {"s": 1_000, "min": 60_000, "h": 3_600_000, "d": 24 * 3_600_000}
 _SIZES_MB = {"MB": 1, "GB": 1_000, "TB": 1_000_000}
+_RATES_MBIT_S = {"Mbit/s": 1, "Gbit/s": 1_000, "MB/s": 8, "GB/s": 8_000}
 _SPELLINGS = {
     "s": "s sec second seconds",
     "min": "m min mins minute minutes",
@@ -14,9 +15,13 @@ _SPELLINGS = {
     "MB": "mb",
     "GB": "g gb",
     "TB": "t tb",
+    "Mbit/s": "mbit/s mbit mbps",
+    "Gbit/s": "gbit/s gbit gbps",
+    "MB/s": "mb/s",
+    "GB/s": "gb/s",
 }
 _UNITS = {word: unit for unit, spellings in _SPELLINGS.items() for word in spellings.split()}
-_AMOUNT = re.compile(r"([0-9]{1,9}(?:\.[0-9]+)?)\s*([A-Za-z]+)")
+_AMOUNT = re.compile(r"([0-9]{1,9}(?:\.[0-9]+)?)\s*([A-Za-z]+(?:/s)?)")
 
 
 class AmountError(ExplainedError):
@@ -31,6 +36,13 @@ def duration_ms(text: str) -> int:
 def size_mb(text: str) -> int:
     """Parse a size such as `500 MB`, `16 GB` or `2 TB` into megabytes. Raises `AmountError`."""
     return _parse(text, _SIZES_MB, "a size", "16 GB")
+
+
+def rate_mbit_s(text: str) -> int:
+    """Parse a bandwidth such as `100 Mbit/s` or `10 MB/s` into megabits per second. Raises `AmountError`."""
+    if text.strip().endswith(("b/s", "Bps")):
+        raise AmountError(f"{text!r} could mean bits or bytes: use Mbit/s or MB/s")
+    return _parse(text, _RATES_MBIT_S, "a bandwidth", "100 Mbit/s")
 
 
 def format_duration(time_ms: int) -> str:

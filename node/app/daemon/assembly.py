@@ -20,6 +20,7 @@ from node.app.daemon.handlers import Backend
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Holders, Renewable, Renewal
+from node.app.daemon.lent_traffic import LentTraffic
 from node.app.daemon.members import LedgerMembers
 from node.app.daemon.monitor import Monitor
 from node.app.daemon.status import Linked, StatusReader
@@ -210,13 +211,15 @@ class MemberNode:
                 on_violation=lambda peer, reason: self.engine.peer_broke(peer, reason),
             )
         )
-        self.exchange = Server(self.org, self.transport, members.data_key)
+        self._traffic = LentTraffic(self.org, self.store.state, clock)
+        self.exchange = Server(self.org, self.transport, members.data_key, self._traffic.shaper)
         self.fetcher = Fetcher(
             self.org,
             self.transport,
             clock,
             data_private_keys=lambda: self._keys.data,
             on_fault=lambda peer, reason: self.engine.blame(peer, reason),
+            shaper=self._traffic.shaper,
         )
         self.engine = Engine(
             replica,
@@ -382,7 +385,7 @@ class MemberNode:
     def _assemble_tasks(self, clock: Clock, rows: ApprovedRows) -> None:
         work, limits = engine_of(self._settings, self._cluster), self._settings.tasks
         self._stack.push_async_callback(work.close)
-        self.monitor = Monitor(work)
+        self.monitor = Monitor(work, self._traffic)
 
         async def submit(contract: str, method: str, payload: bytes) -> str:
             try:

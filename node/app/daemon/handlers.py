@@ -22,7 +22,7 @@ from node.app.folder.settings import Folder
 from node.app.formats.jobfile import recipe_for_display
 from node.app.jobs.protections import aggregation_as_json, describe, privacy_as_json
 from node.base.codec import DecodeError, decode, encode
-from node.base.ports import LearnerError, Store
+from node.base.ports import LearnerError, StateReader, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
 from node.engine.loop import Engine, SubmissionRefused
 from node.engine.replica import EndSilence, HaltAt
@@ -80,6 +80,11 @@ class Backend:
         self._transfers = Transfers(org, store.state, transfers, self.submit)
         self._renewal = renewal
         self._followers: set[asyncio.Queue[Height]] = set()
+
+    @property
+    def state(self) -> StateReader:
+        """The committed state of the ledger."""
+        return self._store.state
 
     def committed(self, height: Height) -> None:
         """Notify followers of a new block, dropping any whose queue is full."""

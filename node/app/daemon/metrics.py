@@ -5,20 +5,25 @@ describes the metrics.
 """
 
 import asyncio
+import math
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from typing import cast
 
 from prometheus_client import CollectorRegistry, ProcessCollector, start_http_server
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from node.app.common.timestamps import now_ms
 from node.app.daemon.handlers import Backend
+from node.app.daemon.work_metrics import latest_score, leases_by_role, pending_approvals, remaining_items
 from node.app.folder.settings import Folder
 from node.base.codec import decode
-from node.base.ports import ChainReader, Writes
-from node.base.types import Card, Height, final_votes
+from node.base.ports import ChainReader, StateReader, Writes
+from node.base.types import Card, Height, OrgId, final_votes
 from node.engine.capability import Capability
+from node.engine.tasks import TaskStore
 from node.ledger.contracts.training import JobEvent
 from node.operator import shapes
 
@@ -77,11 +82,19 @@ class Metrics(Capability):
         status = self._backend.status()
         job, card = status["job"], self._backend.card()
         awaited = [] if job is None else self._backend.jobs(bytes.fromhex(job))[0]["awaited"]
+        # After a job has ended, its metrics stay until the next one begins.
+        last = status["worked_on"]
+        trained = None if last is None else cast(shapes.Job, self._backend.jobs(bytes.fromhex(last))[0])
+        held = await asyncio.to_thread(lambda: {entry.task for entry in TaskStore(self._folder.tasks).waiting()})
+        pending = {**pending_approvals(self._backend.state, OrgId(status["org"])), "result": len(held)}
         certificate_until_ms = decode(Card, card).body.tls_until_ms if card else 0
         return [
             *_ledger(status, self._counts),
             *_peers(status["peers"]),
             *_training(status, self._counts, awaited),
+            *_quality(status, trained),
+            *_work(status, self._backend.state),
+            _gauge("approvals_pending", "Decisions that wait for this member's operator", _by_label(pending), "kind"),
             _gauge(
                 "certificate_expiry_timestamp_seconds", "Expiry of the TLS certificate", certificate_until_ms / 1000
             ),
@@ -139,6 +152,39 @@ def _training(status: shapes.Status, counts: Counter[str], awaited: list[str]) -
     yield _gauge("training_awaited", "1 while the training round waits for this organisation", waits, "org")
     yield _counter("training_rounds", "Finished training rounds of all jobs", [((), counts["training_rounds"])])
     yield _counter("fetches", "Data sets that members fetched from each other", [((), counts["fetches"])])
+
+
+def _quality(status: shapes.Status, job: shapes.Job | None) -> Iterator[Metric]:
+    loss = math.nan if status["loss"] is None else status["loss"]
+    yield _gauge(
+        "training_round", "Round of the job that this member last trained", job["training_round"] if job else 0
+    )
+    yield _gauge("training_loss", "This member's training loss in its last round", loss)
+    yield _gauge("model_score", "Mean validation metric of the job's newest evaluated model", latest_score(job))
+
+
+def _work(status: shapes.Status, state: StateReader) -> Iterator[Metric]:
+    org = OrgId(status["org"])
+    remaining, leases = remaining_items(state, org), leases_by_role(state, org, now_ms(state))
+    counts = {role: len(entries) for role, entries in leases.items()}
+    cores = {role: sum(lease.amount.cpu for lease in entries) for role, entries in leases.items()}
+    carried = [
+        ((peer["org"], direction), status["lent_bytes"].get(peer["org"], {}).get(direction, 0))
+        for peer in status["peers"]
+        for direction in ("sent", "received")
+    ]
+    yield _gauge("compute_up", "0 while this member's Dask cluster cannot be used", status["compute_error"] is None)
+    yield _gauge("compute_cores", "Cores available to task items", status["machines"]["cpu"])
+    yield _gauge("tasks_active", "This member's unfinished tasks", len(remaining))
+    yield _gauge("task_items_remaining", "Items of those tasks without an accepted result", sum(remaining))
+    yield _gauge("task_ranges_running", "Ranges of items that this member is running", len(status["task_ranges"]))
+    yield _gauge("leases", "Leases that this member holds, provides or waits for", _by_label(counts), "role")
+    yield _gauge("lease_cores", "Cores in those leases", _by_label(cores), "role")
+    yield _counter("lent_bytes", "Bytes of the peer's task inputs, results and replicas", carried, "peer", "direction")
+
+
+def _by_label(values: dict[str, int]) -> Samples:
+    return [((label,), value) for label, value in values.items()]
 
 
 def _gauge(name: str, help_text: str, value: float | Samples, *labels: str) -> Metric:

@@ -35,7 +35,9 @@ class Lender:
         eligible = [
             Waiting(id_, application.holder, application.asked_ms)
             for id_, application in resources.waiting(book)
-            if application.until_ms > time_ms and resources.why_not_lent(book, self.org, application, time_ms) is None
+            if application.until_ms > time_ms
+            and resources.why_not_lent(book, self.org, application, time_ms, resources.leased_bandwidth(book, id_))
+            is None
         ]
         if eligible:
             oldest = resources.next_of(book, eligible, time_ms, by_age=True)

@@ -183,6 +183,9 @@ class Worker:
                 if self._declined.get(id_) != why:
                     self._declined[id_] = why
                     effects.append(Submission("decline", Decline(id_, why)))
+            else:
+                # Taking items clears the reason on the ledger, so it must be reported again if it returns.
+                self._declined.pop(id_, None)
         return effects
 
     def _why_unpayable(self, ledger: Readable, id_: Digest, task: Task, time_ms: int) -> str | None:

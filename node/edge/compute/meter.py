@@ -20,9 +20,22 @@ class Load:
     memory_bytes: int
     disk_bytes_s: float
     network_bytes_s: float | None = None
-    """Only for the whole machine: sandboxed programs have no network."""
+    """For a pool, the inputs, results and replicas that the daemon transfers: programs have no network."""
     gpus: tuple[tuple[float, int], ...] = ()
     """Only for the whole machine: the utilization (0 to 1) and used memory of each GPU."""
+
+    def __add__(self, other: "Load") -> "Load":
+        rates = [rate for rate in (self.network_bytes_s, other.network_bytes_s) if rate is not None]
+        return Load(
+            self.cores + other.cores,
+            self.memory_bytes + other.memory_bytes,
+            self.disk_bytes_s + other.disk_bytes_s,
+            sum(rates) if rates else None,
+            self.gpus + other.gpus,
+        )
+
+
+IDLE = Load(0.0, 0, 0.0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,11 +69,11 @@ class Meter:
         usage = {pid: (pool, process_usage(pid)) for pool, pid in processes}
         pools: dict[str, Load] = {}
         for pid, (pool, now) in usage.items():
-            before, total = self._usage.get(pid, now), pools.get(pool, Load(0.0, 0, 0.0))
-            pools[pool] = Load(
-                total.cores + max(0.0, now.cpu_s - before.cpu_s) / elapsed_s,
-                total.memory_bytes + now.memory_bytes,
-                total.disk_bytes_s + max(0, now.disk_bytes - before.disk_bytes) / elapsed_s,
+            before = self._usage.get(pid, now)
+            pools[pool] = pools.get(pool, IDLE) + Load(
+                max(0.0, now.cpu_s - before.cpu_s) / elapsed_s,
+                now.memory_bytes,
+                max(0, now.disk_bytes - before.disk_bytes) / elapsed_s,
             )
         self._time_s, self._machine, self._usage = now_s, counters, {pid: now for pid, (_, now) in usage.items()}
         whole = whole_machine()

@@ -45,6 +45,12 @@ class Room:
         self._taken: list[_Slot] = []
         self._waiting: list[_Slot] = []
 
+    def resize(self, total: Resources) -> None:
+        """Change the total, as a cluster gains or loses workers. Granted slots stay."""
+        self._gpus |= set(range(self.total.gpu, total.gpu))
+        self.total = Resources(total.cpu, total.memory_bytes, total.gpu)
+        self._grant()
+
     @asynccontextmanager
     async def place(self, work: WorkRange) -> AsyncIterator[tuple[int, ...]]:
         """Acquire a slot for one item. Yields the indexes of its GPUs."""
@@ -66,6 +72,8 @@ class Room:
         size = work.pool_size or self.total
         if not (fitting := places(work.needs, size)):
             raise WorkError(f"An item needs {_describe(work.needs)}, but its pool has {_describe(size)}.")
+        if not places(work.needs, self.total):
+            raise WorkError(f"An item needs {_describe(work.needs)}, but the machine has {_describe(self.total)}.")
         pending = deque(enumerate(work.items))
 
         async def in_one_slot() -> None:

@@ -26,6 +26,7 @@ The client lists the members that have the data, and the exchange routes the req
 Implement `Piece` for data whose chunks can be verified individually. For short responses, use `Fetcher.answers`.
 """
 
+from node.engine.exchange.bandwidth import Direction, Shaper, Share
 from node.engine.exchange.fetching import RELAYS_MAX, CorruptSources, Fetcher, Piece, Search, Watch
 from node.engine.exchange.files import File
 from node.engine.exchange.requests import PIECE_BYTES, Chunks, Served
@@ -36,11 +37,14 @@ __all__ = [
     "RELAYS_MAX",
     "Chunks",
     "CorruptSources",
+    "Direction",
     "Fetcher",
     "File",
     "Piece",
     "Search",
     "Served",
     "Server",
+    "Shaper",
+    "Share",
     "Watch",
 ]

@@ -31,6 +31,7 @@ from node.core.transfer import (
     TransferProgress,
 )
 from node.core.transfer import Effect as TransferEffect
+from node.engine.exchange.bandwidth import Shaper
 from node.engine.exchange.reading import TooSlow, read_with_timeout
 from node.engine.exchange.requests import EARLY_WAIT_MS, PIECE_BYTES, Ask, ask_for, relay_info
 
@@ -115,6 +116,7 @@ class Fetcher:
         clock: Clock,
         data_private_keys: Callable[[], Sequence[bytes]],
         on_fault: OnFault,
+        shaper: Shaper | None = None,
     ) -> None:
         """`data_private_keys` decrypt relayed responses. `on_fault` is called for peers that send corrupt data."""
         self._org = org
@@ -122,6 +124,7 @@ class Fetcher:
         self._clock = clock
         self._data_private_keys = data_private_keys
         self._on_fault = on_fault
+        self._shaper = shaper or Shaper()
         self._detours: dict[OrgId, int] = {}
         self._speeds = Speeds()
         self._early: dict[tuple[OrgId, str, bytes], _EarlyRequest] = {}
@@ -305,8 +308,11 @@ class Fetcher:
         count = 0
         async with aclosing(response):
             async for message in response:
+                # While this waits, flow control holds back the source.
+                await self._shaper.pace(source.org, request, "received", len(message), is_first=not count)
                 if source.via is None:
                     yield message
+                    count += 1
                     continue
                 info, keys = relay_info(self._org, source.org, ask, count), self._data_private_keys()
                 try:

@@ -15,6 +15,7 @@ from node.base.crypto import SealError, seal
 from node.base.ports import BulkRefused, LinkError, Transport
 from node.base.types import OrgId, PublicKey
 from node.core.transfer import TransferProgress
+from node.engine.exchange.bandwidth import Shaper
 from node.engine.exchange.reading import read_with_timeout
 from node.engine.exchange.requests import EARLY_WAIT_MS, PIECE_BYTES, Ask, Chunks, Served, relay_info, tag_of
 
@@ -31,11 +32,12 @@ DataKeyOf = Callable[[OrgId], PublicKey | None]
 class Server:
     """Serves the requests of one member's peers."""
 
-    def __init__(self, org: OrgId, transport: Transport, data_key_of: DataKeyOf) -> None:
+    def __init__(self, org: OrgId, transport: Transport, data_key_of: DataKeyOf, shaper: Shaper | None = None) -> None:
         """`data_key_of` returns the key to seal a member's relayed responses to, or None for a non-member."""
         self._org = org
         self._transport = transport
         self._data_key_of = data_key_of
+        self._shaper = shaper or Shaper()
         self._served: dict[str, Served[Any]] = {}
         self._relayed = Counter[OrgId]()
         """The number of open relayed responses per requester."""
@@ -84,8 +86,10 @@ class Server:
             try:
                 async with aclosing(_checked_chunks(served, asker, request)) as chunks:
                     async for chunk in chunks:
-                        has_started = True
                         for start in range(0, len(chunk), PIECE_BYTES):
+                            size = min(PIECE_BYTES, len(chunk) - start)
+                            await self._shaper.pace(asker, request, "sent", size, is_first=not has_started)
+                            has_started = True
                             yield chunk if len(chunk) <= PIECE_BYTES else chunk[start : start + PIECE_BYTES]
                 return
             except BulkRefused:

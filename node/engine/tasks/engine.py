@@ -9,7 +9,7 @@ import asyncio
 import shutil
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,10 +17,11 @@ from typing import Any
 from node.base.codec import encode
 from node.base.ports import Clock, StateReader, Writes
 from node.base.types import Digest, Height, OrgId, data_owner
-from node.base.work import Resources, WorkEngine, WorkError
+from node.base.work import WorkEngine, WorkError
 from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, RunRange, Submission, Worker, pools, refusals
 from node.engine.capability import Capability
 from node.engine.exchange import CorruptSources, Fetcher
+from node.engine.tasks.capacity import CapacityTracker
 from node.engine.tasks.collector import Collector
 from node.engine.tasks.documents import DocumentError
 from node.engine.tasks.errors import internal_error, isolate_errors
@@ -31,13 +32,12 @@ from node.engine.tasks.store import TaskStore
 from node.engine.tasks.summary import Tally, tally_results
 from node.ledger.contracts import membership, resources, tasks
 from node.ledger.contracts.contract import View, touches, view
-from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import RangeId, Task
 from node.ledger.system import later_ms
 
 POLL_S = 1.0
 """The polling interval without new blocks, because offers and tasks expire."""
-MEASURE_S = 30.0
+MEASURE_S = 3.0
 SWEEP_S = 3_600.0
 RETRY_S = 5.0
 """The delay before retrying a runner that did not deliver a result."""
@@ -80,7 +80,7 @@ class TaskEngine(Capability):
         self._reset()
         self._proposed: set[Digest] = set()
         """Own tasks proposed since the last pass. An empty or immediately stopped one never appears as active."""
-        self._capacity = Amount()
+        self._capacity = CapacityTracker(parts.work, parts.log)
         self._changed = asyncio.Event()
 
     def _reset(self) -> None:
@@ -93,6 +93,8 @@ class TaskEngine(Capability):
         """Tasks whose program is fetched so that the operator can read it."""
         self._broken: set[Digest] = set()
         """Tasks that are declined because deciding about them raised an error."""
+        self._unfit: dict[str, str] = {}
+        """The waiting tasks whose items the cluster cannot run, with the reasons."""
 
     def served(self) -> Any:
         return Serving(self._org, self._state, self._task_store, self._inputs.digests).served()
@@ -106,12 +108,12 @@ class TaskEngine(Capability):
 
     def status(self) -> dict[str, Any]:
         running = [{"task": range_id.task.hex(), "start": range_id.start} for range_id in sorted(self._running)]
-        return {"machines": asdict(self._capacity), "task_ranges": running}
+        return {**self._capacity.status(), "task_ranges": running, "unfit_tasks": dict(self._unfit)}
 
     async def run(self) -> None:
         self._reset()
         await asyncio.to_thread(self._task_store.clear_stages)
-        await self._refresh_capacity()
+        await self._capacity.refresh()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._runner_loop(group))
             group.create_task(self._owner_loop(group))
@@ -119,7 +121,7 @@ class TaskEngine(Capability):
             group.create_task(self._sweep())
             while True:
                 await asyncio.sleep(MEASURE_S)
-                await self._refresh_capacity()
+                await self._capacity.refresh()
 
     async def _runner_loop(self, group: asyncio.TaskGroup) -> None:
         """The runner loop: take, run and report items, and grant and release leases."""
@@ -128,6 +130,7 @@ class TaskEngine(Capability):
             available = self._pools(now_ms)
             busy = {pool.lease for pool in self._running.values() if pool.lease is not None}
             calls = self._lender.poll(self._state, busy, time_ms=now_ms)
+            self._unfit.clear()
             why_not = partial(self._why_not, group, now_ms)
             for effect in self._worker.poll(self._state, available, why_not, time_ms=now_ms):
                 match effect:
@@ -298,6 +301,9 @@ class TaskEngine(Capability):
                 self._parts.log(f"the {call.method} transaction was rejected: {reason}")
 
     def _why_not(self, group: asyncio.TaskGroup, now_ms: int, id_: Digest, task: Task) -> str | None:
+        if (unfit := self._capacity.why_not(task.terms.needs)) is not None:
+            self._unfit[id_.hex()] = unfit
+            return unfit
         if task.owner == self._org:
             return None
         if id_ not in self._broken:
@@ -322,17 +328,8 @@ class TaskEngine(Capability):
         with isolate_errors(id_), suppress(DocumentError, CorruptSources):
             await self._inputs.get(id_, task)
 
-    async def _refresh_capacity(self) -> None:
-        """Refresh the engine's capacity: a cluster may grow or be temporarily unreachable."""
-        try:
-            capacity = await self._parts.work.capacity()
-        except WorkError as error:
-            self._parts.log(f"cannot run task items: {error}")
-            capacity = Resources(0, 0)
-        self._capacity = Amount(capacity.cpu, capacity.memory_bytes >> 20, capacity.gpu)
-
     def _pools(self, now_ms: int) -> list[Pool]:
-        return pools(self._state, self._org, self._capacity, time_ms=now_ms)
+        return pools(self._state, self._org, self._capacity.total, time_ms=now_ms)
 
     def _task(self, id_: Digest) -> Task | None:
         return tasks.task(view(self._state, tasks.NAME), id_)

@@ -1,7 +1,7 @@
 """Finds the jobs that a job waits behind. Members train one job at a time, in the order in which the jobs started."""
 
 from node.ledger.contracts.contract import View
-from node.ledger.contracts.training import JobState, JobView, active_jobs
+from node.ledger.contracts.training import JobState, JobView, jobs_in
 from node.operator import shapes
 
 
@@ -17,7 +17,8 @@ class JobQueue:
         if job.state is not JobState.PREPARING:
             return []
         if self._active is None:
-            self._active = sorted(active_jobs(self._training), key=lambda other: (other.started, other.id))
+            active = jobs_in(self._training, JobState.PREPARING, JobState.TRAINING)
+            self._active = sorted(active, key=lambda other: (other.started, other.id))
         return [
             {
                 "id": other.id.hex(),

@@ -56,16 +56,11 @@ def read_resources(state: StateReader, org: str = "") -> shapes.LedgerLending:
     accounts = {member: resources.account(entries, member, time_ms) for member in orgs}
     return {
         "offers": [_offer(entries, provider, offer, OrgId(org), time_ms) for provider, offer in offers.items()],
-        "leases": [_lease(id_, entry) for member in providers for id_, entry in resources.lent(entries, member)],
+        "leases": [
+            _lease(entries, id_, entry) for member in providers for id_, entry in resources.lent(entries, member)
+        ],
         "waiting": [
-            {
-                **_lease(id_, entry),
-                "why_not": {
-                    member: resources.why_not_lent(entries, member, entry, time_ms)
-                    for member in offers
-                    if member != org
-                },
-            }
+            _application(entries, id_, entry, [member for member in offers if member != org], time_ms)
             for id_, entry in resources.waiting(entries, OrgId(org) if org else None)
         ],
         "accounts": {
@@ -75,7 +70,17 @@ def read_resources(state: StateReader, org: str = "") -> shapes.LedgerLending:
     }
 
 
+def _application(entries: View, id_: Digest, entry: Lease, providers: list[OrgId], time_ms: int) -> shapes.Application:
+    mbit_s = resources.leased_bandwidth(entries, id_)
+    return {
+        **_lease(entries, id_, entry),
+        "why_not": {org: resources.why_not_lent(entries, org, entry, time_ms, mbit_s) for org in providers},
+        "possible": [org for org in providers if resources.why_never_lent(entries, org, entry, mbit_s) is None],
+    }
+
+
 def _offer(entries: View, provider: OrgId, offer: Offer, applicant: OrgId, time_ms: int) -> shapes.LedgerOffer:
+    smallest, bandwidth = _smallest_lease(applicant, offer), resources.offered_bandwidth(entries, provider)
     return {
         "org": provider,
         "free": _amount(resources.free(entries, provider)),
@@ -86,7 +91,13 @@ def _offer(entries: View, provider: OrgId, offer: Offer, applicant: OrgId, time_
         "orgs": list(offer.orgs),
         "from_minute": offer.from_minute,
         "until_minute": offer.until_minute,
-        "why_not": resources.why_not_lent(entries, provider, _smallest_lease(applicant, offer), time_ms),
+        "why_not": resources.why_not_lent(entries, provider, smallest, time_ms),
+        "is_possible": resources.why_never_lent(entries, provider, smallest) is None,
+        "bandwidth_mbit_s": {
+            "total": bandwidth.total_mbit_s,
+            "free": resources.free_bandwidth(entries, provider),
+            "most": bandwidth.lease_mbit_s_max,
+        },
     }
 
 
@@ -99,12 +110,13 @@ def _smallest_lease(org: OrgId, offer: Offer) -> Lease:
     return Lease(org, Amount(1, 1) if offer.most.cpu else Amount(storage_mb=1), 1, 0, 0)
 
 
-def _lease(id_: Digest, lease: Lease) -> shapes.Lease:
+def _lease(entries: View, id_: Digest, lease: Lease) -> shapes.Lease:
     return {
         "id": id_.hex(),
         "holder": lease.holder,
         "provider": lease.provider,
         **_amount(lease.amount),
+        "bandwidth_mbit_s": resources.leased_bandwidth(entries, id_),
         "until": iso(lease.until_ms),
         "until_ms": lease.until_ms,
         "ended_because": lease.why,

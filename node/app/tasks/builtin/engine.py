@@ -11,19 +11,19 @@ class CurrentBuiltins:
     """Implements `WorkEngine` around a local or Dask engine."""
 
     def __init__(self, engine: WorkEngine) -> None:
-        self._engine = engine
+        self.inner = engine
 
     async def run(self, work: WorkRange, on_result: Callable[[ItemResult], None]) -> None:
-        await self._engine.run(replace(work, program=program_to_run(work.program)), on_result)
+        await self.inner.run(replace(work, program=program_to_run(work.program)), on_result)
 
     async def capacity(self) -> Resources:
-        return await self._engine.capacity()
+        return await self.inner.capacity()
 
     def processes(self) -> Sequence[tuple[str, int]]:
-        return self._engine.processes()
+        return self.inner.processes()
 
     async def vacate(self, pool: str) -> None:
-        await self._engine.vacate(pool)
+        await self.inner.vacate(pool)
 
     async def close(self) -> None:
-        await self._engine.close()
+        await self.inner.close()

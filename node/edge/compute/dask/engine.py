@@ -12,9 +12,12 @@ from typing import Any, Final
 
 from pydantic import TypeAdapter
 
+from node.base.clusters import ClusterCapacity
 from node.base.documents import read_json, read_object
 from node.base.environment import child_environment
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange
+from node.edge.compute.dask.remote import RemoteProcess
+from node.edge.compute.meter import Load
 from node.edge.compute.settings import Compute
 from node.programs.background import command
 from node.programs.framing import FrameError
@@ -26,6 +29,8 @@ END_S: Final = 150.0
 """How long a cluster may take to shut down."""
 RECORDS: Final = "compute.json"
 _WORK: Final = TypeAdapter(WorkRange)
+_CAPACITY: Final = TypeAdapter(ClusterCapacity)
+_LOADS: Final = TypeAdapter(list[dict[str, Load]])
 _RESULT: Final = TypeAdapter(ItemResult)
 
 
@@ -67,11 +72,20 @@ class DaskEngine:
         if self._settings.cluster is None:
             bodies: list[bytes] = []
             await self._request({"do": "capacity"}, [], bodies.append)
-            return TypeAdapter(Resources).validate_json(bodies[0])
+            return _CAPACITY.validate_json(bodies[0])
         if not self._has_recovered and (self._folder / RECORDS).exists():
             await self._request({"do": "recover"}, [], lambda _body: None)
         self._has_recovered = True
         return self._settings.within(Resources(1 << 20, 1 << 60, self._settings.gpu or 0))
+
+    async def worker_loads(self) -> list[dict[str, Load]]:
+        """Each worker's load by pool. Raises `WorkError`."""
+        if not self._responses:
+            # Without work there is nothing to measure, and a request would keep an idle cluster running.
+            return []
+        bodies: list[bytes] = []
+        await self._request({"do": "load"}, [], bodies.append)
+        return _LOADS.validate_json(bodies[0])
 
     async def run(self, work: WorkRange, on_result: Callable[[ItemResult], None]) -> None:
         pending = dict(enumerate(work.items))
@@ -90,6 +104,10 @@ class DaskEngine:
             except _ProcessExited as error:
                 reason = str(error)
         raise WorkError(f"The Dask client process exited {STARTS_MAX} times: {reason}")
+
+    def remote_process(self) -> RemoteProcess:
+        """A handle with which to start a process on one of the cluster's workers."""
+        return RemoteProcess(self._request, lambda: self.pid)
 
     def processes(self) -> list[tuple[str, int]]:
         """Empty, because items run on other machines."""

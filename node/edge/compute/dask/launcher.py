@@ -7,6 +7,7 @@ import asyncio
 import shutil
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
@@ -17,6 +18,7 @@ from distributed import get_worker
 
 from node.base.work import ItemResult, Resources, WorkError, WorkRange
 from node.edge.compute.local import LocalEngine
+from node.edge.compute.meter import Load, Meter
 from node.edge.compute.usage import whole_machine
 
 HEARTBEAT_TIMEOUT_S: Final = 120.0
@@ -55,6 +57,8 @@ class _Machine:
         """By range."""
         self.last_seen: dict[str, float] = {}
         """The time of each client's last heartbeat."""
+        self.meters: defaultdict[str, Meter] = defaultdict(Meter)
+        """By client."""
 
 
 async def run_item(
@@ -70,6 +74,8 @@ async def run_item(
     with tempfile.TemporaryDirectory(dir=machine.folder) as out:
         files = {name: folder / "files" / name for name in inputs.files}
         single = replace(work, items=[item], data=data, files=files, out=Path(out), seed=work.seed_of(index))
+        # Several members may share the worker, and each measures only its own pools.
+        single = replace(single, pool=f"{client}/{work.pool}")
         running = asyncio.create_task(machine.engine.run_as(single, results.append, **policy))
         machine.running.setdefault(range_id, set()).add(running)
         machine.last_seen.setdefault(client, time.monotonic())
@@ -94,6 +100,13 @@ async def keep_alive(client: str, ranges: Collection[str]) -> None:
         for task in machine.running.pop(range_id):
             task.cancel()
         await asyncio.to_thread(shutil.rmtree, machine.folder / range_id, ignore_errors=True)
+
+
+async def measure(client: str) -> dict[str, Load]:
+    """The load of a client's pools on this worker, since the last call."""
+    machine, prefix = _machine(), f"{client}/"
+    own = [(pool.removeprefix(prefix), pid) for pool, pid in machine.engine.processes() if pool.startswith(prefix)]
+    return dict((await asyncio.to_thread(machine.meters[client].measure, own)).pools)
 
 
 @cache

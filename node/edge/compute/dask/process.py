@@ -13,12 +13,16 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
-from distributed import Client, Security
+from distributed import Client
 from pydantic import TypeAdapter
 
+from node.base.clusters import ClusterCapacity
 from node.base.work import ItemResult, Resources, WorkError, WorkRange
 from node.edge.compute.dask.cluster import ManagedCluster
-from node.edge.compute.dask.launcher import Ended, Inputs, keep_alive, run_item
+from node.edge.compute.dask.launcher import Ended, Inputs, keep_alive, measure, run_item
+from node.edge.compute.dask.pipes import Pipes
+from node.edge.compute.dask.probe import PROBE_S, capacity_of, probe, security_of
+from node.edge.compute.meter import Load
 from node.edge.compute.settings import Compute
 from node.edge.compute.slots import PendingItems, Room
 from node.programs.framing import read_request
@@ -30,7 +34,8 @@ TRIES_MAX: Final = 10
 """The maximum number of attempts at an item when workers are lost."""
 WORK: Final = TypeAdapter(WorkRange)
 RESULT: Final = TypeAdapter(ItemResult)
-AMOUNT: Final = TypeAdapter(Resources)
+CAPACITY: Final = TypeAdapter(ClusterCapacity)
+LOADS: Final = TypeAdapter(list[dict[str, Load]])
 ANY: Final = Resources(1 << 20, 1 << 60, 1 << 10)
 
 
@@ -64,6 +69,7 @@ class Process:
         self._slots = Room(ANY)
         self._requests: dict[int, asyncio.Task[None]] = {}
         self._ranges: set[str] = set()
+        self._pipes = Pipes(self._ensure_connected)
 
     async def serve(self, stream: BinaryIO) -> None:
         """Serve until the request stream closes."""
@@ -74,6 +80,7 @@ class Process:
         for task in self._requests.values():
             task.cancel()
         await asyncio.gather(alive, *self._requests.values(), return_exceptions=True)
+        await self._pipes.close()
         await self._disconnect()
 
     def _dispatch(self, header: Mapping[str, Any], parts: list[bytes]) -> None:
@@ -86,6 +93,10 @@ class Process:
                 work = self._run(id_, range_)
             case "capacity":
                 work = self._report_capacity(id_)
+            case "load":
+                work = self._report_load(id_)
+            case "pipe":
+                work = self._pipes.serve(header, parts, lambda body: self._respond({"id": id_}, [body]))
             case "recover":
                 work = self._disconnect()
             case _:
@@ -100,12 +111,24 @@ class Process:
             self._respond({"id": id_, "failure": None}, [])
         except WorkError as error:
             self._respond({"id": id_, "failure": str(error)}, [])
+        except Exception as error:
+            # Dask raises many kinds of errors. Without a response, the daemon would wait forever.
+            self._respond({"id": id_, "failure": f"The Dask client failed: {error!r}. See [compute] in node.toml."}, [])
         finally:
             del self._requests[id_]
 
     async def _report_capacity(self, id_: int) -> None:
-        await self._ensure_connected()
-        self._respond({"id": id_}, [AMOUNT.dump_json(self._slots.total)])
+        capacity = await probe(self._settings, self._folder)
+        self._slots.resize(capacity)
+        self._respond({"id": id_}, [CAPACITY.dump_json(capacity)])
+
+    async def _report_load(self, id_: int) -> None:
+        """Respond with each worker's load by pool. Never connects, because that could start a cluster."""
+        loads = {}
+        if self._client is not None and self._client.status == "running":
+            async with asyncio.timeout(PROBE_S):
+                loads = await self._client.run(measure, self._name, on_error="ignore")
+        self._respond({"id": id_}, [LOADS.dump_json(list(loads.values()))])
 
     async def _run(self, id_: int, range_: _Range) -> None:
         await self._ensure_connected()
@@ -152,21 +175,21 @@ class Process:
             if self._client is not None and self._client.status == "running":
                 return self._client
             await self._disconnect()
+            security = security_of(self._settings, self._folder)
             client = Client(
                 self._settings.scheduler if self._own is None else await self._own.start(),
-                security=self._security(),
+                security=security,
                 asynchronous=True,
                 timeout=CONNECT_S,
             )
             try:
                 self._client = await client
                 await client.wait_for_workers(1, timeout=CONNECT_S)
-                identity = await client.scheduler.identity(n_workers=0)
-                # Dask does not count GPUs, so the cluster has as many as the settings say.
-                whole = Resources(
-                    identity["total_threads"], identity["total_memory"] or ANY.memory_bytes, self._settings.gpu or 0
+                capacity = capacity_of(self._settings, await client.scheduler.identity(n_workers=-1))
+                # A cluster that was started here may still be adding workers.
+                self._slots.resize(
+                    capacity if self._own is None else self._settings.within(replace(ANY, gpu=capacity.gpu))
                 )
-                self._slots.total = self._settings.within(whole)
             except (OSError, TimeoutError) as error:
                 await self._disconnect()
                 raise WorkError(
@@ -174,16 +197,6 @@ class Process:
                     "See [compute] in node.toml."
                 ) from error
             return client
-
-    def _security(self) -> Security | None:
-        """TLS settings for an existing cluster. A cluster that is started here has its own."""
-        files = {
-            "tls_ca_file": self._settings.ca_file,
-            "tls_client_cert": self._settings.cert_file,
-            "tls_client_key": self._settings.key_file,
-        }
-        paths = {name: str(self._folder / file) for name, file in files.items() if file is not None}
-        return Security(require_encryption=True, **paths) if paths else None
 
     async def _disconnect(self) -> None:
         """Disconnect, and shut the cluster down if it was started here. Raises `WorkError` if machines may remain."""

@@ -10,11 +10,13 @@ key                            value
 ``lease/<id>``                 `Lease`: an application or a lease, until it is released
 ``waiting/<holder>/<id>``      empty; exists while the application waits
 ``lent/<provider>/<id>``       empty; exists until the provider has released the lease
+``bandwidth/offer/<org>``      `Bandwidth`; only for offers that have some
+``bandwidth/lease/<id>``       `LeasedBandwidth`; only for leases that have some
 ``account/<org>``              `Account`
 =============================  ==================================================================
 
-Refusals: not-member, bad-offer, bad-amount, bad-length, too-many, nothing-fits, unknown-lease, not-holder, not-party,
-wrong-state, bad-reason.
+Refusals: not-member, bad-offer, bad-amount, bad-bandwidth, bad-length, too-many, nothing-fits, unknown-lease,
+not-holder, not-party, wrong-state, bad-reason.
 """
 
 from collections.abc import Iterator
@@ -27,6 +29,8 @@ from node.ledger.contracts.resources.accounts import NAME, Waiting, account, cho
 from node.ledger.contracts.resources.types import (
     AMOUNT_MAX,
     APPLICATIONS_MAX,
+    BANDWIDTH_MBIT_S_MIN,
+    BANDWIDTH_SINCE,
     LEASES_MAX,
     LENGTH_MS_MAX,
     MINUTES_OF_DAY,
@@ -34,10 +38,14 @@ from node.ledger.contracts.resources.types import (
     Account,
     Amount,
     Apply,
+    ApplyBandwidth,
+    Bandwidth,
     Lease,
+    LeasedBandwidth,
     LeaseEvent,
     Lend,
     Offer,
+    OfferBandwidth,
     Release,
     Renew,
 )
@@ -81,11 +89,42 @@ def free(resources: View, provider: OrgId) -> Amount:
     return left
 
 
-def why_not_lent(resources: View, provider: OrgId, wanted: Lease, time_ms: int) -> str | None:
-    """Why the provider cannot grant this lease now; None if it can.
+def offered_bandwidth(resources: View, org: OrgId) -> Bandwidth:
+    """The bandwidth of the organisation's offer."""
+    return resources.load(Bandwidth, f"bandwidth/offer/{org}") or Bandwidth()
+
+
+def leased_bandwidth(resources: View, id_: Digest) -> int:
+    """The Mbit/s that a lease reserves or an application asks for; 0 if none."""
+    return (resources.load(LeasedBandwidth, f"bandwidth/{_key(id_)}") or LeasedBandwidth(0)).mbit_s
+
+
+def free_bandwidth(resources: View, provider: OrgId) -> int:
+    """The Mbit/s of the provider's offer that no lease reserves."""
+    reserved = sum(leased_bandwidth(resources, id_) for id_, _ in lent(resources, provider))
+    return max(0, offered_bandwidth(resources, provider).total_mbit_s - reserved)
+
+
+def why_not_lent(resources: View, provider: OrgId, wanted: Lease, time_ms: int, mbit_s: int = 0) -> str | None:
+    """Why the provider cannot grant this lease, with this bandwidth, now; None if it can.
 
     The text is shown after the provider's name. It is never stored on the ledger.
     """
+    current = offer(resources, provider)
+    if (never := why_never_lent(resources, provider, wanted, mbit_s)) or current is None:
+        return never
+    if not current.is_open(time_ms):
+        return f"is only available from {_format_time(current.from_minute)} to {_format_time(current.until_minute)} UTC"
+    if free(resources, provider).lacking(wanted.amount) or (mbit_s and mbit_s > free_bandwidth(resources, provider)):
+        ends = min(active.until_ms for _, active in lent(resources, provider))
+        if ends <= time_ms:
+            return "has not yet released a lease that has ended"
+        return f"lacks free capacity; the next lease ends in {_count((ends - time_ms) // 60_000, 'minute')}"
+    return None
+
+
+def why_never_lent(resources: View, provider: OrgId, wanted: Lease, mbit_s: int = 0) -> str | None:
+    """Like `why_not_lent`, but only the reasons that last until the provider changes its offer."""
     current = offer(resources, provider)
     if current is None:
         return "offers nothing"
@@ -97,16 +136,14 @@ def why_not_lent(resources: View, provider: OrgId, wanted: Lease, time_ms: int) 
         return f"allows at most {_format_amount(current.most, exceeded)} per lease"
     if wanted.length_ms > current.length_ms_max:
         return f"allows leases of at most {_count(current.length_ms_max // 60_000, 'minute')}"
-    if not current.is_open(time_ms):
-        return f"is only available from {_format_time(current.from_minute)} to {_format_time(current.until_minute)} UTC"
-    if exceeded := free(resources, provider).lacking(wanted.amount):
-        ends = min(active.until_ms for _, active in lent(resources, provider))
-        return f"lacks free capacity; the next lease ends in {_count(max(0, ends - time_ms) // 60_000, 'minute')}"
+    if mbit_s and mbit_s > (limit := offered_bandwidth(resources, provider).lease_mbit_s_max):
+        return f"allows at most {limit} Mbit/s per lease" if limit else "offers no bandwidth to reserve"
     return None
 
 
 def _offer(context: Context, call: Offer) -> None:
     _require_member(context)
+    _drop_bandwidth(context, f"offer/{context.org}")
     total, lease_max = call.total, call.most
     if total == Amount():
         context.delete(f"offer/{context.org}")
@@ -140,6 +177,29 @@ def _apply(context: Context, call: Apply) -> None:
     _emit(context, "applied", context.transaction, application)
 
 
+def _offer_with_bandwidth(context: Context, call: OfferBandwidth) -> None:
+    _offer(context, call.offer)
+    if call.offer.total == Amount():
+        raise Rejected("bad-offer", "Offer bandwidth together with cores or storage.")
+    if not BANDWIDTH_MBIT_S_MIN <= call.bandwidth.lease_mbit_s_max <= call.bandwidth.total_mbit_s <= AMOUNT_MAX:
+        raise Rejected(
+            "bad-bandwidth", f"Offer at least {BANDWIDTH_MBIT_S_MIN} Mbit/s, and for one lease no more than in total."
+        )
+    context.store(f"bandwidth/offer/{context.org}", call.bandwidth)
+
+
+def _apply_with_bandwidth(context: Context, call: ApplyBandwidth) -> None:
+    if not BANDWIDTH_MBIT_S_MIN <= call.mbit_s <= AMOUNT_MAX:
+        raise Rejected("bad-bandwidth", f"Ask for at least {BANDWIDTH_MBIT_S_MIN} Mbit/s.")
+    _apply(context, call.apply)
+    context.store(f"bandwidth/{_key(context.transaction)}", LeasedBandwidth(call.mbit_s))
+
+
+def _drop_bandwidth(context: Context, key: str) -> None:
+    if context.protocol >= BANDWIDTH_SINCE:
+        context.delete(f"bandwidth/{key}")
+
+
 def _lend(context: Context, call: Lend) -> None:
     _require_member(context)
     if not 0 < len(call.applications) <= APPLICATIONS_MAX:
@@ -152,7 +212,7 @@ def _lend(context: Context, call: Lend) -> None:
         if (record := lease(context, id_)) is not None
         and record.provider is None
         and record.until_ms > context.time_ms
-        and why_not_lent(context, context.org, record, context.time_ms) is None
+        and why_not_lent(context, context.org, record, context.time_ms, leased_bandwidth(context, id_)) is None
     ]
     if not eligible:
         raise Rejected("nothing-fits", "None of these applications waits any longer, or fits what you offer.")
@@ -187,6 +247,7 @@ def _release(context: Context, call: Release) -> None:
     require_reason(call.why)
     if context.org == record.provider:
         context.delete(_key(call.lease))
+        _drop_bandwidth(context, _key(call.lease))
         context.delete(f"lent/{context.org}/{call.lease.hex()}")
         held_ms = min(context.time_ms, record.until_ms) - record.since_ms
         pay(context, record.holder, context.org, core_ms(record.amount, held_ms))
@@ -195,6 +256,7 @@ def _release(context: Context, call: Release) -> None:
         raise Rejected("not-party", "Only the holder and the provider end a lease.")
     elif record.provider is None:
         context.delete(_key(call.lease))
+        _drop_bandwidth(context, _key(call.lease))
         context.delete(f"waiting/{record.holder}/{call.lease.hex()}")
         _emit(context, "released", call.lease, record, call.why)
     else:
@@ -274,6 +336,8 @@ RESOURCES = Contract(
     {
         "offer": Method(Offer, _offer),
         "apply": Method(Apply, _apply),
+        "offer-with-bandwidth": Method(OfferBandwidth, _offer_with_bandwidth, since=BANDWIDTH_SINCE),
+        "apply-with-bandwidth": Method(ApplyBandwidth, _apply_with_bandwidth, since=BANDWIDTH_SINCE),
         "lend": Method(Lend, _lend),
         "renew": Method(Renew, _renew),
         "release": Method(Release, _release),
@@ -283,15 +347,20 @@ RESOURCES = Contract(
 )
 
 __all__ = [
+    "BANDWIDTH_MBIT_S_MIN",
+    "BANDWIDTH_SINCE",
     "NAME",
     "RESOURCES",
     "Account",
     "Amount",
     "Apply",
+    "ApplyBandwidth",
+    "Bandwidth",
     "Lease",
     "LeaseEvent",
     "Lend",
     "Offer",
+    "OfferBandwidth",
     "Release",
     "Renew",
     "Waiting",
@@ -299,13 +368,17 @@ __all__ = [
     "choose",
     "core_ms",
     "free",
+    "free_bandwidth",
     "lease",
+    "leased_bandwidth",
     "lent",
     "next_of",
     "offer",
+    "offered_bandwidth",
     "offers",
     "pay",
     "rank",
     "waiting",
+    "why_never_lent",
     "why_not_lent",
 ]

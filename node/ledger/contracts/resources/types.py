@@ -13,6 +13,10 @@ LEASES_MAX = 64
 ORGS_MAX = 64
 AMOUNT_MAX = 1 << 40
 MINUTES_OF_DAY = 24 * 60
+BANDWIDTH_SINCE = 2
+"""The protocol version that introduced bandwidth."""
+BANDWIDTH_MBIT_S_MIN = 5
+"""At lower rates, the pause between two messages of a response would look like a stalled transfer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +72,37 @@ class Apply:
     length_ms: int
     wait_ms: int
     """How long the application stays pending."""
+
+
+@dataclass(frozen=True, slots=True)
+class Bandwidth:
+    """The bandwidth of an offer, in each direction. Zeros if it has none, so that traffic is not limited."""
+
+    total_mbit_s: int = 0
+    lease_mbit_s_max: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class OfferBandwidth:
+    """`offer-with-bandwidth`: like `offer`, with bandwidth that leases can reserve."""
+
+    offer: Offer
+    bandwidth: Bandwidth
+
+
+@dataclass(frozen=True, slots=True)
+class ApplyBandwidth:
+    """`apply-with-bandwidth`: like `apply`, and reserves bandwidth."""
+
+    apply: Apply
+    mbit_s: int
+
+
+@dataclass(frozen=True, slots=True)
+class LeasedBandwidth:
+    """The bandwidth of an application or a lease."""
+
+    mbit_s: int
 
 
 @dataclass(frozen=True, slots=True)

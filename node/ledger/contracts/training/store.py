@@ -185,10 +185,9 @@ def jobs_of(view: View, org: OrgId) -> list[JobView]:
     return _listed(view, f"of-{org}", None)
 
 
-def active_jobs(view: View) -> list[JobView]:
-    """The jobs that are preparing or training."""
-    running = (JobState.PREPARING, JobState.TRAINING)
-    keys = [key for key, value in view.scan("job/") if decode(Job, value).state in running]
+def jobs_in(view: View, *states: JobState) -> list[JobView]:
+    """All jobs that are in one of these states."""
+    keys = [key for key, value in view.scan("job/") if decode(Job, value).state in states]
     jobs = (job(view, Digest(bytes.fromhex(key.removeprefix("job/")))) for key in keys)
     return [job_view for job_view in jobs if job_view is not None]
 

@@ -7,16 +7,21 @@ from node.ledger.contracts.resources import (
     RESOURCES,
     Amount,
     Apply,
+    ApplyBandwidth,
+    Bandwidth,
     Lend,
     Offer,
+    OfferBandwidth,
     Release,
     Renew,
     account,
     free,
+    free_bandwidth,
     lease,
     lent,
     offer,
     waiting,
+    why_never_lent,
     why_not_lent,
 )
 from node.ledger.contracts.resources.accounts import HOUR_MS
@@ -190,3 +195,33 @@ def test_an_offer_of_nothing_ends_it():
     made = lending()
     made.call("ada", "offer", Offer(Amount(), Amount(), 0))
     assert offer(made.view, ADA) is None
+
+
+def test_bandwidth_is_reserved_until_its_lease_is_released():
+    made = lending()
+    first, _ = made.call("bob", "apply-with-bandwidth", ApplyBandwidth(APPLY, 60))
+    second, _ = made.call("cid", "apply-with-bandwidth", ApplyBandwidth(APPLY, 60))
+    assert why_never_lent(made.view, ADA, lease(made.view, first), 60) == "offers no bandwidth to reserve"
+    assert made.refused("ada", "lend", Lend((first,))) == "nothing-fits"
+
+    made.call("ada", "offer-with-bandwidth", OfferBandwidth(OFFER, Bandwidth(100, 80)))
+    made.call("ada", "lend", Lend((first,)))
+
+    assert free_bandwidth(made.view, ADA) == 40
+    assert made.refused("ada", "lend", Lend((second,))) == "nothing-fits"
+    assert why_never_lent(made.view, ADA, lease(made.view, second), 60) is None
+    assert why_never_lent(made.view, ADA, lease(made.view, second), 81) == "allows at most 80 Mbit/s per lease"
+    made.call("ada", "release", Release(first, ""))
+    assert free_bandwidth(made.view, ADA) == 100
+    made.call("cid", "release", Release(second, ""))
+    made.call("ada", "offer", OFFER)
+    assert not list(made.view.scan("bandwidth/"))
+
+
+def test_bandwidth_must_be_in_range_and_needs_protocol_2():
+    made, old = lending(), ContractBench(RESOURCES, ("ada",), protocol=1)
+
+    for bandwidth in (Bandwidth(4, 4), Bandwidth(10, 20), Bandwidth(1 << 50, 10)):
+        assert made.refused("ada", "offer-with-bandwidth", OfferBandwidth(OFFER, bandwidth)) == "bad-bandwidth"
+    assert made.refused("bob", "apply-with-bandwidth", ApplyBandwidth(APPLY, -5)) == "bad-bandwidth"
+    assert old.refused("ada", "apply-with-bandwidth", ApplyBandwidth(APPLY, 10)) == "unknown-method"
