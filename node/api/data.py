@@ -26,6 +26,8 @@ from node.edge.vault import (
     Version,
     VersionDamaged,
     open_source,
+    redact,
+    s3_endpoint,
 )
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
@@ -96,8 +98,9 @@ class Data:
     async def show(self, name: str, version: int | None = None) -> dict[str, Any]:
         """Describe a version in this member's vault, including its file count and replicas.
 
-        In the result, `sealed_bytes` is the encrypted size, `place` the storage location, `fingerprint` the Merkle root
-        of the chunks, and `copies` the replicas at other members.
+        In the result, `sealed_bytes` is the encrypted size, `place` the storage location without credentials,
+        `endpoint` its S3 endpoint if one is stored, `fingerprint` the Merkle root of the chunks, and `copies` the
+        replicas at other members.
         """
         vault = await self._session.vault()
         records, short_name = vault.records_of(name)
@@ -107,7 +110,8 @@ class Data:
             **_public_metadata(selected),
             "versions": [stored.number for stored in records.versions(short_name)],
             "sealed_bytes": selected.sealed_bytes,
-            "place": selected.place,
+            "place": redact(selected.place),
+            "endpoint": s3_endpoint(selected.place),
             "transaction": None if selected.transaction is None else selected.transaction.hex(),
             "files": len(files),
             "operation": None if selected.received is None else selected.received.operation,

@@ -7,7 +7,7 @@ from typing import Any, cast
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
-from node.edge.vault import Download, VaultError
+from node.edge.vault import Download, VaultError, redact
 from node.engine.transfer import DownloadTarget, NoCopy, TransferEngine, describe_target
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, Fetch, State, store
@@ -87,7 +87,7 @@ class Transfers:
         finally:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
-        yield {"data": data, "version": number, **describe_target(targets[-1]), "place": restored.place}
+        yield {"data": data, "version": number, **describe_target(targets[-1]), "place": redact(restored.place)}
 
     async def _record_fetch(self, grant: Basis, number: int) -> Download:
         outcome = await self._submit(access.NAME, "fetch", encode(Fetch(grant.id, number)), FETCH_WAIT_S)

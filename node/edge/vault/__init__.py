@@ -5,6 +5,7 @@ from node.edge.vault.chunks import chunk_digest, chunks_root, sealed_bytes_max
 from node.edge.vault.downloads import Copies, Copy, Download, Downloads, Envelopes
 from node.edge.vault.errors import Busy, DuplicateVersion, SourceRefused, VaultError, VersionDamaged, VersionNotFound
 from node.edge.vault.journal import OrphanCleanup
+from node.edge.vault.locations import redact, s3_endpoint
 from node.edge.vault.records import Damage, Received, Version
 from node.edge.vault.sources import Column, Source, open_source
 from node.edge.vault.vault import Problem, Vault
@@ -33,5 +34,7 @@ __all__ = [
     "chunk_digest",
     "chunks_root",
     "open_source",
+    "redact",
+    "s3_endpoint",
     "sealed_bytes_max",
 ]

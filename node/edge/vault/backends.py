@@ -12,56 +12,65 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
 
-import fsspec
+from fsspec.implementations.local import LocalFileSystem
 
 from node.base.machine import sync_file
 from node.base.types import Digest
 from node.edge.vault.chunks import is_chunk
-from node.edge.vault.errors import VaultError
+from node.edge.vault.ftp import FtpStore
+from node.edge.vault.locations import S3_SCHEMES, redact, without_credentials
+from node.edge.vault.remote import MissingOrDenied, RemoteStore
+from node.edge.vault.s3 import S3Store
 
 SYNCING_MAX = 8
 """Number of concurrent fsyncs. A disk syncs several files about as fast as one."""
+RETRY_S = 30.0
+"""How long an operation on remote storage is retried after a transient error."""
+RETRY_S_BRIEF = 2.0
+"""The same for work that is repeated later anyway: serving a peer, and deleting orphaned chunks."""
+CONTROLS_MAX = 4
+"""How many other chunks are read to find out whether reading is permitted."""
+PROBE = "access-check"
 _CHUNK_NAME = re.compile("[0-9a-fA-F]{64}")
-
-
-S3 = frozenset({"s3", "s3a"})
-S3_CONFIG = {"connect_timeout": 10, "read_timeout": 30, "retries": {"total_max_attempts": 1}}
-"""Disables botocore's retries, because s3fs already tries five times within two seconds, including after the errors in
-`_is_transient`.
-"""
-_TRANSIENT_STATUSES = frozenset({500, 502, 503, 504})
+_LOCAL_SCHEMES = ("file://", "local://")
 
 
 class ChunkStorage:
-    """A storage location for chunks: a folder or URL. Methods raise `OSError`."""
+    """A storage location for chunks: a folder or URL. Methods raise `OSError`, with no credentials in the message."""
 
-    def __init__(self, url: str) -> None:
-        """Raises `VaultError` for an unsupported URL. The folder is created at the first write."""
-        is_s3 = url.partition("://")[0] in S3
-        try:
-            self._fs, root = fsspec.core.url_to_fs(url, **({"config_kwargs": S3_CONFIG} if is_s3 else {}))
-        except ImportError as error:
-            raise VaultError(f"{url} needs more packages: pip install 'lepton[s3]' ({error})") from error
-        except ValueError as error:
-            raise VaultError(f"{url} is not a valid storage location: {error}") from error
-        self._root = str(root).rstrip("/")
-        self._is_local = "file" in _protocols(self._fs)
+    def __init__(self, url: str, *, brief: bool = False) -> None:
+        """Raises `VaultError` for an unsupported URL. Doesn't connect, and creates the folder at the first write."""
+        is_local = url.startswith(_LOCAL_SCHEMES) or not ("://" in url or "::" in url)
+        self._remote = None if is_local else _open_remote(url, RETRY_S_BRIEF if brief else RETRY_S)
         # An absolute path, because the daemon, which reads the chunks later, runs in another folder.
-        self.url = str(root) if self._is_local else url
-        """The URL, or the absolute path of a local folder."""
-        if is_s3:
-            _enable_s3_retries()
+        self.url: str = LocalFileSystem._strip_protocol(url) if is_local else without_credentials(url)
+        """The URL without credentials, or the absolute path of a local folder."""
+        self._last_read: list[Digest] = []
+        self._presumed_missing: set[Digest] = set()
+
+    def pinned_url(self) -> str:
+        """The URL with its credentials and, for S3, the endpoint that this process would use. Raises `VaultError`."""
+        return self.url if self._remote is None else self._remote.pinned_url()
+
+    def check_writable(self) -> None:
+        """Write and delete a small object in remote storage."""
+        if self._remote is not None:
+            self._remote.write(PROBE, b"\0")
+            with suppress(PermissionError):
+                self._remote.delete(PROBE)
 
     def put(self, digest: Digest, sealed: bytes | memoryview) -> None:
-        """Store a chunk atomically. On a local disk, it may be lost in a power failure until `settle` is called."""
-        path = self._path(digest)
-        if not self._is_local:
-            with self._as_os_error():
-                self._fs.pipe_file(path, bytes(sealed))
+        """Store a chunk. On a local disk, it may be lost in a power failure until `settle` is called."""
+        if self._remote is None:
+            _replace(self._path(digest), sealed)
             return
-        _replace(path, sealed)
+        self._remote.write(_name(digest), bytes(sealed))
+        if digest in self._presumed_missing:
+            try:
+                self._remote.read(_name(digest), 1)
+            except MissingOrDenied as error:
+                raise PermissionError(f"{error}: {_name(digest)} exists but may not be read") from None
 
     def put_if_valid(self, digest: Digest, sealed: bytes | memoryview) -> bool:
         """Store a chunk from another member if it matches the digest. Returns whether it matched."""
@@ -72,32 +81,54 @@ class ChunkStorage:
 
     def settle(self, digests: Iterable[Digest]) -> None:
         """Sync these chunks to the disk."""
-        if not self._is_local:
+        if self._remote is not None:
             return
         # Sync all at the end. Syncing each chunk as it is written would take much longer.
         paths = [self._path(digest) for digest in digests]
         with ThreadPoolExecutor(SYNCING_MAX, thread_name_prefix="settle") as pool:
-            for part in (paths, sorted({os.path.dirname(path) for path in paths}), [self._root]):
+            for part in (paths, sorted({os.path.dirname(path) for path in paths}), [self.url]):
                 for _ in pool.map(_sync, part):
                     pass
 
-    def get(self, digest: Digest, bytes_max: int) -> bytes:
-        """Read a chunk, at most `bytes_max` + 1 bytes. Raises `FileNotFoundError`."""
-        with self._as_os_error():
-            content: bytes = self._fs.cat_file(self._path(digest), start=0, end=bytes_max + 1)
+    def get(self, digest: Digest, bytes_max: int, siblings: Sequence[Digest] = ()) -> bytes:
+        """Read a chunk, at most `bytes_max` + 1 bytes. Raises `FileNotFoundError`.
+
+        Some servers deny a read of a missing object, such as S3 without s3:ListBucket. If `siblings`, the chunks of the
+        same version, are given, such a chunk counts as missing provided that other objects can be read.
+        """
+        if self._remote is None:
+            with self._named_errors(), open(self._path(digest), "rb") as file:
+                return file.read(min(bytes_max, os.fstat(file.fileno()).st_size) + 1)
+        try:
+            content = self._remote.read(_name(digest), bytes_max + 1)
+        except MissingOrDenied as error:
+            if not siblings:
+                raise
+            if not self._may_read(self._remote, siblings):
+                raise PermissionError(
+                    f"{error}. No other object there can be read either, so check the permissions of the credentials"
+                ) from None
+            self._presumed_missing.add(digest)
+            raise FileNotFoundError(str(error)) from None
+        self._last_read = [digest]
         return content
 
+    def describe_missing(self, digest: Digest) -> str:
+        """What is known about a chunk for which `get` raised `FileNotFoundError`."""
+        doubt = ", or access to just this object is denied" if digest in self._presumed_missing else ""
+        return f"is missing from {redact(self.url)}{doubt}"
+
     def size(self, digests: Iterable[Digest]) -> int:
-        """The total size of these chunks. Raises `FileNotFoundError`."""
-        with self._as_os_error():
-            return sum(int(self._fs.size(self._path(digest))) for digest in digests)
+        """The total size of these chunks in a local folder. Raises `FileNotFoundError`."""
+        with self._named_errors():
+            return sum(os.path.getsize(self._path(digest)) for digest in digests)
 
     def missing(self, digests: Sequence[Digest], bytes_max: int) -> list[int]:
         """Read all these chunks, and return the indices of those that are missing or damaged."""
         indices = []
         for index, digest in enumerate(digests):
             try:
-                is_valid = is_chunk(digest, self.get(digest, bytes_max))
+                is_valid = is_chunk(digest, self.get(digest, bytes_max, digests))
             except FileNotFoundError:
                 is_valid = False
             if not is_valid:
@@ -106,54 +137,72 @@ class ChunkStorage:
 
     def delete(self, digest: Digest) -> None:
         """Delete a chunk if it exists."""
-        with suppress(FileNotFoundError), self._as_os_error():
-            self._fs.rm_file(self._path(digest))
+        if self._remote is not None:
+            self._remote.delete(_name(digest))
+            return
+        with suppress(FileNotFoundError), self._named_errors():
+            os.unlink(self._path(digest))
 
     def sweep(self, digest: Digest) -> None:
         """Delete a chunk, and temporary files of interrupted writes."""
         self.delete(digest)
-        if self._is_local:
+        if self._remote is None:
             path = Path(self._path(digest))
             for draft in path.parent.glob(f"{path.name}.*"):
                 draft.unlink(missing_ok=True)
 
     def delete_all_except(self, wanted: Container[Digest]) -> None:
-        """Delete all other chunks, temporary files of interrupted writes, and stray files."""
-        for path in self._fs.find(self._root):
-            name = str(path).rsplit("/", 1)[-1]
-            if not _CHUNK_NAME.fullmatch(name) or Digest(bytes.fromhex(name)) not in wanted:
-                self._fs.rm_file(path)
+        """Delete all other chunks, temporary files of interrupted writes, and stray files in a local folder."""
+        for folder, _, names in os.walk(self.url):
+            for name in names:
+                if not _CHUNK_NAME.fullmatch(name) or Digest(bytes.fromhex(name)) not in wanted:
+                    os.unlink(os.path.join(folder, name))
+
+    def cancel_retries(self) -> None:
+        """Stop waiting for remote storage, on all threads."""
+        if self._remote is not None:
+            self._remote.cancel_retries()
+
+    def _may_read(self, remote: RemoteStore, siblings: Sequence[Digest]) -> bool:
+        """Whether any object can be read right now. Not cached, because permissions can be revoked at any time."""
+        for control in (*self._last_read, *siblings[:: -(-len(siblings) // CONTROLS_MAX)]):
+            with suppress(PermissionError, FileNotFoundError):
+                remote.read(_name(control), 1)
+                return True
+        # All chunks may be lost, so try an object that certainly exists.
+        try:
+            remote.write(PROBE, b"\0")
+            remote.read(PROBE, 1)
+        except PermissionError:
+            return False
+        finally:
+            with suppress(PermissionError):
+                remote.delete(PROBE)
+        return True
 
     @contextmanager
-    def _as_os_error(self) -> Iterator[None]:
-        """Convert any error of the file system to `OSError`."""
+    def _named_errors(self) -> Iterator[None]:
         try:
             yield
         except FileNotFoundError:
             raise
         except OSError as error:
             raise OSError(f"{self.url}: {error}") from error
-        except Exception as error:
-            # Each fsspec backend raises its own library's errors, which have no common base class.
-            raise OSError(f"{self.url} returned an unexpected error: {error}") from error
 
     def _path(self, digest: Digest) -> str:
-        name = digest.hex()
-        return f"{self._root}/{name[:2]}/{name}"
+        assert self._remote is None, "only for local folders"
+        return os.path.join(self.url, _name(digest))
 
 
-def _enable_s3_retries() -> None:
-    # Imported here, because s3fs is an optional dependency.
-    from s3fs.core import set_custom_error_handler  # type: ignore[import-untyped]
+def _open_remote(url: str, retry_s: float) -> RemoteStore:
+    if url.startswith(S3_SCHEMES):
+        return S3Store(url, retry_s)
+    return FtpStore(url, retry_s) if url.startswith("ftp://") else RemoteStore(url, retry_s)
 
-    set_custom_error_handler(_is_transient)
 
-
-def _is_transient(error: Exception) -> bool:
-    """Whether to retry: S3 returns these errors when it is busy or the client was slow."""
-    response = getattr(error, "response", {})
-    status = response.get("ResponseMetadata", {}).get("HTTPStatusCode")
-    return status in _TRANSIENT_STATUSES or response.get("Error", {}).get("Code") == "RequestTimeout"
+def _name(digest: Digest) -> str:
+    name = digest.hex()
+    return f"{name[:2]}/{name}"
 
 
 def _replace(path: str, content: bytes | memoryview) -> None:
@@ -176,8 +225,3 @@ def _sync(path: str) -> None:
         sync_file(descriptor)
     finally:
         os.close(descriptor)
-
-
-def _protocols(filesystem: Any) -> tuple[str, ...]:
-    named = filesystem.protocol
-    return (named,) if isinstance(named, str) else tuple(named)

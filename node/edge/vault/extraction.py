@@ -21,6 +21,7 @@ from node.edge.vault.chunks import (
 )
 from node.edge.vault.errors import VersionDamaged
 from node.edge.vault.images import IMAGE_SUFFIXES
+from node.edge.vault.locations import redact
 from node.edge.vault.records import Version
 from node.edge.vault.sources import IMAGES, KINDS, SourceFile
 from node.edge.vault.writing import Progress
@@ -43,11 +44,11 @@ class VersionReader:
             raise VersionDamaged(f"{what} does not exist: its owner used inconsistent chunk sizes")
         bytes_max = MANIFEST_BYTES_MAX if index == 0 else CHUNK_BYTES
         try:
-            sealed = self.chunks.get(version.digests[index], sealed_bytes_max(index))
+            sealed = self.chunks.get(version.digests[index], sealed_bytes_max(index), version.digests)
         except FileNotFoundError as error:
-            raise VersionDamaged(f"{what} is missing from {version.place}") from error
+            raise VersionDamaged(f"{what} {self.chunks.describe_missing(version.digests[index])}") from error
         if not is_chunk(version.digests[index], sealed):
-            raise VersionDamaged(f"{what} was modified in {version.place}")
+            raise VersionDamaged(f"{what} was modified in {redact(version.place)}")
         position = ChunkPosition(self.data, version.id, index, last=index == len(version.digests) - 1 and index > 0)
         try:
             return open_chunk(self.key, position, sealed, bytes_max)

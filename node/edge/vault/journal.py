@@ -8,7 +8,7 @@ import json
 import os
 import re
 import secrets
-from collections.abc import Container
+from collections.abc import Callable, Container
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,6 +16,7 @@ from node.base.machine import sync_file
 from node.base.types import Digest
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.errors import VaultError
+from node.edge.vault.locations import redact
 
 _DIGEST = re.compile(r"[0-9a-f]{64}\Z")
 
@@ -57,7 +58,7 @@ class ChunkJournal:
         sync_file(self._file)
 
 
-def sweep(path: Path, wanted: Container[Digest]) -> OrphanCleanup:
+def sweep(path: Path, wanted: Container[Digest], open_storage: Callable[[str], ChunkStorage]) -> OrphanCleanup:
     """Delete the listed chunks, except those in `wanted`, and then the list. Raises `OSError` if it cannot be read."""
     first, *lines = path.read_text(errors="replace").split("\n")
     # After a power loss, the last line may be incomplete. Then its chunk was not stored yet.
@@ -71,12 +72,12 @@ def sweep(path: Path, wanted: Container[Digest]) -> OrphanCleanup:
         return OrphanCleanup("", 0, "")
     deleted = 0
     try:
-        chunks = ChunkStorage(place)
+        chunks = open_storage(place)
         for digest in digests:
             if digest not in wanted:
                 chunks.sweep(digest)
                 deleted += 1
     except (VaultError, OSError) as error:
-        return OrphanCleanup(place, deleted, str(error))
+        return OrphanCleanup(redact(place), deleted, str(error))
     path.unlink()
-    return OrphanCleanup(place, deleted, "")
+    return OrphanCleanup(redact(place), deleted, "")

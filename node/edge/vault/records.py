@@ -57,7 +57,7 @@ class Version:
     """The digests of the encrypted chunks. The first is that of the manifest."""
     sealed_key: bytes
     place: str
-    """The folder or URL with the chunks."""
+    """The folder or URL with the chunks. Show it only through `redact`: older records may include a password."""
     fingerprint: bytes
     """A keyed hash of the plaintext, used to detect that the same data is added twice."""
     added_ms: int

@@ -10,6 +10,7 @@ import secrets
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -24,6 +25,7 @@ from node.edge.vault.chunks import CHUNK_BYTES, chunks_root
 from node.edge.vault.errors import Busy, DuplicateVersion, VaultError, VersionDamaged, VersionNotFound
 from node.edge.vault.extraction import VersionReader
 from node.edge.vault.journal import ChunkJournal, OrphanCleanup, sweep
+from node.edge.vault.locations import Credentials, check_credentials, redact
 from node.edge.vault.reading import ChunkReader
 from node.edge.vault.records import Damage, Records, Version, WriteFile
 from node.edge.vault.sources import Source, SourceFile
@@ -66,6 +68,7 @@ class Vault:
         self._data_public = data_public
         self._sealer = sealer
         self._write = write
+        self._credentials = Credentials(folder, sealer, write)
         self.records = Records(folder / "sets", org, write, self.default_place)
 
     @property
@@ -77,6 +80,10 @@ class Vault:
     def received_place(self) -> str:
         """The folder for the chunks of others' data sets."""
         return str((self._folder / RECEIVED / CHUNKS).absolute())
+
+    def storage(self, place: str, *, brief: bool = False) -> ChunkStorage:
+        """Open a recorded location with its credentials. `brief` shortens retries. Raises `VaultError`, `OSError`."""
+        return ChunkStorage(self._credentials.complete(place), brief=brief)
 
     def received(self, owner: OrgId) -> Records:
         """The records of data sets that were fetched from this owner."""
@@ -157,9 +164,15 @@ class Vault:
 
         Raises `DuplicateVersion` if a version has exactly the same data, `SourceRefused`, `VaultError`, `OSError`.
         """
-        chunks = ChunkStorage(place or self.default_place)
+        check_credentials(place or "")
+        url = self.storage(place or self.default_place).pinned_url()
+        chunks = ChunkStorage(url)
         # Locked until the end, or another command would delete these chunks, which are in no record yet.
         with self.alone():
+            if url not in (chunks.url, self._credentials.complete(chunks.url)):
+                # Other versions may depend on the stored credentials, so a typo must not replace them.
+                chunks.check_writable()
+                self._credentials.keep(url)
             return self._add(source, name, label, purpose, now_ms, chunks, progress)
 
     def _add(
@@ -300,8 +313,8 @@ class Vault:
             try:
                 wanted = self._referenced()
             except VersionDamaged as error:
-                return OrphanCleanup(place, 0, str(error))
-            return sweep(journal.path, wanted)
+                return OrphanCleanup(redact(place), 0, str(error))
+            return sweep(journal.path, wanted, partial(self.storage, brief=True))
 
     def _secret(self) -> bytes:
         """The key for fingerprints of data. It is random, and stored encrypted."""
@@ -325,7 +338,7 @@ class Vault:
         """Delete journaled chunks that belong to no version. Unreachable storage is retried on the next call."""
         journals = self._journals()
         wanted = self._referenced() if journals else set()
-        return [sweep(journal, wanted) for journal in journals]
+        return [sweep(journal, wanted, partial(self.storage, brief=True)) for journal in journals]
 
     def _received_of_all(self) -> list[Records]:
         folder = self._folder / RECEIVED / "sets"
@@ -338,7 +351,7 @@ class Vault:
         return {digest for version in (*own, *self.all_received()) for digest in version.digests}
 
     def _reader(self, version: Version) -> VersionReader:
-        return VersionReader(AESGCM(self.key_of(version)), version.data, version, ChunkStorage(version.place))
+        return VersionReader(AESGCM(self.key_of(version)), version.data, version, self.storage(version.place))
 
 
 def _key_context(data: str, id_: bytes) -> bytes:

@@ -67,6 +67,7 @@ class VersionWriter:
                     progress(count)
                 self._wait()
             except BaseException:
+                self._chunks.cancel_retries()
                 pool.shutdown(wait=False, cancel_futures=True)
                 raise
         return self._fingerprint(source.kind)

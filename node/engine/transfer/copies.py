@@ -204,7 +204,7 @@ class Restorer:
         version = await asyncio.to_thread(self._library.own, data, registered)
         if version is None:
             version = await self._record(name, registered)
-        place = ChunkStorage(version.place)
+        place = await asyncio.to_thread(self._vault().storage, version.place)
         target = DownloadTarget(
             Keeping(data, number), version.digests, place, lambda: holders(self._state, data, number)
         )

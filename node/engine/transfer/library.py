@@ -64,7 +64,9 @@ class Library:
     def _find(self, data: str, registered: DataSet) -> StoredVersion | None:
         if registered.owner == self._org:
             version = self.own(data, registered)
-            return None if version is None else StoredVersion(version.digests, ChunkStorage(version.place))
+            if version is None:
+                return None
+            return StoredVersion(version.digests, self._vault().storage(version.place, brief=True))
         try:
             copy = self._copies.get(data, registered.number)
         except VaultError:

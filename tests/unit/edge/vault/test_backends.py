@@ -1,5 +1,6 @@
 """Chunks at a place that speaks S3, a real server on loopback: the same commands, and what a failing place leaves."""
 
+import json
 import os
 import signal
 import socket
@@ -7,27 +8,32 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
-from threading import Thread
+from threading import Thread, Timer
 from typing import Any
 from urllib.request import Request, urlopen
 
 import boto3
+import fsspec
 import numpy as np
 import pytest
 from blake3 import blake3
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+from moto.core import DEFAULT_ACCOUNT_ID
+from moto.s3.models import s3_backends
 from moto.server import ThreadedMotoServer
 from s3fs import S3FileSystem
 
 from node.base.types import Digest, OrgId, PublicKey
 from node.edge.storage import PRIVATE_MODE, FileSealer, write_atomically
 from node.edge.transport import free_port
-from node.edge.vault import Busy, Vault, VaultError, open_source
+from node.edge.vault import Busy, Vault, VaultError, backends, open_source, remote
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
+from node.edge.vault.s3 import S3Store
 
 pytestmark = pytest.mark.slow
 
@@ -38,12 +44,12 @@ PLACE = "s3://bucket/lepton"
 class Wire:
     """A TCP connection to a port that can be cut: what passes through it ends at once, nothing new gets in."""
 
-    def __init__(self, target: int) -> None:
+    def __init__(self, target: int, port: int = 0) -> None:
         self._target = target
         self._is_cut = False
         self._open: list[socket.socket] = []
         self._threads: list[Thread] = []
-        self._listening = socket.create_server(("127.0.0.1", 0))
+        self._listening = socket.create_server(("127.0.0.1", port))
         self.port = self._listening.getsockname()[1]
         self._begin(self._accept)
 
@@ -97,6 +103,12 @@ class S3:
         self._backend, self._server._server.app = self._server._server.app, self._answer
         self.troubles: list[tuple[str, str]] = []
         """Status and code of the errors with which it answers the next requests."""
+        self.may_list = self.may_write = True
+        self.may_read: Callable[[str], bool] = lambda key: True
+        self.hides_missing = False
+        """Whether a read of a missing object gets 403, as on AWS without an unconditional s3:ListBucket."""
+        self.denial = "Access Denied"
+        self.writes = 0
         self.wire = Wire(self._server._port)
 
     def close(self) -> None:
@@ -104,6 +116,7 @@ class S3:
         # A test that failed may have left it cut, or troubled.
         self.wire.cut(False)
         self.troubles.clear()
+        self.may_list = self.may_write = True
         self.check_credentials(False)
         for key in self.keys():
             self.client().delete_object(Bucket="bucket", Key=key)
@@ -112,12 +125,24 @@ class S3:
         self._server.stop()
 
     def _answer(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
-        if not self.troubles:
+        if self.troubles:
+            (status, code), message = self.troubles.pop(0), "try again"
+        elif not self._is_allowed(environ["REQUEST_METHOD"], environ["PATH_INFO"].removeprefix("/bucket").lstrip("/")):
+            status, code, message = "403 Forbidden", "AccessDenied", self.denial
+        else:
             return self._backend(environ, start_response)
-        status, code = self.troubles.pop(0)
         environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0))
         start_response(status, [("Content-Type", "application/xml")])
-        return [f"<Error><Code>{code}</Code><Message>try again</Message></Error>".encode()]
+        return [f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode()]
+
+    def _is_allowed(self, method: str, key: str) -> bool:
+        if method != "GET":
+            self.writes += 1
+            return self.may_write
+        if not key:
+            return self.may_list
+        is_hidden = self.hides_missing and s3_backends[DEFAULT_ACCOUNT_ID]["aws"].get_object("bucket", key) is None
+        return self.may_read(key) and not is_hidden
 
     def client(self) -> Any:
         return boto3.client("s3")
@@ -140,16 +165,25 @@ def s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[S3]:
     for name, value in {
         "AWS_ENDPOINT_URL": f"http://127.0.0.1:{server.wire.port}",
         "AWS_ACCESS_KEY_ID": "ada",
-        "AWS_SECRET_ACCESS_KEY": "secret",
+        "AWS_SECRET_ACCESS_KEY": "dummy-secret",
         "AWS_DEFAULT_REGION": "us-east-1",
+        "AWS_EC2_METADATA_DISABLED": "true",
         "AWS_CONFIG_FILE": "/dev/null",
         "AWS_SHARED_CREDENTIALS_FILE": "/dev/null",
     }.items():
         monkeypatch.setenv(name, value)
+    monkeypatch.setattr(fsspec.config, "conf", {})
+    monkeypatch.setattr(remote, "DELAY_S_FIRST", 0.01)
     S3FileSystem.clear_instance_cache()
     server.client().create_bucket(Bucket="bucket")
     yield server
     server.close()
+
+
+@pytest.fixture
+def no_retries(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backends, "RETRY_S", 0)
+    monkeypatch.setattr(backends, "RETRY_S_BRIEF", 0)
 
 
 def make_vault(folder: Path) -> Vault:
@@ -225,6 +259,7 @@ def test_an_adding_outlives_errors_that_pass_and_tells_those_that_stay(tmp_path:
         ("502 Bad Gateway", "BadGateway"),
         ("503 Service Unavailable", "ServiceUnavailable"),
         ("400 Bad Request", "RequestTimeout"),
+        ("429 Too Many Requests", "TooManyRequests"),
     ]
     version = vault.add(looked, "rows", place=PLACE, **WORDS)
     assert s3.troubles == []
@@ -235,6 +270,7 @@ def test_an_adding_outlives_errors_that_pass_and_tells_those_that_stay(tmp_path:
         vault.add(looked, "other", place=PLACE, **WORDS)
 
 
+@pytest.mark.usefixtures("no_retries")
 def test_a_connection_that_breaks_in_mid_adding_loses_nothing(tmp_path: Path, s3: S3) -> None:
     vault = make_vault(tmp_path)
     first = vault.add(open_source(rows(tmp_path, 10)), "rows", place=PLACE, **WORDS)
@@ -272,6 +308,7 @@ def test_a_connection_that_breaks_in_mid_adding_loses_nothing(tmp_path: Path, s3
     assert len(s3.keys()) == len(first.digests) + len(second.digests) + 1
 
 
+@pytest.mark.usefixtures("no_retries")
 def test_what_a_place_does_not_delete_now_is_deleted_later(tmp_path: Path, s3: S3) -> None:
     vault = make_vault(tmp_path)
     version = vault.add(open_source(rows(tmp_path, 10)), "rows", place=PLACE, **WORDS)
@@ -284,6 +321,127 @@ def test_what_a_place_does_not_delete_now_is_deleted_later(tmp_path: Path, s3: S
     (swept,) = vault.sweep()
     assert swept.fault == ""
     assert s3.keys() == []
+
+
+def test_add_retries_until_a_refused_connection_is_accepted(tmp_path, s3):
+    vault, source, port = make_vault(tmp_path), open_source(rows(tmp_path, 10)), free_port()
+    relays = []
+    late_start = Timer(0.7, lambda: relays.append(Wire(s3.wire.port, port)))
+    place = f"{PLACE}?endpoint=http://127.0.0.1:{port}"
+    try:
+        version = vault.add(source, "rows", place=place, progress=lambda count: late_start.start(), **WORDS)
+        assert vault.verify(version) == []
+    finally:
+        late_start.join()
+        relays[0].close()
+
+
+@pytest.fixture
+def restricted(tmp_path, s3):
+    """A version with two chunks, at a store that denies listing and therefore hides missing objects."""
+    vault = make_vault(tmp_path)
+    version = vault.add(open_source(rows(tmp_path, 10)), "rows", place=PLACE, **WORDS)
+    s3.may_list, s3.hides_missing = False, True
+    return vault, version, vault.storage(version.place)
+
+
+@pytest.mark.parametrize(("lost", "may_list"), [([0], False), ([0, 1], False), ([1], True)])
+def test_chunks_that_are_missing_behind_a_403_are_reported_and_repaired(s3, restricted, lost, may_list):
+    vault, version, storage = restricted
+    s3.may_list = may_list
+    replica = [storage.get(digest, SEALED_BYTES_MAX) for digest in version.digests]
+    for index in lost:
+        storage.delete(version.digests[index])
+
+    problems = vault.verify(version)
+    assert [problem.chunk for problem in problems] == lost
+    assert ("or access to just this object is denied" in problems[0].reason) != may_list
+    assert storage.missing(version.digests, SEALED_BYTES_MAX) == lost
+    for index in lost:
+        assert storage.put_if_valid(version.digests[index], replica[index])
+
+    assert vault.verify(version) == []
+    s3.may_list = True
+    assert sorted(s3.keys()) == sorted(map(key_of, version.digests))
+
+
+@pytest.mark.parametrize("may_write", [True, False])
+def test_a_revoked_read_permission_is_not_reported_as_missing_chunks(s3, restricted, may_write):
+    vault, version, storage = restricted
+    assert storage.missing(version.digests, SEALED_BYTES_MAX) == []
+    s3.may_read, s3.may_write = lambda key: False, may_write
+
+    with pytest.raises(PermissionError, match="check the permissions"):
+        vault.verify(version)
+    with pytest.raises(PermissionError, match="check the permissions"):
+        storage.missing(version.digests, SEALED_BYTES_MAX)
+
+
+@pytest.mark.parametrize(
+    ("may_list", "denial"),
+    [(True, "Access Denied"), (False, "not authorized to perform: s3:GetObject"), (False, "kms:Decrypt is denied")],
+)
+def test_one_forbidden_object_is_a_permission_error_if_the_store_reveals_that(s3, restricted, may_list, denial):
+    _, version, storage = restricted
+    s3.may_read, s3.may_list, s3.denial, s3.writes = lambda key: key != key_of(version.digests[1]), may_list, denial, 0
+
+    with pytest.raises(PermissionError, match=denial):
+        storage.missing(version.digests, SEALED_BYTES_MAX)
+    assert s3.writes == 0
+
+
+def test_a_repair_fails_if_the_chunk_is_still_forbidden(s3, restricted):
+    _, version, storage = restricted
+    chunk = storage.get(version.digests[1], SEALED_BYTES_MAX)
+    s3.may_read = lambda key: key != key_of(version.digests[1])
+
+    assert storage.missing(version.digests, SEALED_BYTES_MAX) == [1]
+    with pytest.raises(PermissionError, match="exists but may not be read"):
+        storage.put_if_valid(version.digests[1], chunk)
+
+
+def test_an_emptied_object_is_damaged(s3, restricted):
+    vault, version, _ = restricted
+    s3.client().put_object(Bucket="bucket", Key=key_of(version.digests[1]), Body=b"")
+
+    assert [problem.chunk for problem in vault.verify(version)] == [1]
+
+
+@pytest.mark.usefixtures("no_retries")
+def test_a_version_keeps_its_endpoint_and_an_older_record_uses_the_configured_one(tmp_path, s3, monkeypatch):
+    vault = make_vault(tmp_path)
+    version = vault.add(open_source(rows(tmp_path, 10)), "rows", place=PLACE, **WORDS)
+    older = replace(version, place=PLACE)
+    assert vault.verify(older) == []
+    elsewhere = f"http://127.0.0.1:{free_port()}"
+
+    with monkeypatch.context() as daemon:
+        daemon.setenv("AWS_ENDPOINT_URL", elsewhere)
+        daemon.setitem(fsspec.config.conf, "s3", {"client_kwargs": {"endpoint_url": elsewhere}})
+        assert vault.verify(vault.records.version("rows")) == []
+        with pytest.raises(OSError, match=elsewhere):
+            vault.verify(older)
+
+
+def test_amazons_own_endpoint_is_stored_too(s3):
+    # Only inspects the client: it sends no request.
+    assert ChunkStorage(f"{PLACE}?endpoint=aws").pinned_url() == f"{PLACE}?endpoint=aws"
+
+
+@pytest.mark.parametrize("encode", [dict, json.dumps])
+def test_the_users_client_configuration_is_merged_with_the_defaults(s3, encode):
+    fsspec.config.conf["s3"] = {"config_kwargs": encode({"read_timeout": 77, "s3": {"addressing_style": "path"}})}
+
+    config = S3Store(PLACE, 0)._connect()[0].s3.meta.config
+
+    assert (config.read_timeout, config.s3["addressing_style"], config.connect_timeout) == (77, "path", 10)
+
+
+def test_a_secret_that_the_server_echoes_is_removed(s3):
+    s3.may_write, s3.denial = False, "bad signature for dummy-secret"
+
+    with pytest.raises(PermissionError, match=r"bad signature for \*\*\*$"):
+        ChunkStorage(PLACE).put(Digest(bytes(32)), b"chunk")
 
 
 KILLED = """

@@ -1,0 +1,147 @@
+"""Reads and writes objects at an fsspec URL. Retries transient errors, and removes credentials from all others."""
+
+import os
+import random
+import re
+import socket
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, nullcontext, suppress
+from threading import Event, Lock
+from typing import Any, TypeVar
+
+import fsspec
+
+from node.edge.vault.errors import VaultError
+from node.edge.vault.locations import redact, scrub
+
+T = TypeVar("T")
+
+DELAY_S_FIRST = 0.1
+DELAY_S_MAX = 5.0
+TRANSIENT_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
+_SECRET_OPTION = re.compile("key|secret|token|password|credential|connection_string", re.IGNORECASE)
+
+
+class MissingOrDenied(PermissionError):
+    """The server refused a read with a response that it also gives for objects that don't exist."""
+
+
+class RemoteStore:
+    """The objects under one URL. Connects on first use. Methods are thread-safe and raise `OSError`."""
+
+    def __init__(self, url: str, retry_s: float) -> None:
+        """Each operation is retried for `retry_s` seconds. Raises `VaultError` for an unsupported URL."""
+        self._url = url
+        self._retry_s = retry_s
+        self._cancelled = Event()
+        self._connection: tuple[Any, str] | None = None
+        try:
+            backend = fsspec.get_filesystem_class(re.split("::|://", url)[0])
+        except ImportError as error:
+            advice = "install Lepton with its s3 extra" if url.startswith("s3") else str(error)
+            raise VaultError(f"{redact(url)} needs more packages: {advice}") from None
+        except ValueError as error:
+            raise VaultError(f"{redact(url)} is not a valid storage location: {scrub(str(error), url)}") from None
+        # fsspec's synchronous backends, such as FTP and SFTP, have one connection and real folders.
+        self._is_session = not backend.async_impl
+        self._lock: AbstractContextManager[Any] = Lock() if self._is_session else nullcontext()
+
+    def pinned_url(self) -> str:
+        """A URL that names the same server in any environment."""
+        return self._url
+
+    def read(self, name: str, bytes_max: int) -> bytes:
+        """The start of an object. Raises `FileNotFoundError`, `MissingOrDenied`."""
+        return self._call(self._read, name, bytes_max)
+
+    def write(self, name: str, content: bytes) -> None:
+        """Create or replace an object."""
+        self._call(self._write, name, content)
+
+    def delete(self, name: str) -> None:
+        """Delete an object if it exists."""
+        with suppress(FileNotFoundError):
+            self._call(self._delete, name)
+
+    def cancel_retries(self) -> None:
+        """Make running and later operations fail at their first error."""
+        self._cancelled.set()
+
+    def _connect(self) -> tuple[Any, str]:
+        """The file system and the root path."""
+        filesystem, root = fsspec.core.url_to_fs(self._url, skip_instance_cache=self._is_session)
+        return filesystem, root
+
+    def _read(self, filesystem: Any, path: str, bytes_max: int) -> bytes:
+        return bytes(filesystem.cat_file(path, start=0, end=bytes_max))
+
+    def _write(self, filesystem: Any, path: str, content: bytes) -> None:
+        if self._is_session:
+            filesystem.makedirs(path.rpartition("/")[0], exist_ok=True)
+        filesystem.pipe_file(path, content)
+
+    def _delete(self, filesystem: Any, path: str) -> None:
+        filesystem.rm_file(path)
+
+    def _is_open(self, filesystem: Any) -> bool:
+        return True
+
+    def _is_transient(self, error: BaseException) -> bool:
+        if isinstance(error, socket.gaierror):
+            return error.errno == socket.EAI_AGAIN
+        is_network = isinstance(error, ConnectionError | TimeoutError | EOFError)
+        return is_network or getattr(error, "status", None) in TRANSIENT_STATUSES
+
+    def _call(self, operation: Callable[..., T], name: str, *arguments: Any) -> T:
+        """Run an idempotent operation, with exponential backoff and jitter."""
+        deadline, delay_s, attempts = time.monotonic() + self._retry_s, DELAY_S_FIRST, 0
+        while True:
+            attempts += 1
+            try:
+                return self._attempt(operation, name, arguments)
+            except Exception as error:
+                # Each fsspec backend raises its own library's errors, which have no common base class.
+                is_transient = any(map(self._is_transient, causes(error)))
+                failure = self._as_os_error(error, is_transient, attempts)
+            # Raised outside the handler, so that no traceback includes the original message.
+            if not is_transient or time.monotonic() >= deadline:
+                raise failure
+            if self._cancelled.wait(random.uniform(delay_s / 2, delay_s)):
+                raise failure
+            delay_s = min(2 * delay_s, DELAY_S_MAX)
+
+    def _attempt(self, operation: Callable[..., T], name: str, arguments: tuple[Any, ...]) -> T:
+        with self._lock:
+            filesystem, root = connection = self._connection or self._connect()
+            # After an error, the state of a session is unknown, so the next attempt opens a new one.
+            self._connection = None if self._is_session else connection
+            result = operation(filesystem, f"{root.rstrip('/')}/{name}", *arguments)
+            self._connection = connection if self._is_open(filesystem) else None
+            return result
+
+    def _as_os_error(self, error: Exception, is_transient: bool, attempts: int) -> OSError:
+        aws = {name: value for name, value in os.environ.items() if name.startswith("AWS_")}
+        reason = scrub(str(error) or type(error).__name__, self._url, _secrets({**fsspec.config.conf, **aws}))
+        url = redact(self._url)
+        if is_transient:
+            return OSError(f"{url}: {reason} (gave up after attempt {attempts})")
+        for kind in (FileNotFoundError, MissingOrDenied, PermissionError, OSError):
+            if isinstance(error, kind):
+                return kind(f"{url}: {reason}")
+        return OSError(f"{url} returned an unexpected error: {reason}")
+
+
+def causes(error: BaseException | None) -> Iterator[BaseException]:
+    """The error and its explicit causes."""
+    while error is not None:
+        yield error
+        error = error.__cause__
+
+
+def _secrets(options: Mapping[str, Any]) -> Iterator[str]:
+    for name, value in options.items():
+        if isinstance(value, Mapping):
+            yield from _secrets(value)
+        elif isinstance(value, str) and _SECRET_OPTION.search(name):
+            yield value

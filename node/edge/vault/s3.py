@@ -1,0 +1,110 @@
+"""Amazon S3 and compatible object stores: client configuration, the stored endpoint, and the meaning of errors."""
+
+import json
+import re
+from typing import Any
+from urllib.parse import parse_qsl, urlencode
+
+import fsspec
+
+from node.edge.vault.errors import VaultError
+from node.edge.vault.locations import redact
+from node.edge.vault.remote import TRANSIENT_STATUSES, MissingOrDenied, RemoteStore, causes
+
+AWS = "aws"
+"""The stored endpoint for Amazon S3 itself, where the client has to choose the host by the bucket's region."""
+CONFIG = {"connect_timeout": 10, "read_timeout": 30, "retries": {"total_max_attempts": 1}}
+"""Defaults for botocore. Its retries are off because `RemoteStore` retries."""
+_AWS_ENDPOINT = re.compile(r"https://s3(\.[a-z]+(-[a-z]+)+-\d+)?\.amazonaws\.com")
+_ENDPOINT = re.compile(rf"{AWS}|https?://[^@?]+")
+_TRANSIENT_CODES = frozenset({"RequestTimeout", "SlowDown", "XAmzContentSHA256Mismatch"})
+_DENIED_READ = re.compile(r"s3:GetObject|kms:|\bKMS\b")
+"""AWS usually names the missing permission. For an object that doesn't exist, that is s3:ListBucket."""
+
+
+class S3Store(RemoteStore):
+    """The objects under `s3://bucket/prefix?endpoint=URL&region=NAME`. The query is optional."""
+
+    def __init__(self, url: str, retry_s: float) -> None:
+        super().__init__(url, retry_s)
+        self._base, _, query = url.partition("?")
+        self._pinned = dict(parse_qsl(query, keep_blank_values=True))
+        if self._pinned.keys() - {"endpoint", "region"} or not _ENDPOINT.fullmatch(self._pinned.get("endpoint", AWS)):
+            raise VaultError(
+                f"the query of {redact(url)} is not valid: use ?endpoint=https://HOST:PORT&region=NAME, "
+                "without credentials"
+            )
+
+    def pinned_url(self) -> str:
+        # Creating the client resolves the endpoint from all sources of configuration, and sends nothing to it.
+        client = self._call(lambda filesystem, _: filesystem.s3.meta, "")
+        query = {"endpoint": client.endpoint_url, "region": client.region_name}
+        if _AWS_ENDPOINT.fullmatch(client.endpoint_url):
+            query = {"endpoint": AWS}
+        elif not _ENDPOINT.fullmatch(client.endpoint_url):
+            raise VaultError("the S3 endpoint cannot contain credentials: put them in ~/.aws/credentials")
+        return f"{self._base}?{urlencode(query, safe=':/')}"
+
+    def _connect(self) -> tuple[Any, str]:
+        filesystem, root = fsspec.core.url_to_fs(self._base, **self._options())
+        filesystem.retries = 1
+        return filesystem, root
+
+    def _options(self) -> dict[str, Any]:
+        """The user's fsspec options take precedence over `CONFIG`, and the stored endpoint over both."""
+        config, client = {**CONFIG, **_configured("config_kwargs")}, _configured("client_kwargs")
+        options: dict[str, Any] = {"config_kwargs": config, "client_kwargs": client}
+        if endpoint := self._pinned.get("endpoint"):
+            client.pop("endpoint_url", None)
+            config["ignore_configured_endpoint_urls"] = True
+            options["endpoint_url"] = None if endpoint == AWS else endpoint
+        if region := self._pinned.get("region"):
+            client["region_name"] = region
+        return options
+
+    def _read(self, filesystem: Any, path: str, bytes_max: int) -> bytes:
+        try:
+            return super()._read(filesystem, path, bytes_max)
+        except OSError as error:
+            if _code(error) == "InvalidRange":
+                return b""  # The object was truncated to nothing.
+            # Expired or wrong credentials have other codes.
+            if _code(error) not in ("AccessDenied", "403") or _DENIED_READ.search(str(error)):
+                raise
+            bucket, key, _ = filesystem.split_path(path)
+            try:
+                listing = filesystem.call_s3("list_objects_v2", Bucket=bucket, Prefix=key, MaxKeys=1)
+            except PermissionError:
+                raise MissingOrDenied(str(error)) from None
+            if listing.get("Contents"):
+                raise
+            # A policy that allows listing only under a prefix also results in 403 for missing objects.
+            raise FileNotFoundError(path) from None
+
+    def _is_transient(self, error: BaseException) -> bool:
+        # Imported here, because s3fs is an optional dependency.
+        from botocore import exceptions
+        from s3fs.core import S3_RETRYABLE_ERRORS  # type: ignore[import-untyped]
+
+        if isinstance(error, exceptions.ClientError):
+            status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
+            return status in TRANSIENT_STATUSES or _code(error) in _TRANSIENT_CODES
+        if isinstance(error, exceptions.SSLError):
+            return False
+        return isinstance(error, (exceptions.ConnectionError, *S3_RETRYABLE_ERRORS)) or super()._is_transient(error)
+
+
+def _code(error: BaseException) -> str | None:
+    """The S3 error code. s3fs converts botocore's errors, and keeps the original as the cause."""
+    responses = (getattr(cause, "response", None) for cause in causes(error))
+    return next((response.get("Error", {}).get("Code") for response in responses if isinstance(response, dict)), None)
+
+
+def _configured(name: str) -> dict[str, Any]:
+    """A group of options from fsspec's configuration. INI files and environment variables provide it as text."""
+    conf = fsspec.config.conf
+    options = {**conf.get("s3", {}), **conf.get("s3a", {})}.get(name) or {}
+    try:
+        return dict(json.loads(options) if isinstance(options, str) else options)
+    except (ValueError, TypeError):
+        raise OSError(f"{name} in fsspec's configuration for s3 must be a JSON object") from None
