@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from node.app.admin.doctor.data import released_data
+from node.app.admin.doctor.filesystem import network_filesystem
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.network import clocks, links, ports, rotation_advice
 from node.app.admin.doctor.outbound import admission, dns, proxy
@@ -35,6 +36,7 @@ def examine(snapshot: Snapshot) -> list[Finding]:
         daemon,
         keys,
         disk,
+        network_filesystem,
         ports,
         proxy,
         dns,

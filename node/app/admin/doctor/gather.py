@@ -16,6 +16,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
+from node.app.admin.doctor.filesystem import filesystem_type
 from node.app.admin.doctor.outbound import probe_outbound
 from node.app.admin.doctor.snapshot import (
     CardInfo,
@@ -162,7 +163,7 @@ def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[Le
     write_ms, failure = _time_writes(folder.root)
     size = sum(path.stat().st_size for path in folder.root.glob(f"{folder.ledger.name}*"))
     free = shutil.disk_usage(folder.root).free
-    return ledger, DiskInfo(free, write_ms, failure, size, blocks, per_day)
+    return ledger, DiskInfo(free, write_ms, failure, size, blocks, per_day, filesystem_type(folder.ledger))
 
 
 def _ledger(reader: SqliteReader, org: OrgId) -> LedgerInfo:

@@ -34,6 +34,8 @@ class DiskInfo:
     """The number of blocks in the database."""
     blocks_per_day: float
     """0 if there are too few blocks for an estimate."""
+    filesystem: str = ""
+    """The type of the database's file system, such as ext4; empty if unknown."""
 
 
 @dataclass(frozen=True, slots=True)
