@@ -39,7 +39,9 @@ class Translations:
 
     def duration(self, time_ms: int) -> str:
         """A duration in its two largest units."""
-        minutes, seconds = divmod(max(1, round(time_ms / 1000)), 60)
+        if time_ms < 10_000:
+            return self("{count} s", count=f"{round(time_ms / 1000, 2 if time_ms < 1000 else 1):g}")
+        minutes, seconds = divmod(round(time_ms / 1000), 60)
         hours, minutes = divmod(minutes, 60)
         days, hours = divmod(hours, 24)
         parts = (("{count} d", days), ("{count} h", hours), ("{count} min", minutes), ("{count} s", seconds))

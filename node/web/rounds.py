@@ -144,9 +144,9 @@ def _by_name(evaluations: Mapping[int, Evaluation]) -> dict[str, dict[int, float
 
 
 def _timing(reader: SqliteReader, job: training.JobView) -> Timing:
-    proposed_ms, started_ms = _time_of(reader, job.proposed), _time_of(reader, job.started)
+    proposed_ms = _time_of(reader, job.proposed)
     if job.current is None:
-        return Timing(proposed_ms, started_ms, None, {}, None, None)
+        return Timing(proposed_ms, None, None, {}, None, None)
     entries, last = view(reader, training.TRAINING.name), job.current.training_round
     ended_ms = None if job.active else _end_of(reader, job.id, job.current.opened_ms)
     recent = range(max(0, last - TIMED_ROUNDS), last)
@@ -162,7 +162,7 @@ def _timing(reader: SqliteReader, job: training.JobView) -> Timing:
     round_ms = round(median(later - earlier for earlier, later in pairwise(ends))) if len(ends) > 1 else None
     rounds_left = job.terms.rounds - last + 1 if job.active and not job.shortfall else 0
     remaining_ms = round_ms * rounds_left if round_ms is not None and rounds_left > 0 else None
-    return Timing(proposed_ms, started_ms, ended_ms, closed_ms, round_ms, remaining_ms)
+    return Timing(proposed_ms, _time_of(reader, job.started), ended_ms, closed_ms, round_ms, remaining_ms)
 
 
 def _end_of(reader: SqliteReader, job: Digest, last_opened_ms: int) -> int | None:

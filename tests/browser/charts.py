@@ -52,12 +52,12 @@ async def start(cluster, file, name, orgs, rounds, recipe, **terms):
     file.write_text(json.dumps(job))
     async with Member(cluster["m1"].folder.root) as member:
         proposed = await member.jobs.propose(file, participants=orgs, minimum=len(orgs))
+        if "model" in recipe:
+            await member.programs.allow(proposed.id)
     await cluster.until_height(proposed.height)
     for org in orgs:
-        async with Member(cluster[org].folder.root, say=print) as member:
-            if "model" in recipe:
-                await member.programs.allow(proposed.id)
-            await member.jobs.approve(proposed.id, cluster[org].folder.root / "rows.csv")
+        outcome = await cluster[org].up.backend.approve(proposed.transaction, "rows.csv", "", b"", ())
+        assert outcome.accepted, outcome.reason
     return proposed.id
 
 
@@ -70,7 +70,8 @@ async def legend(page, at=0):
 
 @pytest.mark.timeout(900)
 async def test_charts_of_every_kind_of_job(open_link, tmp_path, monkeypatch):
-    async with Cluster(members=4, network="memory") as cluster, dashboard(cluster) as (m1, login, _):
+    settings = {"learning": {"unconfined": True}}
+    async with Cluster(members=4, network="memory", settings=settings) as cluster, dashboard(cluster) as (m1, login, _):
 
         def job(id_):
             return m1.up.backend.jobs(bytes.fromhex(id_))[0]

@@ -10,11 +10,13 @@ import pytest
 import structlog
 from starlette.responses import PlainTextResponse
 from starlette.routing import Route
+from typer.testing import CliRunner
 
 from node.api.tasks import Tasks
 from node.app.folder.settings import SettingsError, Web
 from node.app.folder.web_users import WebUsers
 from node.base.codec import encode
+from node.cli.main import lepton
 from node.ledger.contracts.training import JobTerms
 from node.web import actions, guard, pages, server
 from tests.members.test_web import Browser, served
@@ -53,6 +55,26 @@ def logged(monkeypatch):
     capture = structlog.testing.LogCapture()
     monkeypatch.setattr(guard, "log", structlog.wrap_logger(None, [capture], structlog.make_filtering_bound_logger(0)))
     return capture.entries
+
+
+async def test_lepton_web_creates_lists_and_revokes_a_read_only_link():
+    async with served() as (member, login, _):
+
+        async def web(*options):
+            command = ["--dir", str(member.folder.root), "web", "--json", *options]
+            done = await asyncio.to_thread(CliRunner().invoke, lepton, command)
+            return done.exception or json.loads(done.stdout)
+
+        created, alice = await web("--user", "alice", "--read-only", "--days", "2"), Browser(login)
+        await alice.open(created["link"].removeprefix(login.address))
+
+        assert created["valid_s"] == 2 * 86_400
+        assert (await alice.open("/do/jobs.stop", {}))[0] == 403
+        assert [(one["user"], one["read_only"]) for one in await web("--list")] == [("alice", True)]
+        assert "add --user" in str(await web("--read-only"))
+        assert "no user" in str(await web("--revoke", "../web"))
+        assert await web("--revoke", "alice") == {"revoked": "alice"}
+        assert (await alice.open("/"))[0] == 401
 
 
 async def test_a_read_only_user_can_change_nothing_and_reaches_no_model_or_new_route(monkeypatch):

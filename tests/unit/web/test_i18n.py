@@ -100,7 +100,7 @@ def test_a_connection_error_becomes_a_sentence(failure, words):
 
 
 def test_a_duration_has_its_two_largest_units():
-    durations = [Translations("en").duration(ms) for ms in (0, 59_600, 61_000, 3_601_000, 90_061_000)]
+    durations = [Translations("en").duration(ms) for ms in (250, 59_600, 61_000, 3_601_000, 90_061_000)]
 
-    assert durations == ["1 s", "1 min", "1 min 1 s", "1 h", "1 d 1 h"]
+    assert durations == ["0.25 s", "1 min", "1 min 1 s", "1 h", "1 d 1 h"]
     assert Translations("zh").duration(3_720_000) == "1 小时 2 分钟"
