@@ -1,6 +1,6 @@
 """A member's task policy: which programs it runs, and how they access its datasets."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -8,8 +8,11 @@ from node.app.folder.approved_data import ApprovedRows, SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import TASK_PROGRAMS, UNAPPROVED_ON_DATA
+from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA
+from node.app.tasks.model_programs import wrapped_kind
 from node.base.ports import LearnerError, StateReader
 from node.base.types import Digest
+from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
@@ -41,9 +44,15 @@ def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task],
     """Return a function that gives the reason to decline a task's program, or None to run it."""
     programs = Programs(folder)
 
+    def model_sources() -> Iterator[str]:
+        yield from builtin_programs().values()
+        yield from filter(None, (programs.source_of(path.stem) for path in programs.allowed()))
+
     def why_not(id_: Digest, task: Task) -> str | None:
         digest = task.terms.program.hex()
-        builtin = TASK_PROGRAMS.name_of(digest)
+        builtin = TASK_PROGRAMS.name_of(digest) or wrapped_kind(digest, model_sources())
+        if builtin == "train" and task.terms.sources:
+            return NO_TRAINING_ON_DATA
         bases = [access.basis(state, source.basis) for source in task.terms.sources if source.basis is not None]
         if builtin != "statistics" and any(
             basis is not None and basis.operation is Operation.STATISTICS for basis in bases
@@ -51,6 +60,9 @@ def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task],
             return "The grant allows only statistics: use the `statistics` program, or request a `compute` grant."
         is_exempt = builtin in UNAPPROVED_ON_DATA if task.terms.sources else builtin is not None
         if is_exempt or programs.is_digest_allowed(digest):
+            return None
+        # On data, a wrapper needs what its built-in task needs, in addition to an allowed model program.
+        if builtin is not None and programs.is_digest_allowed(TASK_PROGRAMS.digests[builtin][-1]):
             return None
         short = id_.hex()[:12]
         return (

@@ -20,7 +20,9 @@ from node.app.common.units import duration_ms, size_mb
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import builtin_programs
+from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA
 from node.app.tasks.engines import engine_of
+from node.app.tasks.model_programs import model_source, wrapper
 from node.base.errors import ExplainedError, describe_errors
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest, data_owner
@@ -95,6 +97,8 @@ def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest
     Raises `TaskFileError`, `AmountError`, `OSError`.
     """
     task_store, files = TaskStore(Folder(root).tasks), [path.parent / name for name in task_file.files]
+    if task_file.program == "train" and task_file.data:
+        raise TaskFileError(f"{path}: {NO_TRAINING_ON_DATA}")
     try:
         program = _program(root, path, task_file.program, files)
     except BundleError as error:
@@ -163,7 +167,8 @@ def _document(path: Path, inputs: Inputs) -> bytes:
 
 def _program(root: Path, path: Path, named: str, files: list[Path]) -> WorkProgram:
     if (builtin := builtin_programs().get(named)) is not None:
-        return builtin
+        source = model_source(named, files)
+        return builtin if source is None else wrapper(named, source)
     local = path.parent / named
     if local.suffix == ".py" and local.is_file():
         # With universal newlines, as `program allow` reads it: one file has one digest.

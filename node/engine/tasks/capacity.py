@@ -1,7 +1,7 @@
 """Tracks the capacity of this member's work engine, which for a cluster changes and may be unreachable."""
 
 from collections.abc import Callable
-from dataclasses import asdict
+from dataclasses import asdict, astuple
 from typing import Any
 
 from node.base.clusters import ClusterCapacity
@@ -36,6 +36,12 @@ class CapacityTracker:
         if error != self._error:
             self._log("can run task items again" if error is None else f"cannot run task items: {error}")
         self._error = error
+
+    def for_one_item(self, amount: Amount) -> Amount:
+        """The part of `amount` that one item can use."""
+        if not isinstance(self._capacity, ClusterCapacity):
+            return amount
+        return Amount(*map(min, astuple(amount), astuple(_amount(self._capacity.item_max))))
 
     def why_not(self, needs: Amount) -> str | None:
         """Why the cluster cannot run an item with these needs; None if it can, or if there is no cluster."""

@@ -9,7 +9,7 @@ import asyncio
 import shutil
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -282,7 +282,7 @@ class TaskEngine(Capability):
                 tally = await asyncio.to_thread(tally_results, self._task_store.collected(id_), values)
                 if task.terms.items and not tally.done:
                     return tally, None, None
-                combined = await self._runner.combine(id_, task, values, _pool_spec(self._pools(self._now_ms())[0]))
+                combined = await self._runner.combine(id_, task, values, _pool_spec(self._own_pool()))
                 return tally, combined.value, combined.failure
             except WorkError as error:
                 return tally, None, str(error)
@@ -330,6 +330,11 @@ class TaskEngine(Capability):
 
     def _pools(self, now_ms: int) -> list[Pool]:
         return pools(self._state, self._org, self._capacity.total, time_ms=now_ms)
+
+    def _own_pool(self) -> Pool:
+        """The pool for `combine`, which runs on a single worker."""
+        own = self._pools(self._now_ms())[0]
+        return replace(own, amount=self._capacity.for_one_item(own.amount))
 
     def _task(self, id_: Digest) -> Task | None:
         return tasks.task(view(self._state, tasks.NAME), id_)

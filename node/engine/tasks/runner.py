@@ -145,7 +145,11 @@ class RangeRunner:
         # A restart may have interrupted an earlier attempt.
         await asyncio.to_thread(shutil.rmtree, out, ignore_errors=True)
         work = WorkRange(inputs.program, [None], inputs.config, "combine", data=values, files=files, out=out)
-        (result,) = await self._work(work, task, pool)
+        # The items may have needed a larger machine than their owner has.
+        needs = Amount(1, min(task.terms.needs.memory_mb, pool.amount.memory_mb))
+        fitted = replace(task, terms=replace(task.terms, needs=needs))
+        is_too_large = pool.amount.lacking(task.terms.needs) and needs.memory_mb > 0
+        (result,) = await self._work(work, fitted if is_too_large else task, pool)
         return result
 
     async def _work(

@@ -26,6 +26,7 @@ TASK_PROGRAMS: Final = Catalog(
             "1abf7c2263adc5555627faa3d1f609af141373dc5552b8498b17aaee00e5be66",
             "8a465266ba61494b967925b20c2276ed6e7efe31dc9988506edc3c4bc9030af6",
         ],
+        "train": ["f6eb45f1155318468e4088d2747cb96d1ee611295058f95af8f75aa6ce857427"],
         "statistics": [
             "d2c1f68040b910f630bd496053a95ff26b0f1ca26425224ecce6c122f3e07b74",
             "93d67dca89e1a128fe31e9a2f108b0ebc9d01e70eb1591fcf371c66063d6c98d",

@@ -5,9 +5,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.app.formats.jobfile import read_job_file
+from node.app.formats.program_table import source_fields
 from node.base.errors import ExplainedError
 from node.base.metrics import STEPS, Evaluation
 from node.base.table_formats import TABLE_KINDS
+from node.programs.extra_files import digest_of
 
 COUNT_STEP: Final = 5
 """Counts over a dataset are rounded to multiples of this, so that smaller groups are not revealed."""
@@ -15,6 +17,14 @@ COUNT_STEP: Final = 5
 
 RESULTS: Final = "result.json"
 """The result of an earlier search."""
+NO_TRAINING_ON_DATA: Final = (
+    "A model can reveal its training rows, so the train task accepts no `data`. List your own table in `files`, or "
+    "propose a training job."
+)
+
+permitted_sources: Final[set[str]] = set()
+"""The model program that this process may run. Only a sandboxed wrapper adds one: see `tasks.model_programs`."""
+_NOT_DATA: Final = (".toml", ".json", ".py", ".safetensors", ".pt", ".pth")
 
 
 class InputError(ExplainedError):
@@ -26,6 +36,9 @@ def table_in(data: str | None, config: Mapping[str, Any]) -> Path:
     roots = [Path(path) for path in ([data] if data else config["files"].values())]
     paths = [path for root in roots for path in (sorted(root.iterdir()) if root.is_dir() else [root])]
     tables = [path for path in paths if path.suffix.lower() in TABLE_KINDS]
+    if not tables and permitted_sources:
+        # A program's `load_data` reads any format.
+        tables = roots if data else [path for path in paths if path.suffix.lower() not in _NOT_DATA]
     if len(tables) != 1:
         raise InputError(f"The task needs exactly one table, in `data` or `files`, but has {len(tables)}.")
     return tables[0]
@@ -50,16 +63,31 @@ def job_in(config: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
             f"[privacy] from {file.name}."
         )
     recipe: dict[str, Any] = described["recipe"]
+    if permitted_sources and isinstance(model := recipe.get("model"), dict) and "file" in model:
+        recipe["model"] = _with_permitted_source(model, config["files"])
     require_no_program(recipe)
     return recipe, int(config.get("rounds", described["rounds"]))
 
 
+def _with_permitted_source(model: Mapping[str, Any], files: Mapping[str, str]) -> dict[str, Any]:
+    """The recipe's `model` for a job file's table that names its program in `file`."""
+    (source,) = permitted_sources
+    if missing := [name for name in model.get("files", ()) if name not in files]:
+        raise InputError(f"The job's program needs {missing[0]}: list it in the task's `files`. Folders don't work.")
+    digests = {name: digest_of(Path(files[name])) for name in model.get("files", ())}
+    others = {field: value for field, value in model.items() if field not in ("file", "share_files")}
+    return {"kind": "program", **others, "files": digests, **source_fields(source)}
+
+
 def require_no_program(recipe: Mapping[str, Any]) -> None:
-    """Built-in tasks run without a sandbox, so they must neither run a job's program nor open files that it names."""
+    """Reject every model program except a permitted one, without running it or opening files that it names."""
     model = recipe.get("model")
-    if isinstance(model, dict) and {"file", "source"} & model.keys():
+    if not isinstance(model, dict) or not {"file", "source"} & model.keys():
+        return
+    if "file" in model or not isinstance(model["source"], str) or model["source"] not in permitted_sources:
         raise InputError(
-            "This task trains only built-in model kinds, not programs. Write your own task program instead."
+            "This task trains only built-in model kinds, and the program that its job had when lepton task run "
+            "proposed it."
         )
 
 

@@ -1,0 +1,121 @@
+"""The `train` task, and built-in tasks whose model is a program."""
+
+import json
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from node.app.folder.settings import Folder
+from node.app.tasks.allowlist import Programs
+from node.app.tasks.builtin import builtin_programs, inputs, is_builtin, train
+from node.app.tasks.model_programs import model_source, wrapper
+from node.app.tasks.policy import program_rule
+from node.app.tasks.taskfile import TaskFile, TaskFileError, prepare
+from node.learning.evaluation.predict import predict
+from node.learning.spec.recipe import FILES_VARIABLE, Program
+from node.ledger.contracts.tasks import Source
+from node.ledger.memory import MemoryState
+
+SOURCE = "import torch\n\n\ndef build_model(config):\n    return torch.nn.Linear(config['inputs'], 1)  # '''\u202e\n"
+RECIPE = {
+    "label": "ill",
+    "columns": [{"kind": "numeric", "name": "age"}],
+    "model": {"kind": "logistic"},
+    "training": {"epochs": 2, "batch_rows": 16, "optimiser": "sgd", "learning_rate": 0.5},
+    "seed": 0,
+}
+ON_DATA = (Source("bob/rows", None),)
+
+
+@pytest.fixture(autouse=True)
+def _restore_process_state(monkeypatch):
+    monkeypatch.setattr(inputs, "permitted_sources", set())
+    monkeypatch.setenv(FILES_VARIABLE, "")
+
+
+def config_in(folder, model, **more):
+    (folder / "net.py").write_text(SOURCE)
+    job = {"name": "n", "purpose": "p", "rounds": 3, "recipe": RECIPE | {"model": model}}
+    (folder / "job.json").write_text(json.dumps(job))
+    (folder / "rows.csv").write_text("age,ill\n" + "".join(f"{age},{int(age > 50)}\n" for age in range(20, 80)))
+    return {"files": {name: str(folder / name) for name in ("job.json", "rows.csv")}, "out": str(folder), **more}
+
+
+def load(kind, source=SOURCE):
+    variables = {}
+    exec(wrapper(kind, source).source, variables)
+    return variables
+
+
+def why_not(folder, program, sources=()):
+    task = SimpleNamespace(terms=SimpleNamespace(program=bytes.fromhex(program.digest), sources=sources))
+    return program_rule(Folder(folder), MemoryState())(bytes(32), task)
+
+
+def allow(folder, source):
+    Programs(Folder(folder)).allow(Program(kind="program", source=source))
+
+
+def test_train_returns_a_model_that_has_learned(tmp_path):
+    value = train.run(0, None, config_in(tmp_path, RECIPE["model"]))
+
+    risks = predict((tmp_path / value["file"]).read_bytes(), tmp_path / "rows.csv")
+
+    assert risks[0] < 0.2 < 0.8 < risks[-1]
+
+
+def test_train_on_data_is_rejected_by_the_client_and_by_a_data_owner_that_allowed_it(tmp_path):
+    builtin = builtin_programs()["train"]
+    allow(tmp_path, builtin.source)
+    allow(tmp_path, SOURCE)
+
+    with pytest.raises(TaskFileError, match="accepts no `data`"):
+        prepare(tmp_path, tmp_path / "task.toml", TaskFile(program="train", data=["bob/rows"]), {})
+    for program in (builtin, wrapper("train", SOURCE)):
+        assert why_not(tmp_path, program, ON_DATA) == inputs.NO_TRAINING_ON_DATA
+    with pytest.raises(inputs.InputError, match="accepts no `data`"):
+        load("train")["run"](0, str(tmp_path / "rows.csv"), config_in(tmp_path, RECIPE["model"]))
+
+
+def test_a_model_program_needs_the_sandbox_and_approval(tmp_path):
+    search = wrapper("search", SOURCE)
+    assert not is_builtin(search)
+    assert search.source.isascii()
+    assert "not allowed" in why_not(tmp_path, search)
+
+    allow(tmp_path, SOURCE)
+
+    assert why_not(tmp_path, search) is None
+    assert "not allowed" in why_not(tmp_path, wrapper("search", SOURCE + "import os\n"))
+    assert "not allowed" in why_not(tmp_path, search, ON_DATA)
+    allow(tmp_path, builtin_programs()["search"].source)
+    assert why_not(tmp_path, search, ON_DATA) is None
+
+
+def test_the_wrappers_text_never_changes():
+    assert wrapper("train", "x = 1\n").digest == "c932352dd119be420a6501a033f60371f171fd9cb970102afda0ff8f4e2f7430"
+
+
+def test_all_four_tasks_run_the_program(tmp_path):
+    config = config_in(tmp_path, {"file": "net.py"}, folds=3)
+    assert model_source("train", map(Path, config["files"].values())) == SOURCE
+
+    model = tmp_path / load("train")["run"](0, None, config)["file"]
+    (fold,) = load("validate")["run"](0, None, config)
+    (trial,) = load("search")["run"]({"training.learning_rate": 0.3}, None, config)
+    config["files"] = {model.name: str(model), "rows.csv": config["files"]["rows.csv"]}
+
+    assert min(fold["score"], trial["score"]) > 0.9
+    assert load("predict")["run"](0, None, config)["rows"] == 60
+    with pytest.raises(inputs.InputError, match="not the one"):
+        load("predict", SOURCE + "\n")["run"](0, None, config)
+
+
+def test_a_task_cannot_swap_the_approved_program(tmp_path):
+    run = load("search")["run"]
+
+    with pytest.raises(inputs.InputError, match="only built-in model kinds"):
+        run({"model.source": "import os"}, None, config_in(tmp_path, {"file": "net.py"}))
+    with pytest.raises(inputs.InputError, match="only built-in model kinds"):
+        run({}, None, config_in(tmp_path, {"kind": "program", "source": "import os"}))
