@@ -25,6 +25,8 @@ def warnings(status: Status, *, with_details: bool) -> list[Need]:
         items.append(Need("This member cannot train: {trouble}", {"trouble": status["trouble"]}))
     elif status["trouble"]:
         items.append(Need("This member cannot train. Its operator can see why.", {}))
+    if error := status.get("compute_error"):
+        items.append(Need("This member cannot run tasks: {trouble}", {"trouble": error if with_details else "…"}))
     return items
 
 

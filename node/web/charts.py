@@ -161,7 +161,9 @@ def comparison_chart(jobs: Sequence[tuple[Job, Metrics]], key: str, translate: T
         for at, job, metrics in having
     ]
     directions = {_direction(name, job, translate) for _, job, _ in having}
-    caption = (directions.pop() if len(directions) == 1 else "") + translate("A circle marks a job's best round.")
+    caption = directions.pop() if len(directions) == 1 else ""
+    if any(one.best_round in one.curve for one in series):
+        caption += translate("A circle marks a job's best round.")
     return Chart(comparison_title(key, translate), caption, title_of(name, translate), series)
 
 

@@ -68,6 +68,13 @@ async def legend(page, at=0):
     return dict(await rows.evaluate_all("rows => rows.map(row => [...row.cells].map(cell => cell.textContent))"))
 
 
+async def pointed_round(page):
+    """The round that the first chart's legend shows once the cursor is on it."""
+    await page.locator(".u-cursor-x:not(.u-off)").first.wait_for(state="attached")
+    await page.evaluate("new Promise(requestAnimationFrame)")
+    return int(await page.locator(".u-value").first.text_content())
+
+
 @pytest.mark.timeout(900)
 async def test_charts_of_every_kind_of_job(open_link, tmp_path, monkeypatch):
     settings = {"learning": {"unconfined": True}}
@@ -128,8 +135,8 @@ async def test_charts_of_every_kind_of_job(open_link, tmp_path, monkeypatch):
         await chinese.page.goto(f"{chinese.address}/jobs/{ids['secure']}")
         assert "成员均值" in await legend(chinese.page)
         await chinese.look("secure")
-        await chinese.page.locator(".u-over").first.tap(position={"x": 1, "y": 50})
-        await chinese.page.locator(".u-value").first.get_by_text("1", exact=True).wait_for()
+        await chinese.page.locator(".u-over").first.tap()
+        assert await pointed_round(chinese.page) == pytest.approx(job(ids["secure"])["training_round"] / 2, abs=3)
 
         await page.goto(f"{alice.address}/jobs/{ids['survival']}")
         values = await legend(page)
@@ -144,8 +151,8 @@ async def test_charts_of_every_kind_of_job(open_link, tmp_path, monkeypatch):
 
         await page.goto(f"{alice.address}/jobs/{ids['program']}")
         await page.get_by_text("Lower is better. Members publish").wait_for()
-        await page.locator(".u-over").first.hover(position={"x": 0.4, "y": 50})
-        await page.locator(".u-value").first.get_by_text("1", exact=True).wait_for()
+        await page.locator(".u-over").first.hover()
+        assert await pointed_round(page) == pytest.approx(LONG_ROUNDS / 2, abs=2)
         await page.get_by_role("link", name="worst error").click()
         await page.get_by_role("heading", name="worst error at m1").wait_for()
         last = job(ids["program"])

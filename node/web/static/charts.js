@@ -62,7 +62,7 @@ function options(element) {
     scales: { x: { time: false, range: (_, low, high) => (low === high ? [low - 1, high + 1] : [low, high]) } },
     axes: [
       { ...axis, label: chart.x, size: 24, grid: { show: false }, incrs: ROUND_STEPS },
-      { ...axis, label: chart.y, size: 50, grid: { stroke: colour("rule"), width: 1 }, values: (_, ticks) => ticks.map(tick) },
+      { ...axis, label: chart.y, size: 56, grid: { stroke: colour("rule"), width: 1 }, values: (_, ticks) => ticks.map(tick) },
     ],
     series: [
       { label: chart.x, value: legend(String) },
