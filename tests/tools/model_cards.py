@@ -78,12 +78,16 @@ class Story:
         assert receipt.accepted, receipt.reason
         return receipt.transaction
 
-    def start(self, recipe=RECIPE, *, aggregation=None, cost=None, used=None, patience=None, **changes):
-        """Propose and approve the job, and close round 0."""
+    def start(self, recipe=RECIPE, *, aggregation=None, cost=None, used=None, patience=None, without=(), **changes):
+        """Propose and approve the job, and close round 0. It starts early if `without` names participants."""
         encoded = recipe if isinstance(recipe, bytes) else json.dumps(recipe).encode()
         terms = replace(t.JobTerms("30-day readmission", PURPOSE, self.orgs, 3, 3, encoded), **changes)
         proposal = t.AggregationTerms(t.LeafTerms(terms, 256, patience), aggregation or t.Aggregation(), cost)
-        self.id = self.call(self.orgs[0], "propose-with-aggregation", proposal)
+        if without:
+            self.orgs = tuple(org for org in self.orgs if org not in without)
+            self.id = self.call(self.orgs[0], "propose-with-early-start", t.EarlyStartTerms(proposal, len(self.orgs)))
+        else:
+            self.id = self.call(self.orgs[0], "propose-with-aggregation", proposal)
         for index, org in enumerate(self.orgs):
             approval = t.Approve(self.id, sha256(org.encode()), 1000 + 400 * index, (used or {}).get(org, ()))
             if proposal.aggregation.secure:
@@ -91,6 +95,8 @@ class Story:
                 self.call(org, "approve-secure", t.ApproveSecure(approval, key))
             else:
                 self.call(org, "approve", approval)
+        if without:
+            self.call(self.orgs[0], "start", t.Start(self.id))
         self.commit()
         preprocessing, file = model_file(0)
         for org in self.orgs:

@@ -349,3 +349,12 @@ def test_the_commands_make_and_verify_a_card_of_a_released_job(tmp_path, release
     assert "model from round 2" in str(run(*command, "--model", models / "round-2.safetensors").exception)
     assert "no job begins" in str(run("-d", member, "model", "card", "ffff", "--out", out).exception)
     assert "leave out any /ROUND" in str(run("-d", member, "model", "card", f"{job}/2", "--out", out).exception)
+
+
+def test_the_card_of_a_job_that_started_early_names_who_was_dropped(verify):
+    story = finished(without=ORGS[-1:])
+    card = story.card()
+
+    assert verify(card, story.genesis).participants == ORGS[:-1]
+    assert f"without {ORGS[-1]}, who had not approved it" in Page(card).text
+    assert "the last approval" not in Page(card).text

@@ -258,3 +258,13 @@ def test_a_check_rejects_a_recipe_that_is_too_large_for_the_ledger(tmp_path):
 
     with pytest.raises(JobFileError, match="the limit is 32,768"):
         check_proposal(tmp_path / "job.toml")
+
+
+def test_start_with_never_lowers_a_protection(propose):
+    assert propose(SECURE, top="start_with = 3").call(2)[0] == "propose-with-early-start"
+    with pytest.raises(JobFileError, match="below the job's minimum of 3"):
+        propose('[aggregation]\nsecure = "auto"\n', top="start_with = 2")
+    with pytest.raises(JobFileError, match="needs at least 4 participants"):
+        propose(ROBUST, start_with=3)
+    with pytest.raises(JobFileError, match="lepton network upgrade"):
+        propose(start_with=3, protocol=1).call(1)

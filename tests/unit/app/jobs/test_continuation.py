@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from node.app.folder.settings import Folder
-from node.app.jobs.continuation import continued
+from node.app.jobs.continuation import ContinuationError, continued, participants_after
 from node.learning.data.examples import read_rows
 from node.learning.data.features import training_data
 from node.learning.evaluation.baseline import train_baseline, train_rounds
@@ -94,3 +94,11 @@ def test_a_job_without_a_schedule_or_a_program_has_only_fields_that_earlier_rele
     first = train_baseline(recipe({"kind": "logistic"}, decay=1), [data], 1)
 
     assert json.loads(terms_after(first, 1, data).recipe)["start"].keys() == {"sha256", "values"}
+
+
+def test_participants_are_added_and_removed_only_explicitly():
+    assert participants_after(["a", "b"], ["c"], ["a"]) == ["b", "c"]
+    assert participants_after(["a", "b"], ["a", "b", "c"], []) == ["a", "b", "c"]
+    for added, removed in (["a", "c"], []), ([], ["c"]), (["a"], ["a"]), ([], ["a", "b"]):
+        with pytest.raises(ContinuationError):
+            participants_after(["a", "b"], added, removed)

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from node.app.daemon.queries.job_queue import JobQueue
 from node.base.types import MemberSet
 from node.ledger.contracts.training import (
     Aggregation,
@@ -78,6 +79,23 @@ def test_only_the_proposer_starts_and_only_with_enough_members():
     assert world.refused("m1", "start", Start(world.id)) == "not-proposer"
     world.bench.members = MemberSet(tuple(member for member in world.bench.members.members if member.org != "m2"))
     assert world.refused("m0", "start", Start(world.id)) == "too-few-approvals"
+
+
+def test_a_job_is_queued_behind_those_that_started_earlier_and_share_a_participant():
+    world = proposed(["m0", "m2", "m3"])
+    later = world.id
+    for participants in (("m1", "m4"), ("m1", "m3")):
+        world.orgs = participants
+        world.id, _ = world.bench.call("m0", "propose", replace(world.terms, participants=participants))
+        world.approve_all()
+    world.call("m0", "start", Start(later))
+    earlier, world.id = world.id, later
+
+    (ahead,) = JobQueue(world.bench.view).ahead_of(world.job)
+
+    assert (ahead["id"], ahead["members"]) == (earlier.hex(), ["m3"])
+    world.call("m3", "leave", Leave(earlier, ""))
+    assert JobQueue(world.bench.view).ahead_of(world.job) == []
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,113 @@
+"""Jobs, leases and motions say what they wait for, and providers enforce bandwidth."""
+
+import asyncio
+import json
+import os
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+
+from node.api import InvalidArgument, Member
+from node.app.daemon.work_metrics import latest_score, leases_by_role, pending_approvals
+from node.app.formats.invites import code_of
+from node.base.ports import LinkError
+from node.base.types import Digest
+from node.core.transfer import ChunkSource
+from node.edge.storage import write_card
+from node.engine.exchange import PIECE_BYTES, Served
+from node.engine.tasks.requests import TaskInput, TaskResult
+from node.engine.training.requests import ModelRequest
+from node.operator import OperatorServer
+from node.testing.cluster import Cluster, ClusterMember
+from tests.members.test_figures import RECIPE, shown, write_rows
+
+pytestmark = pytest.mark.slow
+
+
+@asynccontextmanager
+async def operated(count):
+    """A cluster, and a client for each of its first three members."""
+    async with Cluster(members=count, network="memory") as cluster, AsyncExitStack() as stack:
+        clients = []
+        for member in cluster.running[:3]:
+            member.folder.settings.write_text(f'org = "{member.org}"\nlisten = "{member.listen}"')
+            server = OperatorServer(member.up.backend, member.folder.root)
+            await server.start()
+            stack.push_async_callback(server.close)
+            clients.append(await stack.enter_async_context(Member(member.folder.root)))
+        yield cluster, clients
+
+
+async def propose(cluster, jobs, file, approvers, **terms):
+    file.write_text(json.dumps({"name": "Illness", "purpose": "tests", "rounds": 2, "recipe": RECIPE, **terms}))
+    outcome = await jobs.propose(file)
+    await cluster.until_height(outcome.height)
+    job = bytes.fromhex(outcome.id)
+    for org in approvers:
+        assert (await cluster[org].up.backend.approve(job, "rows.csv", "", b"", ())).accepted
+    await cluster.until_height(max(member.height for member in cluster.running))
+    return job
+
+
+async def test_a_job_starts_without_a_silent_member_who_gets_no_model_until_it_is_added(tmp_path):
+    async with operated(3) as (cluster, clients):
+        first, silent, jobs = cluster["m1"], cluster["m3"], clients[0].jobs
+        for member in cluster.running:
+            write_rows(member, 400)
+        job = await propose(cluster, jobs, tmp_path / "job.json", ["m1", "m2"], start_with=2)
+        assert "once 2 of the 3 participants" in shown(silent, job)["protections"]["start"]
+        assert [pending_approvals(each.up.store.state, each.org)["job"] for each in (first, silent)] == [0, 1]
+
+        await jobs.start(job.hex())
+
+        await cluster.until(lambda: all(shown(member, job)["state"] == "done" for member in (first, silent)))
+        await cluster.until(lambda: shown(first, job)["model_path"])
+        ended = shown(first, job)
+        assert pending_approvals(silent.up.store.state, silent.org)["job"] == 0
+        assert latest_score(ended) > 0.7
+        request = ModelRequest(Digest(job), ended["model_round"], Digest(bytes.fromhex(ended["model"])))
+        with pytest.raises(LinkError, match="only the job's participants"):
+            await silent.up.fetcher.ask(ChunkSource("m1"), request, 1 << 20)
+
+        continued = await jobs.get((await jobs.continue_from(job.hex(), rounds=1, participants=["m3"])).id)
+        assert (continued["participants"], continued["start_with"]) == (["m1", "m2", "m3"], 2)
+
+
+async def test_a_provider_enforces_bandwidth_and_lease_errors_give_the_real_reason(tmp_path):
+    async with operated(4) as (cluster, clients):
+        holder, provider, resources = cluster["m1"], cluster["m2"], clients[0].resources
+        (tmp_path / "offer.toml").write_text('cpu = 2\nbandwidth = "1 Gbit/s"')
+        await cluster.until_height((await clients[1].resources.offer(tmp_path / "offer.toml")).height)
+        with pytest.raises(InvalidArgument, match="at most 1000 Mbit/s") as impossible:
+            await resources.lease("1h", cpu=1, bandwidth="2Gbit")
+        assert "--wait" not in str(impossible.value)
+        assert (await resources.lease("1h", cpu=2, bandwidth="20 MB/s"))["bandwidth_mbit_s"] == 160
+        await cluster.until_height(holder.height)
+        assert len(leases_by_role(provider.up.store.state, provider.org, 0)["provided"]) == 1
+
+        # Both sides send as fast as they can, and the holder applies no limit.
+        content, clock = os.urandom(3 * PIECE_BYTES), asyncio.get_running_loop().time
+
+        async def answer(_asker, _request):
+            yield content
+
+        exchanges = (holder, provider, TaskResult(bytes(32), 0)), (provider, holder, TaskInput(bytes(32), bytes(32)))
+        for asker, source, request in exchanges:
+            source.up.exchange._served[request.TAG] = Served(type(request), lambda *_: None, answer)
+            start_s = clock()
+            assert await asker.up.fetcher.ask(ChunkSource(source.org), request, len(content)) == content
+            assert clock() - start_s >= 2 * PIECE_BYTES / 20e6
+        assert provider.up.backend.status()["lent_bytes"] == {"m1": {"sent": len(content), "received": len(content)}}
+        assert holder.up.backend.status()["lent_bytes"] == {}
+
+        await cluster.kill("m2")
+        await cluster.until(lambda: "m2" not in holder.up.transport.connected())
+        with pytest.raises(InvalidArgument, match="m2: is not connected\nTo wait for it"):
+            await resources.lease("1h", cpu=1)
+
+        applicant = ClusterMember("m5", tmp_path / "m5")
+        write_card(tmp_path / "m5.json", applicant.card)
+        await cluster.until_height((await clients[0].network.admit(tmp_path / "m5.json")).outcome.height)
+        (motion,) = (await clients[2].network.members())["motions"]
+        assert motion["code"] == code_of(applicant.card.body.organisation_key)
+        assert pending_approvals(cluster["m3"].up.store.state, "m3")["motion"] == 1
