@@ -109,7 +109,7 @@ async def test_capacity_follows_the_cluster_and_problems_are_reported(cluster, t
         (tls / "missing.pem").write_text((tls / "ca.pem").read_text())
         await until(lambda status: status["machines"]["cpu"] == 2)
 
-        assert "smallest worker" in tracker.why_not(Amount(2, 100))
+        assert "smallest worker" in tracker.why_not(Amount(2, 100), is_own=True)
         with pytest.raises(WorkError, match="needs 2 cores"):
             await engine.run(replace(work, needs=Resources(2, 100 << 20)), print)
         running = asyncio.create_task(engine.run(replace(work, needs=Resources(1, 500 << 20)), print))
@@ -124,7 +124,7 @@ async def test_capacity_follows_the_cluster_and_problems_are_reported(cluster, t
         await until(lambda status: status["machines"]["cpu"] == 1)
         workers[1].kill()
         await until(lambda status: "no workers" in (status["compute_error"] or ""))
-        assert tracker.why_not(Amount(1, 100)) == UNAVAILABLE
+        assert tracker.why_not(Amount(1, 100), is_own=True) == UNAVAILABLE
     finally:
         await engine.close()
 

@@ -43,12 +43,15 @@ class CapacityTracker:
             return amount
         return Amount(*map(min, astuple(amount), astuple(_amount(self._capacity.item_max))))
 
-    def why_not(self, needs: Amount) -> str | None:
-        """Why the cluster cannot run an item with these needs; None if it can, or if there is no cluster."""
+    def why_not(self, needs: Amount, *, is_own: bool) -> str | None:
+        """Why the engine cannot run an item with these needs; None if it can."""
         if self._error is not None:
             return UNAVAILABLE
         if not isinstance(self._capacity, ClusterCapacity):
-            return None
+            # An offer can exceed the machine. An own task that does is meant for lenders, and needs no explanation.
+            if is_own or not self.total.lacking(needs):
+                return None
+            return f"An item needs {_describe(needs)}, but its machine has {_describe(self.total)}."
         limit = _amount(self._capacity.item_max)
         if not limit.lacking(needs):
             return None

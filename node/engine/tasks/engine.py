@@ -301,7 +301,7 @@ class TaskEngine(Capability):
                 self._parts.log(f"the {call.method} transaction was rejected: {reason}")
 
     def _why_not(self, group: asyncio.TaskGroup, now_ms: int, id_: Digest, task: Task) -> str | None:
-        if (unfit := self._capacity.why_not(task.terms.needs)) is not None:
+        if (unfit := self._capacity.why_not(task.terms.needs, is_own=task.owner == self._org)) is not None:
             self._unfit[id_.hex()] = unfit
             return unfit
         if task.owner == self._org:
