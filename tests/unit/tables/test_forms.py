@@ -268,7 +268,7 @@ def test_a_unit_that_is_named_is_left_out(tmp_path: Path, cells: list[str]) -> N
     [
         (b"age        weight_kg\n52         101.9\n", "no separator was detected"),
         (b'"age,ill"\n"52,0"\n', "no separator was detected"),
-        (gzip.compress(PLAIN.encode()), "decompress it first"),
+        (gzip.compress(PLAIN.encode(), mtime=0), "decompress it first"),
         (b"PK\x03\x04 rows.csv", "unpack it if it is a ZIP file"),
         (b'age, sex\n52, "Male"\n87, "Female"\n', "spaces between separators and quotes"),
         ("Ort,n\nKöln,1\nZürich,2\n".encode()[:-8] + b"\n", "neither UTF-8 nor Windows-1252"),
