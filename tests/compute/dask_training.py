@@ -12,6 +12,7 @@ import numpy as np
 import psutil
 import pytest
 
+from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder, Settings
 from node.app.tasks.allowlist import Programs, learner_of
 from node.app.tasks.engines import cluster_of
@@ -21,7 +22,11 @@ from node.base.types import Digest, OrgId
 from node.learning.spec.modelfile import start_of
 from node.learning.spec.recipe import custom_program_in
 from node.learning.worker.learner import ProcessLearner
+from node.local.plan import member_names, partition_rows, read_scenario, write_job
+from node.local.processes import ProcessCluster
+from node.local.run import settle
 from node.programs.sandbox import why_not
+from tests.tools.bench.training import read_records, train_together
 from tests.tools.dask_cluster import dask_cluster
 
 pytestmark = pytest.mark.timeout(280)
@@ -78,8 +83,8 @@ def copies(folders):
     return [path for folder in folders for path in folder.rglob("rows.csv")]
 
 
-def log_of(root):
-    return "".join(path.read_text() for path in root.rglob(f"{JOB.hex()}.log"))
+def log_of(root, job=JOB):
+    return "\n".join(job_logs(Folder(root)).read(job.hex()))
 
 
 def ignore(_line):
@@ -155,3 +160,41 @@ async def test_a_program_trains_on_two_sandboxed_ranks_and_vault_data_stays_in_m
     assert np.abs(np.frombuffer(one.parameters, "<f4") - np.frombuffer(two.parameters, "<f4")).max() < 1e-5
     assert set(log_of(member).splitlines()) == {"sees the worker's folder: False"}
     assert copies(workers) == []
+
+
+async def test_a_job_of_two_daemons_loses_at_most_one_round_to_a_killed_worker(cluster, tmp_path):
+    (address, workers), scenario, root = cluster, read_scenario("heart"), tmp_path / "members"
+    members = member_names(scenario, 2)
+    daemons, remote = ProcessCluster(root, [org for org, _ in members]), members[0][0]
+    shares = partition_rows(scenario, members, root, 0)
+    daemons.found(scenario.name)
+    with Folder(daemons.folder(remote)).settings.open("a") as settings:
+        settings.write(f'\n[learning]\nengine = "dask"\n\n[compute]\nscheduler = "{address}"\n')
+
+    def hosts():
+        return [process for folder, process in workers.items() if any(folder.rglob(shares[0].train.name))]
+
+    async def kill_in_round_two():
+        async with daemons.client(remote) as client:
+            while not any(job["training_round"] >= 2 for job in await client.jobs()):  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
+        (victim,) = hosts()
+        victim.kill()
+
+    try:
+        await daemons.start()
+        killing = asyncio.create_task(kill_in_round_two())
+        job = await train_together(daemons, write_job(scenario, root, seed=0)[1], shares, 8)
+        await killing
+        await settle(daemons, job)
+        children = psutil.Process(daemons.pid(remote)).children(recursive=True)
+        assert not [child for child in children if "node.learning.worker.process" in child.cmdline()]
+        async with asyncio.timeout(30):
+            while hosts():  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
+    finally:
+        daemons.stop()
+
+    records = read_records(daemons.folder(remote), job)
+    assert len([record for record in records if remote in record.dropped]) <= 1
+    assert "Continuing on another worker" in log_of(daemons.folder(remote), job)

@@ -48,7 +48,7 @@ def load_data(path, config):
 
 
 class Pair:
-    """A learner with two ranks and one with a single process. They stay warm between tests' recipes."""
+    """A learner with two ranks and one with a single process."""
 
     def __init__(self):
         self.log = []
@@ -95,37 +95,36 @@ def data(tmp_path):
     return tmp_path / "rows.csv"
 
 
-async def test_two_ranks_match_one_process_and_survive_a_killed_rank(pair, data):
+async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
+    # One test, because starting the processes takes much longer than training. Batches of three leave a single example.
+    model, training = {"kind": "program", "source": PROGRAM}, {**TRAINING, "batch_rows": 3, "weight_decay": 0.1}
+    program = {"label": TABLE["label"], "model": model, "training": training, "seed": 0}
+    tagger, notes = await pair.prepare(program, data)
+    assert "each batch is split across 2 workers" in notes[-1]
+
     survival = {"kind": "survival", "name": "weight", "event": "event"}
     plan, notes = await pair.prepare({**TABLE, "label": survival}, data)
     await pair.assert_equal_round(plan, data)
     assert "this job trains in one process despite workers = 2, because the Cox loss" in notes[-1]
     assert not pair.other_ranks()
 
+    await pair.assert_equal_round(tagger, data)
     weighted = {**TRAINING, "class_weights": {"a": 3.0}, "proximal_mu": 0.5, "weight_decay": 0.01}
     adam = {**TRAINING, "optimiser": "adam", "momentum": 0.0, "learning_rate": 0.01, "batch_rows": None}
     for changes in ({"weight": "weight", "held_out": True, "training": weighted}, {"training": adam}):
         plan, _ = await pair.prepare({**TABLE, **changes}, data)
         await pair.assert_equal_round(plan, data)
+    assert len(pair.other_ranks()) == 1
     assert pair.log == []
 
+    failing, _ = await pair.prepare({**program, "model": {**model, "config": {"fails": True}}}, data)
+    await pair.assert_equal_round(failing, data)
+    (failure,) = [line for line in pair.log if "workers failed" in line]
+    assert "one process trains this round" in failure
+    assert "ValueError: not on this rank" in failure
+
+    await pair.two.load(JOB, plan.preparation, data)
     (rank,) = pair.other_ranks()
     rank.kill()
     await pair.assert_equal_round(plan, data)
-    assert pair.log == ["Training on 2 workers failed, so one process trains this round: a rank exited"]
-
-
-async def test_a_program_with_sparse_unused_and_ignored_parts_matches_one_process(pair, data):
-    # Batches of three leave a last one with a single example.
-    model, training = {"kind": "program", "source": PROGRAM}, {**TRAINING, "batch_rows": 3, "weight_decay": 0.1}
-    fields = {"label": TABLE["label"], "model": model, "training": training, "seed": 0}
-    plan, notes = await pair.prepare(fields, data)
-    await pair.assert_equal_round(plan, data)
-    assert "each batch is split across 2 workers" in notes[-1]
-    assert not [line for line in pair.log if "workers failed" in line]
-    assert len(pair.other_ranks()) == 1
-
-    plan, _ = await pair.prepare({**fields, "model": {**model, "config": {"fails": True}}}, data)
-    await pair.assert_equal_round(plan, data)
-    (failure,) = [line for line in pair.log if "workers failed" in line]
-    assert "ValueError: not on this rank" in failure
+    assert "Training on 2 workers failed, so one process trains the rest of the job: a rank exited" in pair.log

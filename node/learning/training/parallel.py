@@ -97,7 +97,7 @@ def join(rank: Rank) -> None:
     if not distributed.is_initialized():
         distributed.init_process_group(
             "cpu:gloo,cuda:nccl" if torch.cuda.is_available() and distributed.is_nccl_available() else "gloo",
-            store=distributed.FileStore(rank.store, rank.size),
+            store=distributed.FileStore(rank.store, rank.size),  # type: ignore[attr-defined]
             rank=rank.index,
             world_size=rank.size,
         )

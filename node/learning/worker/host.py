@@ -8,7 +8,7 @@ because its parent was killed, it stops the worker and deletes the data.
 | `configure` | the settings and the program's source |
 | `clear` | forget the data, because other data follows |
 | `append` | a piece of a data file or an extra file |
-| `call` | a request for the worker; answered by `progress`, `status` and `output` frames, then `done` or `error` |
+| `call` | a request for the worker; answered by `status` and `output` frames, then `done` or `error` |
 | `cancel` | kill the worker in its request, but keep the data |
 """
 
@@ -17,6 +17,7 @@ import os
 import shutil
 import sys
 import threading
+from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -109,14 +110,15 @@ class Host:
         if self._problem is not None:
             self._send({"kind": "error", "reason": self._problem})
             return
-        reporting = asyncio.create_task(self._report_status())
+        lines = deque[str](maxlen=1)
+        reporting = asyncio.create_task(self._report_status(lines))
         try:
             reply, body = await self._learner.call(
                 _JOB,
                 header["request"],
                 parts,
                 getattr(messages, header["reply"]),
-                lambda line: self._send({"kind": "progress", "line": line}),
+                lines.append,
                 header["data"] and self._folder / header["data"],
             )
             self._send(reply.model_dump(mode="json"), body)
@@ -125,10 +127,12 @@ class Host:
         finally:
             reporting.cancel()
 
-    async def _report_status(self) -> None:
+    async def _report_status(self, lines: deque[str]) -> None:
+        """Send the CPU time and only the latest progress line, because each frame costs a round trip."""
         while True:
             await asyncio.sleep(STATUS_S)
-            self._send({"kind": "status", "worked_s": await asyncio.to_thread(self._learner.worked_s, _JOB)})
+            worked_s = await asyncio.to_thread(self._learner.worked_s, _JOB)
+            self._send({"kind": "status", "worked_s": worked_s, "line": lines.pop() if lines else None})
 
     def _send(self, header: Mapping[str, Any], parts: Sequence[bytes] = ()) -> None:
         # The end of stdin shows that the parent is gone.

@@ -82,10 +82,14 @@ class StartedWorker:
         launch = self._launch
         environment = {**child_environment(), **_ENVIRONMENT, **launch.hardware}
         sandbox = SandboxCommand(list(launch.command))
+        has_ranks = launch.hardware.get(WORKERS_VARIABLE, "1") != "1"
+        if has_ranks:
+            # DDP would advise the operator to change its options, which are not theirs to set.
+            environment.setdefault("TORCH_CPP_LOG_LEVEL", "ERROR")
         try:
             if launch.source is not None:
                 sandbox = await asyncio.to_thread(self._prepare, environment, as_archive)
-            elif launch.hardware.get(WORKERS_VARIABLE, "1") != "1":
+            elif has_ranks:
                 environment["TMPDIR"] = str(await asyncio.to_thread(self._make_scratch))
             # Without a program, only a crash prints anything, and the error message quotes that.
             output = None if launch.source is None else launch.output

@@ -199,16 +199,14 @@ class RemoteWorker:
                 await link.send(({"do": "cancel"}, []))
             text, body = await link.receive()
             match read_header(text, len(body)):
-                case {"kind": "status", "worked_s": float() | None as worked_s}:
+                case {"kind": "status", "worked_s": float() | None as worked_s, "line": str() | None as line}:
                     self._worked_s = worked_s
+                    if line is not None and not call.abandoned.is_set():
+                        call.progress(line)
                 case {"kind": "output"}:
                     await self._log(body.decode("utf-8", "replace").split("\n"))
                 case _:
-                    reply = messages.read_reply(text, len(body), call.reply_type)
-                    if not isinstance(reply, messages.ProgressReply):
-                        return reply, body
-                    if not call.abandoned.is_set():
-                        call.progress(reply.line)
+                    return messages.read_reply(text, len(body), call.reply_type), body
 
     async def _send_data(self, link: Link, path: Path, reply_type: type[Any]) -> str:
         """Send the data unless the host has it, and return its path there."""

@@ -32,7 +32,7 @@ from node.programs.background import lower_priority
 from tests.tools.bench.figures import Figure, ratio
 from tests.tools.dask_cluster import dask_cluster
 
-ROUNDS = 9
+ROUNDS = 7
 ROWS, COLUMNS, HIDDEN, BATCH_ROWS, LEARNING_RATE = 16_384, 16, 512, 256, 0.01
 JOB = Digest(bytes(32))
 Round = Callable[[], Awaitable[None]]
@@ -112,8 +112,9 @@ async def _torchrun(root: Path) -> AsyncIterator[Round]:
     ranks: asyncio.Queue[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = asyncio.Queue()
     server = await asyncio.start_server(lambda *streams: ranks.put_nowait(streams), "127.0.0.1", 0)
     options = ["--nproc-per-node=2", "--rdzv-backend=c10d", "--rdzv-endpoint=127.0.0.1:0", "--local-addr=127.0.0.1"]
-    code = f"import {__name__} as bench; bench.plain_rank({server.sockets[0].getsockname()[1]})"
-    command = [sys.executable, "-m", "torch.distributed.run", *options, "--no-python", sys.executable, "-c", code]
+    # Without --run-path each rank gets its own session, where Linux's autogroups would cancel its low priority.
+    script = ["--run-path", __file__, str(server.sockets[0].getsockname()[1])]
+    command = [sys.executable, "-m", "torch.distributed.run", *options, *script]
     environment = {
         **os.environ,
         "OMP_NUM_THREADS": "1",
@@ -141,7 +142,7 @@ async def _torchrun(root: Path) -> AsyncIterator[Round]:
         await process.wait()
 
 
-def plain_rank(port: int) -> None:
+def _plain_rank(port: int) -> None:
     """One rank under `torchrun`."""
     import torch
     from torch import distributed, nn
@@ -163,3 +164,7 @@ def plain_rank(port: int) -> None:
                 optimizer.step()
             control.sendall(b"\n")
     distributed.destroy_process_group()
+
+
+if __name__ == "__main__":
+    _plain_rank(int(sys.argv[1]))

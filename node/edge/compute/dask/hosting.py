@@ -16,6 +16,7 @@ from distributed import get_worker
 from node.base.environment import child_environment
 from node.base.work import WorkError
 from node.programs.background import command
+from node.programs.framing import HEAD
 
 CHUNK_BYTES: Final = 8 << 20
 READ_WAIT_S: Final = 5.0
@@ -29,6 +30,8 @@ class _Hosted:
     process: asyncio.subprocess.Process
     lease: asyncio.Timeout
     supervisor: "asyncio.Task[None]"
+    unread: int = 0
+    """The bytes that remain of the frame that is being read."""
 
 
 _hosted: Final[dict[str, _Hosted]] = {}
@@ -60,15 +63,22 @@ async def write(name: str, data: bytes) -> None:
 
 
 async def read(name: str) -> bytes:
-    """Read from the process's stdout. Empty if it wrote nothing for a while."""
-    stdout = _find(name).process.stdout
+    """Read the process's next frame, or a chunk of a large one. Returns less, or nothing, if that takes a while."""
+    hosted, data = _find(name), b""
+    stdout = hosted.process.stdout
     assert stdout is not None, "the process has a pipe as stdout"
-    with suppress(TimeoutError):
+    try:
         async with asyncio.timeout(READ_WAIT_S):
-            if data := await stdout.read(CHUNK_BYTES):
-                return data
-            raise WorkError("the process exited; see the worker's log")
-    return b""
+            if not hosted.unread:
+                data = await stdout.readexactly(HEAD.size)
+                hosted.unread = sum(HEAD.unpack(data))
+            chunk = await stdout.readexactly(min(hosted.unread, CHUNK_BYTES))
+    except TimeoutError:
+        return data
+    except asyncio.IncompleteReadError:
+        raise WorkError("the process exited; see the worker's log") from None
+    hosted.unread -= len(chunk)
+    return data + chunk
 
 
 async def renew(name: str) -> None:

@@ -31,6 +31,8 @@ class Pipes:
     def __init__(self, connect: Callable[[], Awaitable[Client]]) -> None:
         self._connect = connect
         self._placed: dict[str, _Placed] = {}
+        self._silent: str | None = None
+        """The last worker that didn't answer. The scheduler takes minutes to give up on it."""
 
     async def serve(self, header: Mapping[str, Any], parts: Sequence[bytes], respond: Callable[[bytes], None]) -> None:
         """Perform one operation. Raises `WorkError`."""
@@ -54,7 +56,10 @@ class Pipes:
         try:
             # Only the placement is a task. One that lasted as long as the job would block a thread between rounds.
             async with asyncio.timeout(CALL_S):
-                worker, threads = await client.submit(hosting.locate, pure=False, priority=PRIORITY)
+                others = self._silent and [address for address in await client.nthreads() if address != self._silent]
+                worker, threads = await client.submit(
+                    hosting.locate, pure=False, priority=PRIORITY, workers=others or None
+                )
         except Exception as error:
             # Dask has many errors for lost machines and missing packages.
             raise WorkError(f"No worker of the Dask cluster is available: {_describe(error)}.") from error
@@ -66,13 +71,14 @@ class Pipes:
             raise
 
     async def _stop(self, name: str) -> None:
+        if (placed := self._placed.get(name)) is None:
+            return
+        placed.renewing.cancel()
         # If the worker is unreachable, the lease runs out.
         with suppress(WorkError):
-            try:
+            if placed.worker != self._silent:
                 await self._call(name, hosting.stop)
-            finally:
-                if (placed := self._placed.pop(name, None)) is not None:
-                    placed.renewing.cancel()
+        self._placed.pop(name, None)
 
     async def _renew(self, name: str) -> None:
         while True:
@@ -87,10 +93,12 @@ class Pipes:
         try:
             async with asyncio.timeout(CALL_S):
                 results = await placed.client.run(function, name, *arguments, workers=[placed.worker])
+            self._silent = None if self._silent == placed.worker else self._silent
             return results[placed.worker]
         except Exception as error:
             # Dask has many errors for lost machines.
-            raise WorkError(f"Lost the process on the Dask worker {placed.worker}: {_describe(error)}.") from error
+            self._silent = placed.worker if isinstance(error, TimeoutError) else self._silent
+            raise WorkError(f"Lost the Dask worker {placed.worker} or its process: {_describe(error)}.") from error
 
 
 def _describe(error: Exception) -> str:
