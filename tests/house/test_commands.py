@@ -15,7 +15,7 @@ from node.app.formats import schemafile
 from node.app.formats.rules import rulesfile
 from node.app.tasks import taskfile
 from node.cli.main import lepton
-from node.learning.spec import recipe
+from node.learning.spec import columns, recipe
 from node.tables import conversions
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -83,7 +83,7 @@ def test_every_link_inside_the_project_leads_somewhere(page):
     [
         *(settings.Settings, settings.Egress, settings.Snapshots, settings.VaultLimits, settings.Models),
         *(settings.Learning, settings.Tasks, settings.Compute, taskfile.TaskFile, taskfile.Needs, resources.OfferFile),
-        *(recipe.Recipe, recipe.Numeric, recipe.Categorical, recipe.Boolean, recipe.Perceptron, recipe.Training),
+        *(recipe.Recipe, columns.Numeric, columns.Categorical, columns.Boolean, recipe.Perceptron, recipe.Training),
         *(recipe.Program, recipe.Start),
         *(schemafile.SchemaFile, schemafile.FileColumn),
         *(conversions.Conversions, conversions.Conversion, conversions.Unit),

@@ -12,7 +12,8 @@ from typing import Any, Final, Literal, TypeVar
 from pydantic import Field, ValidationError, field_validator
 
 from node.base.errors import describe_errors
-from node.learning.spec.recipe import Privacy, StrictModel
+from node.learning.spec.fields import StrictModel
+from node.learning.spec.recipe import Privacy
 from node.ledger.contracts.training import PARTICIPANTS_MAX, Aggregation, Rule, quorum
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 

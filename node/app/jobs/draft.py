@@ -32,7 +32,8 @@ from node.base.ports import LearnerError
 from node.base.text import unsafe_character
 from node.learning.data.survival import times_and_events
 from node.learning.data.table import survival_labels
-from node.learning.spec.recipe import SURVIVAL_NOT_PRIVATE, Survival
+from node.learning.spec.columns import Survival
+from node.learning.spec.recipe import SURVIVAL_NOT_PRIVATE
 from node.ledger.contracts.schemas import SchemaColumn
 from node.tables import (
     NA_VALUES,

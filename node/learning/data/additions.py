@@ -3,6 +3,7 @@
 import numpy as np
 
 from node.learning.data.table import MISSING, Rows
+from node.learning.spec.columns import Categorical
 from node.learning.spec.open_categories import (
     ADDED_PER_COLUMN_MAX,
     ADDED_PER_MEMBER_MAX,
@@ -11,7 +12,7 @@ from node.learning.spec.open_categories import (
     union,
 )
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Categorical, Perceptron, Program, Recipe
+from node.learning.spec.recipe import Perceptron, Program, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 
 _QUOTED_MAX = 3

@@ -4,7 +4,7 @@ from typing import Any, Final, assert_never
 
 import numpy as np
 
-from node.learning.spec.recipe import DatePart
+from node.learning.spec.columns import DatePart
 
 DAY_S: Final = 86_400
 HOUR_S: Final = 3_600

@@ -17,8 +17,9 @@ from node.learning.data.datasets import Examples, Indices, TargetScaling
 from node.learning.data.dates import date_part
 from node.learning.data.survival import rows_to_hide_among
 from node.learning.data.table import MISSING, Floats, Rows
+from node.learning.spec.columns import PART_SIZES, Date, Numeric, Survival
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import PART_SIZES, Date, Numeric, Recipe, Survival
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, categories_of, write_blob
 
 WEIGHT_MAX: Final = 10.0

@@ -34,7 +34,8 @@ from node.learning.program.loader import (
     variables_of,
     wrap_program_errors,
 )
-from node.learning.spec.recipe import WITHOUT_LABEL, Numeric, Recipe
+from node.learning.spec.columns import Numeric
+from node.learning.spec.recipe import WITHOUT_LABEL, Recipe
 
 _SCAN_ROWS: Final = 32
 """The batch size for validating a data set if the job trains on full batches."""

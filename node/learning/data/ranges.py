@@ -12,8 +12,9 @@ import numpy as np
 
 from node.base.types import OrgId
 from node.learning.data.table import Floats, Rows, transformed, untransformed
+from node.learning.spec.columns import Numeric
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Numeric, Recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import SPREAD_MIN, Moments, read_blob
 
 ROWS_MIN: Final = 10

@@ -12,7 +12,8 @@ from node.learning.data.holdout import split_holdout
 from node.learning.data.ranges import outside_recipe
 from node.learning.data.survival import notes_on_events
 from node.learning.data.table import Floats, Rows
-from node.learning.spec.recipe import Recipe, Survival, parse_recipe
+from node.learning.spec.columns import Survival
+from node.learning.spec.recipe import Recipe, parse_recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, waived_protections
 
 

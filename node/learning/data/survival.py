@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from node.learning.spec.recipe import Survival
+from node.learning.spec.columns import Survival
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 
 Floats = np.ndarray[Any, np.dtype[np.float64]]

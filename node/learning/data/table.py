@@ -19,7 +19,9 @@ import pyarrow.compute as pc
 from node.base.ports import LearnerError
 from node.learning.data.survival import signed_times
 from node.learning.data.undeclared import Undeclared, number_undeclared
-from node.learning.spec.recipe import VALUE_MAX, Boolean, Categorical, Date, Numeric, Recipe, Survival
+from node.learning.spec.columns import Boolean, Categorical, Date, Numeric, Survival
+from node.learning.spec.fields import VALUE_MAX
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES, categories_of
 from node.tables import TableError, cause_of, file_source, open_rows, parse_read_as, plain, typed, with_categories
 

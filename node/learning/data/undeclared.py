@@ -10,7 +10,7 @@ from typing import Any, Final
 import numpy as np
 import pyarrow.compute as pc
 
-from node.learning.spec.recipe import Categorical
+from node.learning.spec.columns import Categorical
 from node.tables import DATABASE_NULLS, MISSING_MARKERS, fold
 
 _MARKERS: Final = DATABASE_NULLS | set(MISSING_MARKERS)

@@ -13,7 +13,8 @@ from node.learning.data.features import statistics_of, training_data
 from node.learning.data.table import Floats
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.validation import evaluate_rows
-from node.learning.spec.recipe import Numeric, Survival, parse_recipe
+from node.learning.spec.columns import Numeric, Survival
+from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.start_model import prepare_from, with_start_file
 

@@ -28,9 +28,10 @@ from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import probability_warnings
 from node.learning.evaluation.validation import evaluate_rows
+from node.learning.spec.columns import Survival
 from node.learning.spec.preprocessing import pooled_layers, prepare, write_preprocessing
 from node.learning.spec.privacy import delta_warnings
-from node.learning.spec.recipe import Program, Recipe, Survival, parse_recipe
+from node.learning.spec.recipe import Program, Recipe, parse_recipe
 from node.learning.spec.statistics import Blob, Scaling, categories_of, combine, read_blob
 from node.learning.training.model import check_private_program, predict_each
 from node.learning.training.start_model import prepare_from, with_start_file

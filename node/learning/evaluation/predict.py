@@ -18,9 +18,10 @@ from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.outputs import flat_columns
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.program.loader import program_function
+from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
-from node.learning.spec.recipe import Numeric, Program, Recipe, Survival
+from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.model import predict_each, predictions
 from node.tables import TableError, file_source, open_rows, open_writer, parse_read_as, with_output_types
 

@@ -26,8 +26,9 @@ from node.learning.program.loader import (
     seed_everything,
     wrap_program_errors,
 )
+from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Numeric, Program, Recipe, Survival
+from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.forward import scores_of
 from node.learning.training.losses import class_indices, loss_function
 from node.learning.training.model import chunk_rows, load, predictions_from

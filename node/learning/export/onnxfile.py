@@ -19,20 +19,12 @@ from onnx import TensorProto, compose, helper, numpy_helper
 from node.learning.data.binning import bins_of
 from node.learning.data.dates import DAY_S, EPOCH_WEEKDAY, HOUR_S
 from node.learning.export.tracing import trace
+from node.learning.spec.columns import PART_SIZES, Boolean, Categorical, Column, Date, Numeric, Survival
+from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.modelfile import finite_parameters, open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.privacy import describe_privacy
-from node.learning.spec.recipe import (
-    PART_SIZES,
-    VALUE_MAX,
-    Boolean,
-    Categorical,
-    Column,
-    Date,
-    Numeric,
-    Program,
-    Survival,
-)
+from node.learning.spec.recipe import Program
 from node.tables import DATABASE_NULLS, MISSING_MARKERS, category_patterns, fold, literal, padded
 
 OPSET: Final = 20

@@ -10,7 +10,8 @@ from functools import lru_cache
 from typing import Final
 
 from node.base.ports import LearnerError
-from node.learning.spec.recipe import Categorical, Program, Recipe, parse_recipe
+from node.learning.spec.columns import Categorical
+from node.learning.spec.recipe import Program, Recipe, parse_recipe
 
 ADDED_PER_COLUMN_MAX: Final = 64
 """Limit on the categories that one member adds to one column."""

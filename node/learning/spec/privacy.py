@@ -4,7 +4,8 @@ import json
 from decimal import Context, Decimal
 
 from node.base.ports import LearnerError
-from node.learning.spec.recipe import Numeric, Program, Recipe, canonical_json, parse_recipe, privacy_in
+from node.learning.spec.columns import Numeric
+from node.learning.spec.recipe import Program, Recipe, canonical_json, parse_recipe, privacy_in
 
 
 def public_scale(column: Numeric) -> tuple[float, float]:

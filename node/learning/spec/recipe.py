@@ -7,18 +7,12 @@ rejected.
 import hashlib
 import json
 from pathlib import PurePosixPath
-from typing import Annotated, Any, ClassVar, Final, Literal, Self
+from typing import Annotated, Any, Final, Literal, Self
 
 from pydantic import (
-    AfterValidator,
-    BaseModel,
-    ConfigDict,
     Field,
-    SerializerFunctionWrapHandler,
     StringConstraints,
     ValidationError,
-    ValidationInfo,
-    model_serializer,
     model_validator,
 )
 
@@ -27,14 +21,14 @@ from node.base.errors import describe_errors
 from node.base.metrics import BUILT_IN_METRICS, C_INDEX
 from node.base.ports import LearnerError
 from node.base.selection import LOSS, METRIC_NAME
-from node.base.text import unsafe_character
+from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric, Survival
+from node.learning.spec.fields import Number, StrictModel, Text
 from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
 from node.programs.extra_files import CODE_SUFFIXES
 
 RECIPE_BYTES_MAX: Final = 48 * 1024
 """Limit on a recipe, not counting a source that is kept off the ledger."""
 COLUMNS_MAX: Final = 512
-CATEGORIES_MAX: Final = 1024
 CLASSES_MIN: Final = 2
 DEVICE_VARIABLE: Final = "LEPTON_DEVICE"
 """Environment variable for the worker's device: auto, cpu, cuda or mps."""
@@ -48,8 +42,6 @@ EXTRA_FILES_MAX: Final = 64
 SHARED_FILE_BYTES_MAX: Final = 64 << 30
 PARAMETERS_MAX: Final = 2**26
 """Limit on a model's float32 values (256 MiB)."""
-VALUE_MAX: Final = 1e30
-"""Largest magnitude in a numeric column. Sums of squares of such values don't overflow float64."""
 WITHOUT_LABEL: Final = "remove `label` from the job and define loss(model, batch)"
 """The advice for a program whose examples or outputs do not fit the job's label."""
 SURVIVAL_NOT_PRIVATE: Final = (
@@ -58,119 +50,9 @@ SURVIVAL_NOT_PRIVATE: Final = (
 )
 
 
-def _require_printable(text: str, info: ValidationInfo) -> str:
-    if character := unsafe_character(text):
-        column = (info.data or {}).get("name")
-        where = f"{text!r}" if column is None else f"{text!r} in column {column}"
-        raise ValueError(f"must not contain control characters, but {where} has {character}")
-    return text
-
-
-Text = Annotated[str, StringConstraints(min_length=1, max_length=128), AfterValidator(_require_printable)]
-Number = Annotated[float, Field(ge=-VALUE_MAX, le=VALUE_MAX, allow_inf_nan=False)]
 Setting = bool | int | Number | Annotated[str, StringConstraints(max_length=1024)]
 FileName = Annotated[str, StringConstraints(pattern=PATH_PATTERN)]
 Sha256 = Annotated[str, StringConstraints(pattern="^[0-9a-f]{64}$")]
-
-
-class StrictModel(BaseModel):
-    """Base class for immutable, strictly typed models that reject unknown fields."""
-
-    model_config = ConfigDict(frozen=True, extra="forbid", strict=True, allow_inf_nan=False)
-    added: ClassVar[tuple[str, ...]] = ()
-    """Fields that are omitted when they have their default value.
-
-    A model's digest covers the recipe's bytes, so adding a field must not change how existing recipes are encoded.
-    """
-
-    @model_serializer(mode="wrap")
-    def _write(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        fields: dict[str, Any] = write(self)
-        for name in self.added:
-            if getattr(self, name) == type(self).model_fields[name].default:
-                del fields[name]
-        return fields
-
-
-class Numeric(StrictModel):
-    """A numeric column, standardized with the participants' shared mean and scale."""
-
-    added = ("range",)
-    kind: Literal["numeric"]
-    name: Text
-    unit: Text | None = None
-    missing: tuple[Number | Text, ...] = Field(default=(), max_length=16)
-    """Values that mean "missing" in addition to an empty cell, such as -999 or "?"."""
-    transform: Literal["none", "signed_log"] = "none"
-    """`signed_log`: sign(x) * log(1 + |x|) before scaling, for amounts that span orders of magnitude."""
-    indicate_missing: bool = True
-    """Whether to add a missing-value indicator feature."""
-    range: tuple[Number, Number] | None = None
-    """Plausible minimum and maximum. If most values fall outside, the column probably uses another unit."""
-
-    @model_validator(mode="after")
-    def _check(self) -> Self:
-        if self.range is not None and self.range[0] >= self.range[1]:
-            raise ValueError("range: the minimum must come first and be less than the maximum")
-        return self
-
-
-class Categorical(StrictModel):
-    """A categorical column, one-hot encoded over the declared categories."""
-
-    added = ("open",)
-    kind: Literal["categorical"]
-    name: Text
-    categories: tuple[Text, ...] = Field(max_length=CATEGORIES_MAX)
-    open: bool = False
-    """Whether the participants add their own categories in round 0. See `open_categories`."""
-    missing: tuple[Text, ...] = Field(default=(), max_length=16)
-    unknown: Literal["count", "refuse"] = "count"
-    """How to handle undeclared categories: `count` reports them and encodes them as zeros; `refuse` rejects the data.
-    """
-    indicate_missing: bool = True
-
-    @model_validator(mode="after")
-    def _check(self) -> Self:
-        if not self.categories and not self.open:
-            raise ValueError("categories: at least one is required, unless the column has open = true")
-        if self.open and self.unknown == "refuse":
-            raise ValueError("open: an open column accepts any category; remove `open` or `unknown`")
-        if len(set(self.categories)) != len(self.categories):
-            raise ValueError("categories: must be unique")
-        if set(self.categories) & set(self.missing):
-            raise ValueError("missing: a value cannot be both a category and a missing-value marker")
-        return self
-
-
-class Boolean(StrictModel):
-    """A boolean column: true, false, 1 or 0."""
-
-    kind: Literal["boolean"]
-    name: Text
-    indicate_missing: bool = True
-
-
-DatePart = Literal["month", "weekday", "hour"]
-PART_SIZES: Final[dict[DatePart, int]] = {"month": 12, "weekday": 7, "hour": 24}
-
-
-class Date(StrictModel):
-    """A column of dates or times, whose calendar parts are one-hot encoded. Times with a zone are converted to UTC."""
-
-    kind: Literal["date"]
-    name: Text
-    parts: tuple[DatePart, ...] = Field(min_length=1, max_length=len(PART_SIZES))
-    indicate_missing: bool = True
-
-    @model_validator(mode="after")
-    def _check(self) -> Self:
-        if len(set(self.parts)) != len(self.parts):
-            raise ValueError("parts: must be unique")
-        return self
-
-
-Column = Annotated[Numeric | Categorical | Boolean | Date, Field(discriminator="kind")]
 
 
 class Logistic(StrictModel):
@@ -334,19 +216,6 @@ class Metric(StrictModel):
         if self.range is not None and self.range[0] >= self.range[1]:
             raise ValueError("range: the minimum must come first and be less than the maximum")
         return self
-
-
-class Survival(StrictModel):
-    """A right-censored time to an event. The model is trained with the Cox loss, and outputs a log relative hazard."""
-
-    kind: Literal["survival"]
-    name: Text
-    """The column with the time to the event, or to the end of follow-up."""
-    event: Text
-    """The column that is 1 if the event was observed, and 0 if the row is censored."""
-
-
-Label = Annotated[Numeric | Categorical | Survival, Field(discriminator="kind")]
 
 
 class Recipe(StrictModel):

@@ -8,7 +8,8 @@ import torch
 from torch import nn
 
 from node.learning.program.loader import ProgramError, program_function, wrap_program_errors
-from node.learning.spec.recipe import Numeric, Recipe, Survival
+from node.learning.spec.columns import Numeric, Survival
+from node.learning.spec.recipe import Recipe
 from node.learning.training.cox import cox_loss
 from node.learning.training.forward import call_model, outputs_of, shaped
 

@@ -11,7 +11,8 @@ from threadpoolctl import threadpool_limits
 from node.learning.data.dates import date_part
 from node.learning.data.examples import read_all_rows
 from node.learning.data.table import Rows, untransformed
-from node.learning.spec.recipe import Date, Numeric, Recipe
+from node.learning.spec.columns import Date, Numeric
+from node.learning.spec.recipe import Recipe
 
 CATEGORIES_MAX = 255
 """scikit-learn's limit. A column with more is treated as ordinal."""

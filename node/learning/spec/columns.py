@@ -1,0 +1,103 @@
+"""The types of a recipe's input columns and label."""
+
+from typing import Annotated, Final, Literal, Self
+
+from pydantic import Field, model_validator
+
+from node.learning.spec.fields import Number, StrictModel, Text
+
+CATEGORIES_MAX: Final = 1024
+
+
+class Numeric(StrictModel):
+    """A numeric column, standardized with the participants' shared mean and scale."""
+
+    added = ("range",)
+    kind: Literal["numeric"]
+    name: Text
+    unit: Text | None = None
+    missing: tuple[Number | Text, ...] = Field(default=(), max_length=16)
+    """Values that mean "missing" in addition to an empty cell, such as -999 or "?"."""
+    transform: Literal["none", "signed_log"] = "none"
+    """`signed_log`: sign(x) * log(1 + |x|) before scaling, for amounts that span orders of magnitude."""
+    indicate_missing: bool = True
+    """Whether to add a missing-value indicator feature."""
+    range: tuple[Number, Number] | None = None
+    """Plausible minimum and maximum. If most values fall outside, the column probably uses another unit."""
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.range is not None and self.range[0] >= self.range[1]:
+            raise ValueError("range: the minimum must come first and be less than the maximum")
+        return self
+
+
+class Categorical(StrictModel):
+    """A categorical column, one-hot encoded over the declared categories."""
+
+    added = ("open",)
+    kind: Literal["categorical"]
+    name: Text
+    categories: tuple[Text, ...] = Field(max_length=CATEGORIES_MAX)
+    open: bool = False
+    """Whether the participants add their own categories in round 0. See `open_categories`."""
+    missing: tuple[Text, ...] = Field(default=(), max_length=16)
+    unknown: Literal["count", "refuse"] = "count"
+    """How to handle undeclared categories: `count` reports them and encodes them as zeros; `refuse` rejects the data.
+    """
+    indicate_missing: bool = True
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if not self.categories and not self.open:
+            raise ValueError("categories: at least one is required, unless the column has open = true")
+        if self.open and self.unknown == "refuse":
+            raise ValueError("open: an open column accepts any category; remove `open` or `unknown`")
+        if len(set(self.categories)) != len(self.categories):
+            raise ValueError("categories: must be unique")
+        if set(self.categories) & set(self.missing):
+            raise ValueError("missing: a value cannot be both a category and a missing-value marker")
+        return self
+
+
+class Boolean(StrictModel):
+    """A boolean column: true, false, 1 or 0."""
+
+    kind: Literal["boolean"]
+    name: Text
+    indicate_missing: bool = True
+
+
+DatePart = Literal["month", "weekday", "hour"]
+PART_SIZES: Final[dict[DatePart, int]] = {"month": 12, "weekday": 7, "hour": 24}
+
+
+class Date(StrictModel):
+    """A column of dates or times, whose calendar parts are one-hot encoded. Times with a zone are converted to UTC."""
+
+    kind: Literal["date"]
+    name: Text
+    parts: tuple[DatePart, ...] = Field(min_length=1, max_length=len(PART_SIZES))
+    indicate_missing: bool = True
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if len(set(self.parts)) != len(self.parts):
+            raise ValueError("parts: must be unique")
+        return self
+
+
+Column = Annotated[Numeric | Categorical | Boolean | Date, Field(discriminator="kind")]
+
+
+class Survival(StrictModel):
+    """A right-censored time to an event. The model is trained with the Cox loss, and outputs a log relative hazard."""
+
+    kind: Literal["survival"]
+    name: Text
+    """The column with the time to the event, or to the end of follow-up."""
+    event: Text
+    """The column that is 1 if the event was observed, and 0 if the row is censored."""
+
+
+Label = Annotated[Numeric | Categorical | Survival, Field(discriminator="kind")]
