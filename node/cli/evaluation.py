@@ -14,6 +14,7 @@ from node.cli.common import Json, call_member, print_json, print_note, print_tab
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
 from node.cli.table import ReadAs
 from node.learning.evaluation.reports import MODEL_TITLES, Estimate, ModelComparison, ModelReport
+from node.ledger.contracts.training import ROUNDS_MAX
 
 FINE_TUNED_WARNING = (
     "It is not the model that the network agreed on. It is not differentially private, and can reveal the rows that "
@@ -81,7 +82,10 @@ def finetune(
         typer.Option("--out", "-o", help="The .safetensors file to write. Default: JOB-finetuned.safetensors."),
     ] = None,
     rounds: Annotated[
-        int | None, typer.Option(help="The most rounds to train each model. Default: twice the job's, at least 20.")
+        int | None,
+        typer.Option(
+            min=1, max=ROUNDS_MAX, help="The most rounds to train each model. Default: twice the job's, at least 20."
+        ),
     ] = None,
     learning_rate: Annotated[
         float | None, typer.Option(help="The learning rate for fine-tuning. Default: tuned on your training rows.")
