@@ -109,6 +109,8 @@ class TrainReply(StrictModel):
     notes: tuple[str, ...] = ()
     """For the job's log."""
 
+    added = ("notes",)
+
 
 class LoadReply(StrictModel):
     """Reply to `load`."""
