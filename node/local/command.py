@@ -16,17 +16,23 @@ import node
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import read_proposal
+from node.base.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 from node.base.selection import metric_title
 from node.learning.spec.recipe import custom_program_in
 from node.ledger.protocol import LATEST
-from node.local.comparison import Comparison, MemberComparison, measure
+from node.local.comparison import Comparison, MemberComparison, measure, program_output
 from node.local.plan import Scenario, job_of, member_names, partition_rows, read_scenario, write_job
 from node.local.preflight import check_files, check_shares
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.protections import Protections, check, protect
-from node.local.run import Ended, allow_unsandboxed_programs, propose_and_approve, settle, watch
+from node.local.run import Ended, allow_unsandboxed_programs, has_scores, propose_and_approve, settle, watch
 from node.local.screen import Screen, counted, print_line, short_path, show_comparison
 from node.local.signals import until_signalled
+
+NO_EARLY_STOPPING = (
+    "`patience` had no effect, because no member published a validation score. A member needs at least "
+    f"{REPORTED_ROWS_MIN} validation rows for that, and {REPORTED_CLASS_ROWS_MIN} of each class."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +70,8 @@ async def _run(options: SpawnOptions) -> int:
     root = root_of(options.dir, scenario.name)
     if options.json is not None:
         require_writable(options.json)
-    console = Console()
+    # Naming the file keeps the screen visible while a program's output is redirected.
+    console = Console(file=sys.stdout)
     cluster = ProcessCluster(root, [org for org, _ in members])
     approved = False
     try:
@@ -91,9 +98,12 @@ async def _run(options: SpawnOptions) -> int:
             screen.say(f"Finished {counted(ended.job['training_round'], 'round')} of federated training.")
             if ended.job["patience"] and ended.job["training_round"] < rounds:
                 screen.say(f"Stopped early, after {counted(ended.job['patience'], 'round')} without improvement.")
-            comparison = await asyncio.to_thread(
-                measure, baseline, shares, baseline.rounds, ended.model, screen.step, screen.say
-            )
+            if ended.job["patience"] and not await has_scores(cluster, next(iter(ended.statuses)), job):
+                screen.say(NO_EARLY_STOPPING)
+            with program_output(root / "baselines.log", screen.say):
+                comparison = await asyncio.to_thread(
+                    measure, baseline, shares, baseline.rounds, ended.model, screen.step, screen.say
+                )
         _report(console, options, scenario, rounds, cluster, ended, comparison, time.monotonic() - started)
         return 0
     finally:

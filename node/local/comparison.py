@@ -5,8 +5,10 @@ Only `lepton spawn` can do this, because it has every member's data. A daemon ha
 
 import json
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from dataclasses import dataclass
+from pathlib import Path
 from statistics import mean
 
 from node.base.ports import LearnerError
@@ -51,6 +53,19 @@ class Comparison:
         """The federated model's AUC, macro-averaged over the members' test sets, where defined."""
         aucs = [member.together.auc for member in self.members if member.together.auc is not None]
         return mean(aucs) if aucs else None
+
+
+@contextmanager
+def program_output(log: Path, say: Callable[[str], None]) -> Iterator[None]:
+    """Write what is printed inside the block to `log`, which is kept only if anything was."""
+    try:
+        with log.open("w", encoding="utf-8") as file, redirect_stdout(file), redirect_stderr(file):
+            yield
+    finally:
+        if log.stat().st_size:
+            say(f"The program's output from the baselines is in {log}")
+        else:
+            log.unlink()
 
 
 def measure(

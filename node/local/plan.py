@@ -8,13 +8,16 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from node.app.folder.data_links import link_folder
 from node.app.formats.jobfile import read_job_file, terms_from_file, with_program
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import is_org_id
+from node.learning.data.holdout import local_test_mask
 from node.learning.data.split import deal, split, write_table
 from node.learning.data.table import read_table
+from node.learning.spec.recipe import Latest
 from node.local.processes import ClusterError
 from node.programs.data_folder import scan
 from node.tables.matching import match_names
@@ -23,6 +26,7 @@ SCENARIOS = Path(__file__).parent / "scenarios"
 HELD_OUT = 1 / 4
 SETTINGS = ("minimum", "deadline_ms", "patience", "aggregation", "privacy")
 _STRATUM = "\0stratum"
+_IS_TEST = "\0is test"
 _INVALID_NAME = "is not a valid organisation name: use 1 to 63 characters from a-z, 0-9, '-' and '_'"
 
 
@@ -200,13 +204,14 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
         table = table.rename_columns([renames.get(name, name) for name in table.column_names])
         if absent := [name for name in columns if name not in table.column_names]:
             raise ClusterError(f"{scenario.folder / file} is missing columns that the job needs: {', '.join(absent)}")
+        table = _with_test_mask(table, scenario, file, seed)
         partitions[file] = deal(_with_stratum(table, scenario.stratum), _STRATUM, parts, seed)
     shares = []
     for org, file in members:
         if file not in partitions:
             shares.append(_whole_share(org, scenario.folder / file, root / org))
             continue
-        train, held_out = split(partitions[file].pop(0), _STRATUM, HELD_OUT, seed)
+        train, held_out = _split(partitions[file].pop(0), seed)
         if not len(held_out):
             raise ClusterError(f"{org} has too few rows of {file} to hold any out for testing: {len(train)}")
         suffix = Path(file).suffix
@@ -216,6 +221,23 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
             write_table(table.drop_columns(_STRATUM), path)
         shares.append(Share(org, *paths))
     return sorted(shares, key=lambda share: share.org)
+
+
+def _with_test_mask(table: pa.Table, scenario: Scenario, file: str, seed: int) -> pa.Table:
+    """Mark the test rows if the job splits by group or time, so that all members that share the file agree on them."""
+    setting = scenario.recipe.get("held_out", False)
+    if isinstance(setting, bool):
+        return table
+    held_out = setting if isinstance(setting, str) else Latest(**setting)
+    return table.append_column(_IS_TEST, pa.array(local_test_mask(scenario.folder / file, held_out, seed)))
+
+
+def _split(table: pa.Table, seed: int) -> tuple[pa.Table, pa.Table]:
+    """Return the training rows and the test rows."""
+    if _IS_TEST not in table.column_names:
+        return split(table, _STRATUM, HELD_OUT, seed)
+    rows, is_test = table.drop_columns(_IS_TEST), table[_IS_TEST]
+    return rows.filter(pc.invert(is_test)), rows.filter(is_test)
 
 
 def _with_stratum(table: pa.Table, label: str) -> pa.Table:

@@ -155,3 +155,9 @@ async def settle(cluster: ProcessCluster, job: bytes) -> Ended:
                 f"the members did not converge on the same block within {SETTLE_S_MAX:.0f} s: {sorted(heads)}"
             )
         await asyncio.sleep(POLL_S)
+
+
+async def has_scores(cluster: ProcessCluster, org: str, job: bytes) -> bool:
+    """Whether any member published a validation score, according to the ledger of `org`."""
+    async with cluster.client(org) as client:
+        return any(figures["members"] for figures in (await client.job(job))["figures"])

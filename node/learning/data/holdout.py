@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.base.ports import LearnerError
+from node.learning.data.split import split_groups
 from node.learning.data.table import Rows
 from node.learning.spec.recipe import Latest, Recipe
 from node.tables import TableError, as_text, column_names, file_source, open_rows, plain, with_types
@@ -59,6 +60,16 @@ def held_out_mask(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> M
         is_held_out = group_hashes(recipe, rows, data, split_key) % HOLDOUT_DIVISOR == 0
     assert len(is_held_out) == rows.count, "both passes read the same rows"
     return is_held_out if recipe.privacy is not None else _clear_if_all(is_held_out)
+
+
+def local_test_mask(data: Path, held_out: str | Latest, seed: int = 0) -> Mask:
+    """Return a mask of the test rows for a local run: a quarter of the groups, or the latest fifth of the rows.
+
+    Raises `LearnerError`.
+    """
+    if isinstance(held_out, Latest):
+        return latest_rows(data, held_out.latest)
+    return split_groups(_hashed_rows(data, b"", held_out).tolist(), seed=seed)
 
 
 def tuning_mask(recipe: Recipe, data: Path, groups: Hashes, is_training: Mask) -> Mask:

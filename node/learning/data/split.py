@@ -31,6 +31,13 @@ def split_rows(labels: Sequence[object], fraction: float = 1 / 4, seed: int = 0)
     return np.flatnonzero(~is_test).tolist(), np.flatnonzero(is_test).tolist()
 
 
+def split_groups(groups: Sequence[Any], fraction: float = 1 / 4, seed: int = 0) -> np.ndarray[Any, np.dtype[np.bool_]]:
+    """Return a mask of the rows in a `fraction` of the groups, given each row's group."""
+    distinct = sorted(set(groups))
+    held = {distinct[index] for index in split_rows([0] * len(distinct), fraction, seed)[1]}
+    return np.array([group in held for group in groups], np.bool_)
+
+
 def deal(table: pa.Table, label: str, parts: int, seed: int = 0) -> list[pa.Table]:
     """Partition a table into `parts` stratified tables of nearly equal size, keeping the row order."""
     partitions: list[list[int]] = [[] for _ in range(parts)]

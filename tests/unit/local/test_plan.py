@@ -172,3 +172,22 @@ def test_a_bad_file_is_reported_before_any_member_is_created(own, rows, message)
         spawn(SpawnOptions(str(own), None, None, 0, False, root, None))
 
     assert {path.name for path in root.glob("north/*")} <= {"data"}
+
+
+@pytest.mark.parametrize("held_out", ["driver", {"latest": "driver"}])
+def test_the_test_set_follows_the_jobs_split_even_across_members_that_share_a_file(own, held_out):
+    (own / "job.json").write_text(json.dumps(JOB | {"recipe": JOB["recipe"] | {"held_out": held_out}}))
+    (own / "south.csv").unlink()
+    (own / "north.csv").write_text("driver,km,late\n" + "".join(f"{at % 20},{at},{at % 2}\n" for at in range(200)))
+    scenario = read_scenario(str(own))
+
+    shares = partition_rows(scenario, member_names(scenario, 2), own.parent / "net", seed=0)
+
+    def drivers(paths):
+        return [int(line.split(",")[0]) for path in paths for line in path.read_text().splitlines()[1:]]
+
+    train, test = drivers(share.train for share in shares), drivers(share.held_out for share in shares)
+    assert len(train) + len(test) == 200
+    assert not set(train) & set(test)
+    assert len(set(test)) == 5 if held_out == "driver" else set(test) == {16, 17, 18, 19}
+    assert shares[0].train.read_text().startswith("driver,km,late\n")
