@@ -100,8 +100,9 @@ def check(
 ) -> None:
     """Test a job file by training on your data only.
 
-    Reports the metrics, what a federated run would share, and what could keep other members from joining. Every fourth
-    row is held out for evaluation. A private job is trained with and without noise. Nothing leaves this machine.
+    Reports the metrics, what a federated run would share, and what could keep other members from joining. A quarter of
+    the rows is held out for evaluation, by group if `held_out` names a column; with `held_out.latest`, the latest
+    fifth is. A private job is trained with and without noise. Nothing leaves this machine.
 
     Example: lepton job check job.toml --data rows.csv
     """
@@ -147,7 +148,8 @@ def print_trial(file: Path, data: Path, rounds: int, trial: "Trial", *, secure: 
         f"local-only run of {file} on {data}",
         ["", ""],
         [
-            *_metric_rows(trial.held_out),
+            *_metric_rows(trial.held_out, trial.auc_error),
+            *_majority_rows(trial.class_rows),
             *((f"without noise: {name}", value) for name, value in noiseless),
             ("trained on", f"{counted(trial.trained_on, 'row')}, {counted(rounds, 'round')}"),
             ("time per round", f"{trial.round_s:.2f} s"),
@@ -159,24 +161,29 @@ def print_trial(file: Path, data: Path, rounds: int, trial: "Trial", *, secure: 
         console.print(f"Approving the job with this data would fail: {reasons}", markup=False, soft_wrap=True)
 
 
-def _metric_rows(evaluation: "Evaluation") -> list[tuple[str, str]]:
+def _majority_rows(class_rows: tuple[int, ...]) -> list[tuple[str, str]]:
+    """The accuracy to beat: with a skewed label, a useless model has a high accuracy too."""
+    return [("majority-class accuracy", f"{max(class_rows) / sum(class_rows):.1%}")] if class_rows else []
+
+
+def _metric_rows(evaluation: "Evaluation", auc_error: float | None = None) -> list[tuple[str, str]]:
     held_out = f"{evaluation.rows:,} held-out rows"
     rows = [(f"{name} on {held_out}", format_metric(value)) for name, value in evaluation.metrics.items()]
     if evaluation.selected is not None and evaluation.headline is None:
         rows.append((f"{evaluation.selected} on {held_out}", "undefined"))
     has_label = evaluation.accuracy is not None or evaluation.mean_error is not None
-    return rows + _label_metric_rows(evaluation, held_out) if has_label else rows
+    return rows + _label_metric_rows(evaluation, held_out, auc_error) if has_label else rows
 
 
-def _label_metric_rows(evaluation: "Evaluation", held_out: str) -> list[tuple[str, str]]:
+def _label_metric_rows(evaluation: "Evaluation", held_out: str, auc_error: float | None) -> list[tuple[str, str]]:
     if evaluation.mean_error is not None:
         r_squared = (
             "undefined (the label is constant)" if evaluation.r_squared is None else f"{evaluation.r_squared:.3f}"
         )
         return [(f"R² on {held_out}", r_squared), ("mean absolute error", f"{evaluation.mean_error:.4g}")]
     auc = "undefined (only one class)" if evaluation.auc is None else f"{evaluation.auc:.3f}"
-    if evaluation.auc_error is not None:
-        auc += f" \N{PLUS-MINUS SIGN} {evaluation.auc_error:.3f}"
+    if (auc_error := auc_error or evaluation.auc_error) is not None:
+        auc += f" \N{PLUS-MINUS SIGN} {auc_error:.3f}"
     return [
         (f"AUC on {held_out}", auc),
         ("accuracy", "" if evaluation.accuracy is None else f"{evaluation.accuracy:.1%}"),
@@ -289,7 +296,7 @@ def trial_as_json(recipe: bytes, rounds: int, trial: "Trial") -> dict[str, Any]:
         "rounds": rounds,
         "rows": trial.rows,
         "trained_on": trial.trained_on,
-        "held_out": _evaluation_as_json(trial.held_out),
+        "held_out": _evaluation_as_json(trial.held_out) | {"auc_error": trial.auc_error},
         "without_noise": None if trial.without_noise is None else _evaluation_as_json(trial.without_noise),
         "privacy": _guarantee(recipe),
         "precision": [asdict(tensor) for tensor in trial.precision],

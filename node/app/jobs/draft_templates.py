@@ -80,7 +80,7 @@ max_grad_norm = 2.0    # each row's gradient is clipped to this norm
 """
 PUBLIC_KNOWLEDGE = (
     "The ranges and categories are published without noise, so they must be public knowledge. "
-    "Replace any that come from your rows."
+    "Replace any that come from your rows. List every participant's categories: a private job cannot add any."
 )
 PRIVATE_LOGISTIC = """\
 [recipe.model]

@@ -132,8 +132,10 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
         else:
             if isinstance(declared, Categorical) and declared.open:
                 undeclared[declared.name], column_codes = _open_categories(declared, column)
+            elif isinstance(declared, Categorical):
+                column_codes = _categories(declared, column, recipe.privacy is not None)
             else:
-                column_codes = _categories(declared, column) if isinstance(declared, Categorical) else _booleans(column)
+                column_codes = _booleans(column)
             codes[declared.name] = column_codes
             empty = bool((column_codes == MISSING).all())
             unknown = int((column_codes == UNKNOWN).sum())
@@ -229,11 +231,11 @@ def untransformed(declared: Numeric, values: Floats) -> Floats:
     return np.sign(values) * np.expm1(np.abs(values)) if declared.transform == "signed_log" else values
 
 
-def _categories(declared: Categorical, column: _Column) -> Codes:
+def _categories(declared: Categorical, column: _Column, is_private: bool) -> Codes:
     cells, codes = _match_categories(declared, column)
     if declared.unknown == "refuse":
         column.reject_where(codes == UNKNOWN, "the category is not in the recipe")
-    _require_known(declared, cells, codes)
+    _require_known(declared, cells, codes, is_private)
     return codes
 
 
@@ -269,7 +271,7 @@ def _match_categories(declared: Categorical, column: _Column) -> tuple[pa.Array,
     return cells, codes.astype(np.int32)
 
 
-def _require_known(declared: Categorical, cells: pa.Array, codes: Codes) -> None:
+def _require_known(declared: Categorical, cells: pa.Array, codes: Codes, is_private: bool) -> None:
     """Reject a column of mostly unknown categories, which usually means that they are spelled differently."""
     unknown = codes == UNKNOWN
     if unknown.sum() < SHOWN_ROWS_MIN or 2 * unknown.sum() <= (codes != MISSING).sum():
@@ -281,7 +283,8 @@ def _require_known(declared: Categorical, cells: pa.Array, codes: Codes) -> None
         + (f", such as {', '.join(common)}" if common else "")
         + f". Expected {', '.join(map(repr, declared.categories[:3]))}"
         + (f" and {len(declared.categories) - 3} more" if len(declared.categories) > 3 else "")
-        + ". Map them with lepton data convert. If they are new categories, a job must list them or set open = true."
+        + ". Map them with lepton data convert. If they are new categories, a job must list them"
+        + ("." if is_private else " or set open = true.")
     )
 
 

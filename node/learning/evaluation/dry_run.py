@@ -6,7 +6,7 @@ Loading, small-group suppression and training are the same as in a real job, but
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +20,8 @@ from node.base.types import OrgId
 from node.learning.data.additions import max_growth
 from node.learning.data.examples import read_rows
 from node.learning.data.features import lazy_features_of, statistics_of, training_data
-from node.learning.data.split import split_rows
+from node.learning.data.holdout import local_test_mask
+from node.learning.data.split import split_groups, split_rows
 from node.learning.data.summary import summarize
 from node.learning.data.survival import times_and_events
 from node.learning.data.table import Rows
@@ -64,6 +65,15 @@ class Trial:
     """For a job with `max_update`, the tensors that are clipped or underflow, each in its worst round."""
     values_per_participant: int = 0
     """The most that each participant's categories in open columns can add to `update_values`."""
+    class_rows: tuple[int, ...] = ()
+    """The number of held-out rows of each class. Empty unless each row has one class."""
+
+    @property
+    def auc_error(self) -> float | None:
+        """The standard error of the held-out AUC, if the label has two classes. The second counts as positive."""
+        if len(self.class_rows) != 2:
+            return self.held_out.auc_error
+        return replace(self.held_out, negatives=self.class_rows[0], positives=self.class_rows[1]).auc_error
 
 
 TRIAL: Final = TypeAdapter(Trial)
@@ -77,7 +87,7 @@ def try_job(
     progress: Callable[[int], None] = lambda _round: None,
     max_update: float | None = None,
 ) -> Trial:
-    """Train on three quarters of the rows and evaluate on the rest.
+    """Train on about three quarters of the rows and evaluate on the rest.
 
     `progress` is called with the number of each completed round. `max_update` is that of a secure or private job.
     Raises `LearnerError` if the job cannot train on this data.
@@ -88,7 +98,7 @@ def try_job(
     rows = read_rows(recipe, data, labelled=True)
     summary, (blob,) = summarize(recipe_json, data, loaded=rows)
     check_private_program(recipe, rows)
-    train_rows, test_rows = _split(recipe, rows)
+    train_rows, test_rows = _split(recipe, rows, data)
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
     preprocessing, initial = prepare_from(recipe, scaling, start)
     features, labels, weights = training_data(preprocessing, train_rows)
@@ -129,16 +139,22 @@ def try_job(
         without_noise=without_noise,
         precision=precision,
         values_per_participant=max_growth(recipe),
+        class_rows=_class_rows(recipe, test_rows),
     )
 
 
-def _split(recipe: Recipe, rows: Rows) -> tuple[Rows, Rows]:
-    """Hold out a quarter of the program's groups, or else of each class. Events and censored rows count as classes."""
-    if rows.examples is not None and rows.examples.groups is not None:
-        groups = list(rows.examples.group_ids())
-        distinct = sorted(set(groups))
-        held = {distinct[index] for index in split_rows([0] * len(distinct))[1]}
-        train, test = ([row for row, group in enumerate(groups) if (group in held) == side] for side in (False, True))
+def _split(recipe: Recipe, rows: Rows, data: Path) -> tuple[Rows, Rows]:
+    """Hold out rows by group or time if the job does, or else a quarter of each class.
+
+    Events and censored rows count as classes.
+    """
+    is_test = None
+    if not isinstance(recipe.held_out, bool):
+        is_test = local_test_mask(data, recipe.held_out)
+    elif rows.examples is not None and rows.examples.groups is not None:
+        is_test = split_groups(list(rows.examples.group_ids()))
+    if is_test is not None:
+        train, test = np.flatnonzero(~is_test).tolist(), np.flatnonzero(is_test).tolist()
     elif rows.labels is not None and isinstance(recipe.label, Survival):
         train, test = split_rows(times_and_events(rows.labels)[1].tolist())
     else:
@@ -147,6 +163,12 @@ def _split(recipe: Recipe, rows: Rows) -> tuple[Rows, Rows]:
     if not test:
         raise LearnerError("Too few rows or groups to hold any out for evaluation.")
     return rows.part(train), rows.part(test)
+
+
+def _class_rows(recipe: Recipe, rows: Rows) -> tuple[int, ...]:
+    if rows.labels is None or not recipe.is_classification:
+        return ()
+    return tuple(np.bincount(rows.labels.astype(np.int64), minlength=len(recipe.classes) or 2).tolist())
 
 
 def _max_parameter_count(recipe: Recipe, scaling: Scaling) -> int:

@@ -1,10 +1,13 @@
 """A job tried on one member's rows: what it reaches, and what would leave."""
 
 import json
+import re
 
 import pytest
 
+from node.base.metrics import Evaluation
 from node.base.ports import LearnerError
+from node.cli.jobfile import print_trial
 from node.learning.evaluation.dry_run import try_job
 
 RECIPE = {
@@ -73,3 +76,41 @@ def test_a_delta_of_one_over_the_row_count_gets_a_warning(tmp_path, delta, warns
     trial, _ = tried(tmp_path, [f"{at},f,{at % 2}" for at in range(40)], rounds=1, columns=columns, privacy=privacy)
 
     assert any("too large for 40 rows" in note for note in trial.notes) == warns
+
+
+def test_a_model_that_memorizes_groups_scores_well_only_if_rows_are_split_at_random(tmp_path):
+    rows = [f"30,p{at % 80},{at % 2}" for at in range(960)]
+    columns = [{"kind": "categorical", "name": "sex", "categories": [f"p{at}" for at in range(80)]}]
+
+    by_row, by_group = (tried(tmp_path, rows, 1, columns=columns, held_out=setting)[0] for setting in (True, "sex"))
+
+    assert by_row.held_out.auc > 0.95
+    assert (by_group.held_out.rows, by_group.held_out.auc) == (240, 0.5)
+
+
+def test_a_temporal_split_evaluates_on_the_latest_rows(tmp_path):
+    rows = [f"{age},f,{int(age >= 80 or age % 2)}" for age in reversed(range(100))]
+
+    trial, _ = tried(tmp_path, rows, 1, held_out={"latest": "age"})
+
+    assert (trial.trained_on, trial.class_rows) == (80, (0, 20))
+
+
+def test_two_named_classes_get_a_standard_error_and_the_majority_class_accuracy(tmp_path, capsys):
+    rows = [f"{at % 37},f,{'yes' if at % 10 == 0 else 'no'}" for at in range(200)]
+
+    trial, _ = tried(tmp_path, rows, 1, label={"kind": "categorical", "name": "ill", "categories": ["no", "yes"]})
+    print_trial(tmp_path / "job.toml", tmp_path / "rows.csv", 1, trial)
+
+    assert trial.auc_error == Evaluation(trial.held_out.auc, None, 5, 45).auc_error
+    output = capsys.readouterr().out
+    assert f"± {trial.auc_error:.3f}" in output
+    assert re.search(r"majority-class accuracy\W+90.0%", output)
+
+
+@pytest.mark.parametrize("privacy", [None, {"epsilon": 4, "rounds": 1}])
+def test_open_columns_are_suggested_only_where_they_are_allowed(tmp_path, privacy):
+    with pytest.raises(LearnerError, match="a job must list them") as error:
+        tried(tmp_path, ["1,x,0", "1,x,1"] * 10, columns=RECIPE["columns"][1:], privacy=privacy)
+
+    assert ("open = true" in str(error.value)) == (privacy is None)
