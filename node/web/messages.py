@@ -23,6 +23,7 @@ TEMPLATES = (
     "preparing",
     "training",
     "loading its data",
+    "waiting for the ledger",
     "evaluating the final model",
     "epoch {number} of {count}",
     "receiving from {org}",

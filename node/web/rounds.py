@@ -5,6 +5,7 @@ The operator API returns only the latest rounds, because it shares the event loo
 
 import asyncio
 import math
+import time
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from contextlib import closing
@@ -28,6 +29,8 @@ PLOTTED_ROUNDS_MAX = 1_000
 """A longer job is sampled at equal intervals."""
 TIMED_ROUNDS = 20
 """How many of the latest rounds are timed."""
+STALLED_MS = 30_000
+"""A round that has taken this much more than three times the usual gets no estimate."""
 END_SEARCH_BLOCKS = 500
 """How far after the start of a job's last round to look for its end."""
 
@@ -160,7 +163,8 @@ def _timing(reader: SqliteReader, job: training.JobView) -> Timing:
         closed_ms[last] = ended_ms
     ends = [closed_ms[number] for number in (*recent, last) if number in closed_ms]
     round_ms = round(median(later - earlier for earlier, later in pairwise(ends))) if len(ends) > 1 else None
-    rounds_left = job.terms.rounds - last + 1 if job.active and not job.shortfall else 0
+    is_stalled = job.shortfall or time.time() * 1000 - job.current.opened_ms > 3 * (round_ms or 0) + STALLED_MS
+    rounds_left = job.terms.rounds - last + 1 if job.active and not is_stalled else 0
     remaining_ms = round_ms * rounds_left if round_ms is not None and rounds_left > 0 else None
     return Timing(proposed_ms, _time_of(reader, job.started), ended_ms, closed_ms, round_ms, remaining_ms)
 

@@ -76,7 +76,7 @@ async def pointed_round(page):
 
 
 @pytest.mark.timeout(900)
-async def test_charts_of_every_kind_of_job(open_link, tmp_path, monkeypatch):
+async def test_charts_of_every_kind_of_job(open_link, tmp_path):
     settings = {"learning": {"unconfined": True}}
     async with Cluster(members=4, network="memory", settings=settings) as cluster, dashboard(cluster) as (m1, login, _):
 
@@ -100,7 +100,7 @@ async def test_charts_of_every_kind_of_job(open_link, tmp_path, monkeypatch):
             await cluster.until(lambda name=name: job(ids[name])["state"] in ("done", "failed"), 300)
             assert job(ids[name])["state"] == "done", job(ids[name])["reason"]
 
-        # A running job's chart grows in place. The job pauses when it loses one of its three members.
+        # A running job's chart grows in place.
         link = login.link(WebUsers(m1.folder).issue("alice", read_only=True, valid_s=900))
         alice = await open_link("alice", link)
         page, secure = alice.page, {"aggregation": {"secure": True}}
@@ -111,15 +111,8 @@ async def test_charts_of_every_kind_of_job(open_link, tmp_path, monkeypatch):
         while await page.evaluate("[...plots.values()][0].data[0].length") < 12:  # noqa: ASYNC110 browser state
             await asyncio.sleep(0.2)
         await alice.shoot("running")
-        await cluster.kill("m3")
-        await page.get_by_text("This round is paused. Participants still needed: 1. Missing: m3.").wait_for()
-        assert not await page.get_by_text("Time remaining").count()
-        # The contract's own tests produce real false sums. Here only the message matters.
-        jobs, false_sums = m1.up.backend.jobs, {"false_sums": [{"org": "m3", "training_round": 4}]}
-        with monkeypatch.context() as patch:
-            patch.setattr(m1.up.backend, "jobs", lambda id_: [one | false_sums for one in jobs(id_)])
-            await page.get_by_text("m3 signed a false sum in training round 4").wait_for()
-            await alice.look("false-sum")
+        async with Member(m1.folder.root) as member:
+            await member.jobs.stop(ids["secure"])
 
         phone = await open_link("phone", login.link(), **PHONE)
         for name, id_ in ids.items():
@@ -176,4 +169,39 @@ async def test_charts_of_every_kind_of_job(open_link, tmp_path, monkeypatch):
         await chinese.look("comparison")
         assert [alice.faults, phone.faults, chinese.faults] == [[], [], []]
         for visitor in (alice, phone, chinese):
+            await visitor.page.close()
+
+
+async def test_a_paused_round_and_a_false_sum_are_announced(open_link, tmp_path, monkeypatch):
+    async with Cluster(members=4, network="memory") as cluster, dashboard(cluster) as (m1, login, _):
+        file, orgs = tmp_path / "job.json", ["m3", "m2", "m1"]
+        job = {
+            "name": "A secure job",
+            "purpose": "tests",
+            "rounds": 5,
+            "recipe": RECIPE,
+            "aggregation": {"secure": True},
+        }
+        file.write_text(json.dumps(job))
+        async with Member(m1.folder.root) as member:
+            proposed = await member.jobs.propose(file, participants=sorted(orgs), minimum=3, deadline_ms=500)
+        await cluster.until_height(proposed.height)
+        for org in orgs:
+            write_rows(cluster[org], 100)
+            assert (await cluster[org].up.backend.approve(proposed.transaction, "rows.csv", "", b"", ())).accepted
+            if org == "m3":
+                await cluster.kill(org)
+        # The contract's own tests produce real false sums. Here only the message matters.
+        jobs, false_sums = m1.up.backend.jobs, {"false_sums": [{"org": "m2", "training_round": 4}]}
+        monkeypatch.setattr(m1.up.backend, "jobs", lambda id_: [one | false_sums for one in jobs(id_)])
+
+        for name, kind, paused, false_sum in (
+            ("english", {}, "Participants still needed: 1. Missing: m3.", "m2 signed a false sum in training round 4"),
+            ("chinese", {"locale": "zh-CN", **PHONE}, "本轮已暂停", "m2"),
+        ):
+            visitor = await open_link(name, login.link(), **kind)
+            await visitor.page.goto(f"{visitor.address}/jobs/{proposed.id}")
+            await visitor.page.get_by_text(paused).wait_for()
+            assert false_sum in await visitor.page.locator(".alert.bad").text_content()
+            await visitor.look("paused")
             await visitor.page.close()

@@ -24,7 +24,7 @@ TEXT_ARGUMENTS = {
 }
 MESSAGE_SOURCES = (
     *("app/daemon/key_reload.py", "engine/signing_permit.py", "engine/training/*.py", "learning/data/*.py"),
-    *("learning/training/*.py", "learning/worker/*.py", "ledger/contracts/training/*.py"),
+    *("learning/training/*.py", "learning/worker/*.py", "core/averaging/*.py", "ledger/contracts/training/*.py"),
 )
 
 
