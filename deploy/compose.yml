@@ -4,7 +4,8 @@
 
 x-member: &member
   image: lepton
-  build: {context: .., dockerfile: deploy/Containerfile, args: [TORCH_INDEX]}
+  # The service `found` builds the image. Never pull it: a registry's `lepton` is not this project.
+  pull_policy: never
   volumes: [members:/member]
   restart: on-failure
   depends_on:
@@ -19,6 +20,7 @@ services:
   # Creates the four member folders and their network on the first run.
   found:
     image: lepton
+    pull_policy: build
     build: {context: .., dockerfile: deploy/Containerfile, args: [TORCH_INDEX]}
     volumes: [members:/member]
     entrypoint: [sh, -euc]
@@ -27,7 +29,8 @@ services:
         [ ! -e network.json ] || exit 0
         (umask 077; head -c 24 /dev/urandom | base64 > passphrase)
         for org in north east south west; do
-          lepton --dir $$org init --org $$org --listen 0.0.0.0:7400 --address $$org:7400 --passphrase-file passphrase
+          lepton --dir $$org init --org $$org --listen 0.0.0.0:7400 --address $$org:7400 \
+            --join-listen 0.0.0.0:7401 --passphrase-file passphrase
         done
         lepton --dir north network found --name trial --out draft.json */card.json
         for org in east south west; do lepton --dir $$org network sign draft.json; done

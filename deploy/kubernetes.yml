@@ -6,7 +6,10 @@ metadata: {name: lepton}
 spec:
   type: LoadBalancer
   selector: {app: lepton}
-  ports: [{name: members, port: 7400}]
+  ports:
+    - {name: members, port: 7400}
+    # Only a member that sends invites needs this port.
+    - {name: join, port: 7401}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -28,11 +31,14 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: folder
-          image: &image lepton
+          # Replace it with the image in your registry.
+          image: &image registry.example/lepton
           command:
             - sh
             - -ec
-            - '[ -e "$LEPTON_DIR/node.toml" ] || lepton init --org "$ORG" --listen 0.0.0.0:7400 --address "$ADDRESS"'
+            - >-
+              [ -e "$LEPTON_DIR/node.toml" ] ||
+              lepton init --org "$ORG" --listen 0.0.0.0:7400 --address "$ADDRESS" --join-listen 0.0.0.0:7401
           env: &env
             - {name: ORG, value: north}
             - {name: ADDRESS, value: "north.example:7400"}
@@ -56,7 +62,7 @@ spec:
         - name: lepton
           image: *image
           env: *env
-          ports: [{name: members, containerPort: 7400}]
+          ports: [{name: members, containerPort: 7400}, {name: join, containerPort: 7401}]
           livenessProbe:
             exec: {command: [lepton, status, --json]}
             initialDelaySeconds: 60

@@ -51,6 +51,10 @@ def init(
         list[str] | None,
         typer.Option(help="The host:port that peers connect to, if it differs from --listen. Repeatable."),
     ] = None,
+    join_listen: Annotated[
+        str | None,
+        typer.Option(help="The host:port for join requests. By default, the first invite picks a free port."),
+    ] = None,
     passphrase_file: Annotated[
         Path | None,
         typer.Option(help="Read the key passphrase from this file (mode 600) instead of prompting."),
@@ -75,6 +79,7 @@ def init(
         passphrase_file=passphrase_file,
         prompt=prompt_new_passphrase,
         tls_days=tls_days,
+        join_listen=join_listen,
     )
     print_text(f"Created member {new_card.body.org} in {root}. Peers connect to {', '.join(new_card.body.addresses)}.")
     print_text(f"To join a network, run: lepton --dir {root} network join INVITE")

@@ -44,6 +44,7 @@ def create_member(
     passphrase_file: Path | None,
     prompt: Callable[[], str] | None,
     tls_days: int = TLS_DAYS,
+    join_listen: str | None = None,
 ) -> Card:
     """Create a member's folder with settings, keys and card. Raises `SettingsError`, `FileError`, `OSError`.
 
@@ -57,14 +58,11 @@ def create_member(
     folder = Folder(root)
     if folder.settings.exists():
         raise SettingsError(f"{root} is already a member's folder; choose another, or delete it to start over")
-    host, _, port = listen.rpartition(":")
-    if not host or not port.isdigit():
-        raise SettingsError(f"{listen!r} is not a valid address: use host:port, such as 0.0.0.0:7400")
-    if port == "0":
-        # Imported here because it loads gRPC, which would slow down every command.
-        from node.edge.transport import free_port
-
-        listen = f"{host}:{free_port()}"
+    listen = _listen_address(listen)
+    if join_listen is not None:
+        join_listen = _listen_address(join_listen)
+        if join_listen.rpartition(":")[2] == listen.rpartition(":")[2]:
+            raise SettingsError(f"the join address {join_listen} needs a different port than {listen}")
     passphrase = read_passphrase(passphrase_file, prompt)
     make_private_folder(root)
     try:
@@ -74,8 +72,22 @@ def create_member(
         raise SettingsError(str(error)) from error
     write_card(folder.card, card)
     write_atomically(folder.votes, b"", mode=PRIVATE_MODE)
-    write_settings(root, Settings(org=org, listen=listen, passphrase_file=_passphrase_setting(root, passphrase_file)))
+    passphrase_setting = _passphrase_setting(root, passphrase_file)
+    write_settings(root, Settings(org=org, listen=listen, join_listen=join_listen, passphrase_file=passphrase_setting))
     return card
+
+
+def _listen_address(address: str) -> str:
+    """Validate a host:port, and replace port 0 with a free port."""
+    host, _, port = address.rpartition(":")
+    if not host or not port.isdecimal() or int(port) > 65_535:
+        raise SettingsError(f"{address!r} is not a valid address: use host:port, such as 0.0.0.0:7400")
+    if int(port) != 0:
+        return address
+    # Imported here because it loads gRPC, which would slow down every command.
+    from node.edge.transport import free_port
+
+    return f"{host}:{free_port()}"
 
 
 def _passphrase_setting(root: Path, passphrase_file: Path | None) -> str | None:
@@ -169,10 +181,7 @@ def open_join_port(root: Path) -> str:
     settings, file = read_settings(root), Folder(root).settings
     if settings.join_listen is not None:
         return settings.join_listen
-    # Imported here because it loads gRPC, which would slow down every command.
-    from node.edge.transport import free_port
-
-    listen = f"{settings.listen.rpartition(':')[0]}:{free_port()}"
+    listen = _listen_address(f"{settings.listen.rpartition(':')[0]}:0")
     # Prepend it: in TOML, a key after a table header belongs to that table.
     write_atomically(file, f'join_listen = "{listen}"\n'.encode() + file.read_bytes(), mode=PUBLIC_MODE)
     return listen

@@ -1,0 +1,68 @@
+"""The deployment files agree with each other and with the command line. `scripts/image` runs the image's steps."""
+
+import configparser
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+import yaml
+from typer.testing import CliRunner
+
+from node.app.folder.settings import read_settings
+from node.cli.main import lepton
+from tests.tools.image.containerfile import instructions
+
+DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
+
+
+def init(folder, options):
+    passphrase = folder / "passphrase"
+    passphrase.write_text("a long enough passphrase")
+    passphrase.chmod(0o600)
+    arguments = ["--dir", str(folder / "member"), "init", *options, "--passphrase-file", str(passphrase)]
+    return CliRunner().invoke(lepton, arguments)
+
+
+def test_the_image_and_the_manifest_expose_the_ports_that_the_member_opens(tmp_path):
+    service, stateful_set = yaml.safe_load_all((DEPLOY / "kubernetes.yml").read_text())
+    pod = stateful_set["spec"]["template"]["spec"]
+    first = pod["initContainers"][0]
+    variables = {variable["name"]: variable["value"] for variable in first["env"]}
+    options = re.sub(r"\$(\w+)", lambda match: variables[match[1]], first["command"][-1].partition("lepton init")[2])
+
+    assert init(tmp_path, shlex.split(options)).exit_code == 0
+
+    settings = read_settings(tmp_path / "member")
+    ports = [int(address.removeprefix("0.0.0.0:")) for address in (settings.listen, settings.join_listen)]
+    assert [port["port"] for port in service["spec"]["ports"]] == ports
+    assert [port["containerPort"] for port in pod["containers"][0]["ports"]] == ports
+    assert ("EXPOSE", " ".join(map(str, ports))) in instructions((DEPLOY / "Containerfile").read_text())
+
+
+@pytest.mark.parametrize(
+    ("address", "error"),
+    [("7401", "host:port"), ("0.0.0.0:74010", "host:port"), ("0.0.0.0:7400", "different port")],
+)
+def test_a_bad_join_address_creates_no_member(tmp_path, address, error):
+    result = init(tmp_path, ["--org", "north", "--listen", "0.0.0.0:7400", "--join-listen", address])
+
+    assert result.exit_code != 0
+    assert error in result.output + str(result.exception)
+    assert not (tmp_path / "member").exists()
+
+
+def test_compose_builds_the_image_once_and_never_pulls_it():
+    services = yaml.safe_load((DEPLOY / "compose.yml").read_text())["services"].values()
+
+    assert sum("build" in service for service in services) == 1
+    assert {service["pull_policy"] for service in services} == {"build", "never"}
+
+
+def test_the_unit_survives_oom_kills_and_has_no_setting_that_breaks_the_sandbox():
+    unit = configparser.ConfigParser()
+    unit.read(DEPLOY / "lepton.service")
+
+    assert unit["Service"]["OOMPolicy"] == "continue"
+    # tests/sandbox/deployment.py reproduces the settings that are mounts.
+    assert [name for name in ("RestrictNamespaces", "RestrictSUIDSGID", "ProcSubset") if name in unit["Service"]] == []

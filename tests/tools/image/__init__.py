@@ -1,0 +1,1 @@
+"""Runs deploy/Containerfile without a container engine, for `scripts/image`."""
