@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from node.app.admin.doctor.compute import compute
 from node.app.admin.doctor.data import released_data
 from node.app.admin.doctor.filesystem import network_filesystem
 from node.app.admin.doctor.finding import Finding, Severity
@@ -45,6 +46,7 @@ def examine(snapshot: Snapshot) -> list[Finding]:
         admission,
         quorum,
         training,
+        compute,
         waiting,
         released_data,
         programs,

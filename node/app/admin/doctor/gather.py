@@ -314,6 +314,9 @@ def daemon_info(status: Mapping[str, Any]) -> DaemonInfo:
         reached_by={peer: tuple(addresses) for peer, addresses in status.get("reached_by", {}).items()},
         failures=status.get("failures", {}),
         failing_jobs=status.get("failing_jobs", {}),
+        compute_error=status.get("compute_error"),
+        cluster=status.get("cluster"),
+        unfit_tasks=status.get("unfit_tasks", {}),
     )
 
 

@@ -5,6 +5,7 @@ from typing import Literal
 
 from node.app.daemon.queries.grants import Exposure
 from node.ledger.protocol import LATEST
+from node.operator.shapes import Cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,6 +195,10 @@ class DaemonInfo:
     """The last unexpected error of each daemon component."""
     failing_jobs: dict[str, str] = field(default_factory=dict)
     """By job id, why this member cannot train in a running job."""
+    compute_error: str | None = None
+    cluster: Cluster | None = None
+    unfit_tasks: dict[str, str] = field(default_factory=dict)
+    """By task id, why the cluster cannot run a waiting task's items."""
 
 
 @dataclass(frozen=True, slots=True)
