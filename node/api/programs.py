@@ -33,6 +33,11 @@ if TYPE_CHECKING:
 TRAINING = {"epochs": 3, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.001}
 """Training settings for a dry run without a job file."""
 ROUNDS = 3
+_MISSING_SETTING = re.compile(r"failed in (build_model|load_data)\b[^:]*: KeyError")
+_NEEDS_JOB_FILE = (
+    "This check passes no `config` or `files`. If the program needs them, list them in a job file and run: "
+    "lepton job check JOB_FILE --data DATA"
+)
 
 
 class Programs:
@@ -141,7 +146,13 @@ class Programs:
             content = json.dumps({**recipe, **changes, "model": {"kind": "program", **source_fields(source)}}).encode()
             parse_recipe(content)
             learner = local_learner(self._session.folder, path.parent, show_output=True)
-            return content, one_shot.try_program(learner, content, rows, rounds, lambda done: progress(done, rounds))
+            try:
+                trial = one_shot.try_program(learner, content, rows, rounds, lambda done: progress(done, rounds))
+            except LearnerError as error:
+                if not _MISSING_SETTING.search(str(error)):
+                    raise
+                raise LearnerError(f"{error}. {_NEEDS_JOB_FILE}") from error
+            return content, trial
 
         if not (is_label_optional and {"loss", "evaluate"} <= functions):
             try:

@@ -65,7 +65,8 @@ def check(
 ) -> None:
     """Test a program by training on your data only.
 
-    The program runs in the same sandbox that other members use. Its output and tracebacks go to standard error.
+    The program runs in the same sandbox that other members use. Its output and tracebacks go to standard error. To
+    test a program that needs a job's `config` or `files`, use `lepton job check`.
 
     Example: lepton program check mine.py --data rows.csv --label disease
     """

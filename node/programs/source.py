@@ -5,6 +5,7 @@ all look up a module by its name or its file.
 """
 
 import importlib
+import os
 import sys
 import tempfile
 import traceback
@@ -18,6 +19,8 @@ from node.programs.requirements import require_installed
 
 PACKAGE: Final = "program"
 """The module name of a single file, or of a folder whose entry module is `__init__.py`."""
+TOP_LEVEL: Final = "the file"
+"""What `why_it_failed` takes as the function if the import itself failed."""
 
 
 class _Unpacked:
@@ -91,4 +94,22 @@ def why_it_failed(function: str, error: BaseException) -> str:
     lines = [line for name, line in own if name == entry]
     location = f", line {lines[-1]}" if lines else ""
     module = f" ({own[-1][0]}, line {own[-1][1]})" if own and own[-1][0] != entry else ""
-    return f"The program failed in {function}{location}: {type(error).__name__}: {error}{module}"
+    # A syntax error's text repeats its location.
+    text = error.msg if isinstance(error, SyntaxError) and error.filename in names else error
+    place = entry if function == TOP_LEVEL and len(names) > 1 else function
+    return f"The program failed in {place}{location}: {type(error).__name__}: {text}{module}{_advice(error)}"
+
+
+def _advice(error: BaseException) -> str:
+    """The fix for code that depends on how, or from which directory, its author ran it."""
+    if isinstance(error, ImportError) and "attempted relative import" in str(error):
+        return (
+            ". Import modules by their path in the program's folder, such as `from layers.unet import UNet`. "
+            "Relative imports between top-level modules work only if the entry module is __init__.py."
+        )
+    if isinstance(error, FileNotFoundError) and isinstance(error.filename, str) and not os.path.isabs(error.filename):
+        return (
+            ". A program does not run in your working directory. Open its own text files relative to `__file__`, and "
+            'list other files in `files`, which puts their paths in config["files"].'
+        )
+    return ""

@@ -24,7 +24,7 @@ from node.learning.program.catalog import source_to_run
 from node.learning.program.helpers import is_helper
 from node.learning.spec.preprocessing import Preprocessing, width_of
 from node.learning.spec.recipe import FILES_VARIABLE, Program, Recipe
-from node.programs.source import run_source, why_it_failed
+from node.programs.source import TOP_LEVEL, run_source, why_it_failed
 
 _VARIANCE: Final = "running_var"
 _VARIANCE_MIN: Final = 1e-30
@@ -55,7 +55,7 @@ def _run(source: str, seed: int) -> dict[str, Any]:
     if FILES_VARIABLE not in os.environ:
         raise ProgramError(f"Programs are disabled in this process: {FILES_VARIABLE} is not set.")
     seed_everything(seed)
-    with wrap_program_errors("the file"):
+    with wrap_program_errors(TOP_LEVEL):
         variables = vars(run_source(source))
     if not callable(variables.get("build_model")):
         raise ProgramError("The program must define build_model(config), which returns a torch.nn.Module.")

@@ -1,6 +1,7 @@
 """Folders of modules: packing, validation of what peers send, importing, and declared requirements."""
 
 import pickle
+import re
 import sys
 
 import pytest
@@ -8,7 +9,7 @@ import pytest
 from node.programs.bundle import FILES_MAX, SOURCE_BYTES_MAX, BundleError, files_in, pack, read_program
 from node.programs.extra_files import ExtraFileError, ExtraFiles, digest_of
 from node.programs.requirements import RequirementError, require_installed
-from node.programs.source import program_modules, run_source, why_it_failed
+from node.programs.source import TOP_LEVEL, program_modules, run_source, why_it_failed
 
 FILES = {
     "program.py": "from layers.sizes import Sizes, fail\n\ndef run():\n    fail()\n",
@@ -105,6 +106,22 @@ def test_modules_are_importable_until_another_program_replaces_them():
 
     run_source("x = 1")
     assert "layers.sizes" not in sys.modules
+
+
+@pytest.mark.parametrize(
+    ("entry", "message"),
+    [
+        ("from .part import x", r"in program.py, line 1: ImportError: .* Import modules by their path"),
+        ("open('weights.pt')", r"FileNotFoundError: .* does not run in your working directory"),
+        ("open(__file__ + '.absent')", r"FileNotFoundError: .*absent'$"),
+        ("import part", r"in program.py, line 1: SyntaxError: expected ':' \(part.py, line 2\)$"),
+    ],
+)
+def test_a_failed_import_is_explained(entry, message):
+    with pytest.raises((ImportError, OSError, SyntaxError)) as raised:
+        run_source(pack("program.py", {"program.py": entry, "part.py": "\nif True\n    x = 7"}))
+
+    assert re.search(message, why_it_failed(TOP_LEVEL, raised.value))
 
 
 def test_a_package_can_use_relative_imports():

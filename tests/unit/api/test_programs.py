@@ -1,0 +1,24 @@
+"""Dry runs of a program without a job file."""
+
+import pytest
+
+from node.api import Member
+from node.base.ports import LearnerError
+
+SOURCE = """
+import torch
+
+def load_data(path, config):
+    return torch.randn(40, 2), torch.arange(40) % 2
+
+def build_model(config):
+    return torch.load(config["files"]["weights.pt"])
+"""
+
+
+async def test_a_program_that_needs_the_jobs_files_is_pointed_to_job_check(tmp_path):
+    (tmp_path / "mine.py").write_text(SOURCE)
+    (tmp_path / "data.txt").write_text("unused")
+
+    with pytest.raises(LearnerError, match=r"KeyError: 'weights.pt'.* lepton job check"):
+        await Member(tmp_path / "member").programs.try_out(tmp_path / "mine.py", tmp_path / "data.txt")
