@@ -96,6 +96,11 @@ class OperatorStub:
                 request_serializer=operator__pb2.HaltCall.SerializeToString,
                 response_deserializer=operator__pb2.Json.FromString,
                 _registered_method=True)
+        self.SandboxFailure = channel.unary_unary(
+                '/lepton.Operator/SandboxFailure',
+                request_serializer=operator__pb2.Empty.SerializeToString,
+                response_deserializer=operator__pb2.Json.FromString,
+                _registered_method=True)
         self.Card = channel.unary_unary(
                 '/lepton.Operator/Card',
                 request_serializer=operator__pb2.Empty.SerializeToString,
@@ -222,6 +227,13 @@ class OperatorServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SandboxFailure(self, request, context):
+        """Tests the program sandbox under the daemon's own restrictions. Returns null, or the reason and fix of a failure.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Card(self, request, context):
         """This organisation's newest card on the ledger, in the byte form that is signed; empty before its admission.
         """
@@ -332,6 +344,11 @@ def add_OperatorServicer_to_server(servicer, server):
             'Halt': grpc.unary_unary_rpc_method_handler(
                     servicer.Halt,
                     request_deserializer=operator__pb2.HaltCall.FromString,
+                    response_serializer=operator__pb2.Json.SerializeToString,
+            ),
+            'SandboxFailure': grpc.unary_unary_rpc_method_handler(
+                    servicer.SandboxFailure,
+                    request_deserializer=operator__pb2.Empty.FromString,
                     response_serializer=operator__pb2.Json.SerializeToString,
             ),
             'Card': grpc.unary_unary_rpc_method_handler(
@@ -695,6 +712,33 @@ class Operator:
             target,
             '/lepton.Operator/Halt',
             operator__pb2.HaltCall.SerializeToString,
+            operator__pb2.Json.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SandboxFailure(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/SandboxFailure',
+            operator__pb2.Empty.SerializeToString,
             operator__pb2.Json.FromString,
             options,
             channel_credentials,

@@ -21,6 +21,7 @@ T = TypeVar("T")
 CALL_TIMEOUT_S = 10.0
 APPROVE_TIMEOUT_S = 12 * 3_600.0
 """Approving a job may download gigabytes of weights, and reads all of the data."""
+SANDBOX_TIMEOUT_S = 30.0
 PRESENT_TIMEOUT_S = 150.0
 FETCH_TIMEOUT_S = 90.0
 RESTORE_TIMEOUT_S = 3_600.0
@@ -140,6 +141,10 @@ class OperatorClient:
     async def halt(self, height: int | None = None, *, off: bool = False) -> dict[str, Any]:
         """Halt the member at a height, or end the halt. With neither argument, only return the state."""
         return await self._json(self._stub.Halt(operator_pb2.HaltCall(height=height, off=off), timeout=CALL_TIMEOUT_S))
+
+    async def sandbox_failure(self) -> dict[str, str] | None:
+        """Have the daemon test the program sandbox: None if it works, or else `reason` and `fix`."""
+        return await self._json(self._stub.SandboxFailure(operator_pb2.Empty(), timeout=SANDBOX_TIMEOUT_S))
 
     async def card(self) -> bytes:
         """This organisation's newest card on the ledger, in canonical bytes; empty if it was never admitted."""

@@ -75,6 +75,10 @@ class OperatorBackend(Protocol):
         """The height at which this member halts, if any, and whether it has halted."""
         ...
 
+    async def sandbox_failure(self) -> dict[str, str] | None:
+        """Test the program sandbox: None if it works, or else `reason` and `fix`."""
+        ...
+
     def card(self) -> bytes:
         """This organisation's newest card on the ledger; empty if it was never admitted."""
         ...
@@ -187,6 +191,9 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
             return _json(self._backend.halting())
         async with _refusals(context):
             return _json(await self._backend.halt(None if request.off else request.height))
+
+    async def SandboxFailure(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:
+        return _json(await self._backend.sandbox_failure())
 
     async def Card(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.CardReply:
         return operator_pb2.CardReply(card=self._backend.card())

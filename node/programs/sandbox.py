@@ -18,6 +18,7 @@ from typing import Final
 
 import node
 from node.base.errors import ExplainedError
+from node.programs.sandbox_failure import NOT_INSTALLED, NOT_LINUX, SandboxFailure, diagnose
 
 SCRATCH_BYTES_MAX: Final = 256 << 20
 """The size limit of each temporary folder, which is a tmpfs."""
@@ -27,10 +28,7 @@ _LINKED: Final = "/linked"
 """Where a data folder with symbolic links, and their targets, are mounted."""
 _ENVIRONMENT: Final = {"USER": "lepton", "LOGNAME": "lepton", "HOME": "/tmp", "TMPDIR": "/tmp"}
 """The sandbox has no /etc/passwd, where libraries would look up the user and a place for their caches."""
-ADVICE: Final = (
-    "install the bubblewrap package, or let programs run without a sandbox by setting `unconfined = true` in "
-    "[learning] of node.toml"
-)
+FALLBACK: Final = "or let programs run without a sandbox by setting `unconfined = true` in [learning] of node.toml"
 _SYSTEM: Final = (
     "/usr",
     "/bin",
@@ -48,6 +46,11 @@ _TRIAL_S: Final = 20
 
 class SandboxError(ExplainedError):
     """The sandbox is unavailable on this machine."""
+
+
+class _TrialFailed(Exception):
+    def __init__(self, failure: SandboxFailure) -> None:
+        self.failure = failure
 
 
 @dataclass(slots=True)
@@ -82,8 +85,10 @@ def confine(
 
     Raises `SandboxError` if the sandbox is unavailable, and `OSError`.
     """
-    if (reason := why_not()) is not None:
-        raise SandboxError(f"This member can run only built-in programs: {reason}. To run others, {ADVICE}.")
+    if (failure := sandbox_failure()) is not None:
+        raise SandboxError(
+            f"This member can run only built-in programs: {failure.reason}. To run others, {failure.fix}, {FALLBACK}."
+        )
     sandboxed = SandboxCommand()
     options = [*_isolation_options(gpus, shared_memory_bytes), "--dir", DATA, "--dir", FILES]
     for path in linked:
@@ -117,7 +122,7 @@ def uses_sandbox(*, unconfined: bool) -> bool:
         return True
     try:
         _require_bubblewrap()
-    except SandboxError:
+    except _TrialFailed:
         return False
     except subprocess.TimeoutExpired:
         # A program can overload the machine, and that must not switch the sandbox off.
@@ -136,20 +141,26 @@ def describe_sandbox(*, unconfined: bool) -> str:
 
 def why_not() -> str | None:
     """Why the sandbox is unavailable on this machine, or None if it works."""
+    failure = sandbox_failure()
+    return None if failure is None else failure.reason
+
+
+def sandbox_failure() -> SandboxFailure | None:
+    """Why this process cannot start a sandbox and how to fix that, or None if it can; blocking."""
     try:
         _require_bubblewrap()
-    except SandboxError as error:
-        return str(error)
+    except _TrialFailed as error:
+        return error.failure
     except subprocess.TimeoutExpired:
-        return f"bubblewrap did not finish within {_TRIAL_S} s"
+        return SandboxFailure(f"bubblewrap did not finish within {_TRIAL_S} s", "reduce the machine's load")
     return None
 
 
 def _require_bubblewrap() -> None:
-    """Raises `SandboxError`, `subprocess.TimeoutExpired`."""
+    """Raises `_TrialFailed`, `subprocess.TimeoutExpired`."""
     bwrap = shutil.which("bwrap") if sys.platform == "linux" else None
     if bwrap is None:
-        raise SandboxError("bubblewrap is not installed")
+        raise _TrialFailed(NOT_INSTALLED if sys.platform == "linux" else NOT_LINUX)
     _try_bubblewrap(bwrap)
 
 
@@ -159,9 +170,7 @@ def _try_bubblewrap(bwrap: str) -> None:
     trial = [bwrap, *_isolation_options(), "--remount-ro", "/", "--", sys.executable, "-c", ""]
     result = subprocess.run(trial, capture_output=True, timeout=_TRIAL_S, check=False)
     if result.returncode != 0:
-        lines = result.stderr.decode("utf-8", "replace").strip().splitlines()
-        cause = lines[-1][:200] if lines else f"exit code {result.returncode}"
-        raise SandboxError(f"the bubblewrap sandbox failed to start ({cause})")
+        raise _TrialFailed(diagnose(result.stderr.decode("utf-8", "replace"), result.returncode))
 
 
 def _isolation_options(gpus: Sequence[Path] = (), shared_memory_bytes: int = SCRATCH_BYTES_MAX) -> list[str]:

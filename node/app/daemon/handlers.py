@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
 
@@ -43,6 +43,7 @@ from node.ledger.contracts.training import (
 from node.ledger.contracts.training import job as read_job
 from node.ledger.messages import refusal_message
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, shapes
+from node.programs.sandbox import sandbox_failure
 
 log = structlog.get_logger()
 
@@ -269,6 +270,11 @@ class Backend:
         """The height at which this member halts, if any, and whether it has halted."""
         replica = self._engine.replica
         return {"halt_at": replica.halt_at, "halted": replica.is_halted, "height": replica.height}
+
+    async def sandbox_failure(self) -> dict[str, str] | None:
+        """Test the program sandbox under this process's restrictions: None if it works, or else `reason` and `fix`."""
+        failure = await asyncio.to_thread(sandbox_failure)
+        return None if failure is None else asdict(failure)
 
     async def fetch_data(self, data: str, basis: bytes, version: int) -> shapes.Arrival:
         """Start or continue to fetch a version of another member's data set. Raises `OperatorRefusal`."""

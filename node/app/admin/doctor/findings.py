@@ -9,11 +9,11 @@ from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.network import clocks, links, ports, rotation_advice
 from node.app.admin.doctor.outbound import admission, dns, proxy
 from node.app.admin.doctor.quorum import OUTSIDE, quorum
+from node.app.admin.doctor.sandbox import programs
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.common.timestamps import DAY_MS
 from node.app.common.units import counted
 from node.ledger.protocol import LATEST
-from node.programs.sandbox import ADVICE
 
 FREE_BYTES_LOW = 2 << 30
 FREE_BYTES_MIN = 200 << 20
@@ -276,19 +276,6 @@ def training(snapshot: Snapshot) -> Iterator[Finding]:
             f"fix the cause, and it rejoins within a minute; or leave the job: {snapshot.lepton} job leave {job[:16]}"
         )
         yield Finding("training", Severity.PROBLEM, f"this member cannot train in job {job[:16]}: {reason}", advice)
-
-
-def programs(snapshot: Snapshot) -> Iterator[Finding]:
-    """Whether this machine can sandbox other members' programs."""
-    if snapshot.unconfined_because is None:
-        yield Finding("programs", Severity.OK, "other members' programs run in a bubblewrap sandbox")
-    elif snapshot.allows_unconfined:
-        message = f"other members' programs run without a sandbox and can read your keys: {snapshot.unconfined_because}"
-        advice = "install bubblewrap, or remove `unconfined = true` from node.toml"
-        yield Finding("programs", Severity.WARNING, message, advice)
-    else:
-        message = f"no sandbox is available for other members' programs: {snapshot.unconfined_because}"
-        yield Finding("programs", Severity.NOTE, message, f"to train in jobs with a custom program, {ADVICE}")
 
 
 def protocol(snapshot: Snapshot) -> Iterator[Finding]:

@@ -18,6 +18,7 @@ from typing import Any
 
 from node.app.admin.doctor.filesystem import filesystem_type
 from node.app.admin.doctor.outbound import probe_outbound
+from node.app.admin.doctor.sandbox import probe_sandbox
 from node.app.admin.doctor.snapshot import (
     CardInfo,
     ConsensusInfo,
@@ -45,7 +46,6 @@ from node.ledger.contracts.contract import View, view
 from node.ledger.errors import LedgerError
 from node.ledger.genesis import verify_genesis
 from node.operator import DaemonUnreachable, OperatorClient, OperatorError, whose
-from node.programs.sandbox import why_not
 
 DIAL_TIMEOUT_S = 3.0
 PROBES = 5
@@ -69,6 +69,7 @@ async def gather(root: Path) -> Snapshot:
     targets = tuple(dict.fromkeys((listen, *addresses)))
     ports = dict(zip(targets, await asyncio.gather(*map(_dial, targets)), strict=True))
     connected = [] if daemon is None else [peer.org for peer in daemon.peers if peer.connected]
+    sandbox, tested_by_daemon = await probe_sandbox(root, ask_daemon=daemon is not None)
     return Snapshot(
         now_ms=time.time_ns() // 1_000_000,
         org=settings.org,
@@ -84,7 +85,9 @@ async def gather(root: Path) -> Snapshot:
         own_ports=tuple(ports[address] for address in addresses),
         listen_port=ports[listen],
         outbound=await probe_outbound(folder, settings, connected),
-        unconfined_because=await asyncio.to_thread(why_not),
+        unconfined_because=None if sandbox is None else sandbox.reason,
+        sandbox_fix="" if sandbox is None else sandbox.fix,
+        sandbox_tested_by_daemon=tested_by_daemon,
         allows_unconfined=settings.learning.unconfined,
         lepton=f"lepton --dir {shlex.quote(str(root))}",
     )

@@ -223,6 +223,9 @@ class Snapshot:
     outbound: OutboundInfo = OutboundInfo()
     unconfined_because: str | None = None
     """Why this machine can't sandbox other members' programs; None if it can."""
+    sandbox_fix: str = ""
+    sandbox_tested_by_daemon: bool = False
+    """False if the test ran in this process, without the restrictions of the daemon's systemd unit or container."""
     allows_unconfined: bool = False
     """Whether `unconfined = true` lets them run without the sandbox in that case."""
     lepton: str = "lepton"
