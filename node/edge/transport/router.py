@@ -26,6 +26,11 @@ class Router:
         self._proxy = proxy
         self._login_failure = ""
         self._login_retry_s = 0.0
+        self._accepted: set[str] = set()
+        """The addresses for which the proxy accepted the last login, and which a pause therefore doesn't affect.
+
+        A proxy may reject a valid login for just one destination, and a peer must not cut off the others that way.
+        """
 
     def proxy_for(self, address: str) -> Proxy | None:
         """The proxy through which the address is reached; None if it is reached directly."""
@@ -36,7 +41,7 @@ class Router:
         proxy = self.proxy_for(address)
         if proxy is None:
             return await self._connect_directly(address, timeout_s)
-        if time.monotonic() < self._login_retry_s:
+        if time.monotonic() < self._login_retry_s and address not in self._accepted:
             raise ProxyLoginFailed(self._login_failure)
         try:
             connection = await self._connect_directly(proxy.address, timeout_s)
@@ -72,13 +77,17 @@ class Router:
             async with asyncio.timeout(PROXY_TIMEOUT_S):
                 await proxy.open_tunnel(connection, address)
         except ProxyLoginFailed as error:
-            self._login_failure, self._login_retry_s = str(error), time.monotonic() + PROXY_LOGIN_RETRY_S
+            self._accepted.discard(address)
+            # Without credentials, there is no account that could be locked.
+            if proxy.credentials is not None:
+                self._login_failure, self._login_retry_s = str(error), time.monotonic() + PROXY_LOGIN_RETRY_S
             raise
         except LinkError:
             raise
         except OSError as error:
             reason = _reason(error, PROXY_TIMEOUT_S)
             raise LinkError(f"the proxy {proxy.address} did not connect to {address} ({reason})") from error
+        self._accepted.add(address)
 
     async def _connect_directly(self, address: str, timeout_s: float) -> socket.socket:
         port, reason = _port_of(address), ""

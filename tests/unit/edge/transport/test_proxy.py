@@ -56,18 +56,46 @@ async def test_a_proxy_cannot_redirect_a_link_to_another_member(parties):
         assert a.heard.links == []
 
 
-@pytest.mark.parametrize(("credentials", "message"), [(None, "requires credentials"), (b"me:secret", "rejected")])
-async def test_a_failed_login_is_not_repeated_and_does_not_reveal_the_credentials(credentials, message):
+async def test_a_failed_login_is_not_repeated_and_does_not_reveal_the_credentials():
     async with ConnectProxy({}, CREDENTIALS) as server:
-        proxy = Proxy(server.address, credentials=credentials)
+        proxy = Proxy(server.address, credentials=b"me:secret")
         router = Router(proxy)
         for address in ("b.test:443", "c.test:443"):
-            with pytest.raises(ProxyLoginFailed, match=message) as caught:
+            with pytest.raises(ProxyLoginFailed, match="rejected") as caught:
                 await router.connect(address)
 
     assert len(server.requests) == 1
     for secret in ("secret", base64.b64encode(b"me:secret").decode()):
         assert secret not in f"{caught.value} {proxy!r}"
+
+
+@pytest.mark.parametrize(("credentials", "message"), [(None, "requires credentials"), (CREDENTIALS, "rejected")])
+async def test_a_destination_that_gets_407_does_not_cut_off_other_peers(parties, credentials, message):
+    """Squid answers 407 if its rules want a login, or another user, for just this destination."""
+    b = await parties.start("b")
+    async with ConnectProxy({"b.test:443": b.transport.bound_port}, credentials) as server:
+        router = Router(Proxy(server.address, credentials=credentials))
+        if credentials is not None:
+            (await router.connect("b.test:443")).close()
+        server.response = b"HTTP/1.1 407 No\r\n\r\n"
+        with pytest.raises(ProxyLoginFailed, match=message):
+            await router.connect("c.test:443")
+        server.response = None
+
+        assert await proves(router, "b.test:443", [b.tls.certificate], 10)
+
+
+async def test_after_a_password_change_each_known_address_is_tried_only_once(parties):
+    b = await parties.start("b")
+    async with ConnectProxy({"b.test:443": b.transport.bound_port}, CREDENTIALS) as server:
+        router = Router(Proxy(server.address, credentials=CREDENTIALS))
+        (await router.connect("b.test:443")).close()
+        server.credentials = b"me:changed"
+        for _ in range(3):
+            with pytest.raises(ProxyLoginFailed):
+                await router.connect("b.test:443")
+
+    assert len(server.requests) == 2
 
 
 @pytest.mark.parametrize(
