@@ -71,8 +71,8 @@ class Credentials:
         self._write = write
 
     def complete(self, place: str) -> str:
-        """Add the stored credentials, if any, to a recorded location."""
-        return self._read().get(place, place) if "://" in place else place
+        """A location with its stored credentials, if any. They replace those that an older record contains."""
+        return self._read().get(without_credentials(place), place) if "://" in place else place
 
     def keep(self, url: str) -> None:
         """Store or replace the credentials in `url`, if it has any. The caller holds the vault's lock."""

@@ -25,7 +25,7 @@ from node.edge.vault.chunks import CHUNK_BYTES, chunks_root
 from node.edge.vault.errors import Busy, DuplicateVersion, VaultError, VersionDamaged, VersionNotFound
 from node.edge.vault.extraction import VersionReader
 from node.edge.vault.journal import ChunkJournal, OrphanCleanup, sweep
-from node.edge.vault.locations import Credentials, check_credentials, redact
+from node.edge.vault.locations import Credentials, check_credentials, redact, without_credentials
 from node.edge.vault.reading import ChunkReader
 from node.edge.vault.records import Damage, Records, Version, WriteFile
 from node.edge.vault.sources import Source, SourceFile
@@ -164,8 +164,10 @@ class Vault:
 
         Raises `DuplicateVersion` if a version has exactly the same data, `SourceRefused`, `VaultError`, `OSError`.
         """
-        check_credentials(place or "")
-        url = self.storage(place or self.default_place).pinned_url()
+        place = place or self.default_place
+        check_credentials(place)
+        has_credentials = without_credentials(place) != place
+        url = (ChunkStorage(place) if has_credentials else self.storage(place)).pinned_url()
         chunks = ChunkStorage(url)
         # Locked until the end, or another command would delete these chunks, which are in no record yet.
         with self.alone():

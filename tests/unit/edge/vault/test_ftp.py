@@ -116,6 +116,16 @@ def test_a_wrong_password_is_neither_shown_nor_stored_and_a_new_one_applies_to_a
     assert vault.verify(version) == []
 
 
+def test_a_new_password_also_applies_to_an_older_record_that_contains_the_previous_one(tmp_path, ftp):
+    url, vault = ftp.url("ada:hunter2%2F%40"), make_vault(tmp_path)
+    vault.records.keep(replace(add(tmp_path, url), place=url))
+    ftp.password = "hunter3"
+
+    add(tmp_path, ftp.url("ada:hunter3"), "other")
+
+    assert vault.verify(vault.records.version("rows")) == []
+
+
 def test_an_older_record_with_a_password_opens_without_showing_it(tmp_path, ftp):
     url, vault = ftp.url("ada:hunter2%2F%40"), make_vault(tmp_path)
     vault.records.keep(replace(add(tmp_path, url), place=url))
