@@ -146,7 +146,7 @@ class Jobs:
 
         Args:
             file: The job file.
-            data: The training data. Every fourth row is held out for evaluation.
+            data: The training data. About a quarter is held out for evaluation, by group or time if the job says so.
             rounds: Overrides the file's number of rounds.
             progress: Called with the rounds completed and the total.
         """

@@ -16,7 +16,7 @@ from node.base.work import FILES_BYTES_MAX, FILES_MAX, VALUE_BYTES_MAX
 from node.edge.compute.values import to_json
 from node.programs.seeding import Seeding
 from node.programs.serving import connect, limit_memory
-from node.programs.source import run_source, why_it_failed
+from node.programs.source import TOP_LEVEL, run_source, why_it_failed
 
 REQUESTS_WAITING_MAX: Final = 1
 FAILURE_CHARACTERS_MAX: Final = 1000
@@ -41,7 +41,7 @@ class Child:
             self._module = run_source(source)
         except (Exception, SystemExit) as error:
             # Untrusted code may raise anything, and its author needs the error and the line.
-            raise ProgramFailure(why_it_failed("the file", error)) from error
+            raise ProgramFailure(why_it_failed(TOP_LEVEL, error)) from error
         if header["function"] == "run":
             self._function("run")
 
