@@ -72,7 +72,7 @@ def show_verified_card(path: Path, genesis: Path, model: Path | None, *, as_json
         print_json({"holds": True, "kind": "model card", **dataclasses.asdict(verified)})
         return
     if verified.model_checked:
-        print_text("The card is valid: the network agreed on this exact model file under the terms on the card.")
+        print_text("The card is valid: this exact model file is the job's result, under the terms on the card.")
     else:
         print_text("The card is valid, but NO model file was checked. To check one, add: --model FILE")
     rows = [
@@ -83,6 +83,7 @@ def show_verified_card(path: Path, genesis: Path, model: Path | None, *, as_json
         ("purpose", verified.purpose),
         ("participants", ", ".join(verified.participants)),
         ("model", verified.model),
+        ("confirmed by", ", ".join(verified.confirmed_by)),
         ("round", str(verified.model_round)),
         ("block", f"{verified.height}, signed by {', '.join(verified.signed_by)}"),
     ]

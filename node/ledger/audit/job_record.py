@@ -3,6 +3,7 @@
 Model cards contain proofs of exactly the keys that `read_job` reads. Reading another key needs a new card format.
 """
 
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -63,6 +64,30 @@ class JobRecord:
     def trained(self) -> tuple[TrainingRound, ...]:
         """The rounds that averaged updates into a new model."""
         return tuple(record for record in self.rounds[1:] if record.phase is Phase.CLOSED)
+
+    @property
+    def contributors(self) -> frozenset[OrgId]:
+        """The participants whose updates are in the result."""
+        return frozenset(org for record in self.trained[: self.result.training_round] for org in record.candidates)
+
+    @property
+    def confirmed_by(self) -> list[OrgId]:
+        """The participants that reported the result's digest before its round closed."""
+        record = self.rounds[self.result.training_round]
+        reports = record.haves or record.prepared
+        return sorted(report.org for report in reports if report.model == self.result.model)
+
+    @property
+    def privacy_cost_factor(self) -> int:
+        """How many times a row may bear the job's privacy cost, because its data set was used more than once.
+
+        Costs add up over participants. At one participant, a row in k versions has k times the sensitivity, which
+        costs k² times as much.
+        """
+        factors: Counter[str] = Counter()
+        for (data, _), versions in Counter((use.used.data, use.org) for use in self.uses).items():
+            factors[data] += versions**2
+        return max(factors.values(), default=1)
 
 
 def read_job(ledger: Readable, id_: Digest) -> JobRecord:

@@ -59,6 +59,8 @@ class VerifiedCard:
     state: str
     """`done` or `failed`."""
     participants: tuple[str, ...]
+    confirmed_by: tuple[str, ...]
+    """The participants that reported the model's digest. The network's other members never see the model."""
     model: str
     """The SHA-256 of the job's result."""
     model_round: int
@@ -127,6 +129,7 @@ def verify_card(
         purpose=terms.purpose,
         state=record.job.state.name.lower(),
         participants=terms.participants,
+        confirmed_by=tuple(record.confirmed_by),
         model=record.result.model.hex(),
         model_round=record.result.training_round,
         model_checked=model is not None,
@@ -185,7 +188,7 @@ def _check_model(path: Path, record: JobRecord) -> None:
                 f"{path} is this job's model from round {other}, but the card describes round {result.training_round}"
             )
         raise ModelCardError(
-            f"{path} is not the model that the network agreed on: its SHA-256 is {digest.hex()}, not "
+            f"{path} is not the model that the participants agreed on: its SHA-256 is {digest.hex()}, not "
             f"{result.model.hex()}. It was changed, fine-tuned or exported, or is from another job"
         )
     # The ledger records only the file's digest, so colluding participants could agree on a file with another recipe.

@@ -77,6 +77,7 @@ def data_section(record: JobRecord) -> Html:
             "Data", "declared", *parts, note("No member named a registered data set, so no grant was checked.")
         )
     uses = [(use.org, join(quoted(use.used.data), f", version {use.used.version}"), _grant(use)) for use in record.uses]
+    is_reused = len({use.used.data for use in record.uses}) < len(record.uses)
     return section(
         "Data",
         "declared",
@@ -84,6 +85,7 @@ def data_section(record: JobRecord) -> Html:
         tag("h3", "Registered data sets and grants ", badge("proven")),
         table(("Member", "Data set", "Right to use it"), uses),
         note("The ledger checked each grant at approval, and again when each round opened."),
+        note("A data set was used repeatedly, so its rows may be counted more than once.") if is_reused else "",
     )
 
 
@@ -124,6 +126,19 @@ def metrics_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
             f"Each member scored the models on its own validation rows and published the result {steps}. "
             "The same scores selected this model, so they are optimistic; they don't replace an independent test set."
         ),
+    )
+
+
+def clipping_warning(record: JobRecord, recipe: Mapping[str, Any]) -> Html | None:
+    """A warning if the result's metric may be worse than published. The proposer chooses the range that clips it."""
+    selection, reported = selection_of(recipe), record.metrics.get(record.result.training_round, {})
+    orgs = sorted(org for org, steps in reported.items() if not steps)
+    if selection.bounds is None or not orgs:
+        return None
+    return join(
+        tag("b", "The metric is clipped. "),
+        f"The score from {', '.join(orgs)} is the worst that could be published "
+        f"({metric_text(selection.value_of(0))}), so the model's true {metric_title(recipe)} may be much worse.",
     )
 
 

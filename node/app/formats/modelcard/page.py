@@ -42,13 +42,18 @@ def render(network: str, certified: CertifiedHeader, record: JobRecord, own: Own
 
 def _summary(network: str, record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     job, job_terms, result = record.job, record.proposed.terms, record.result
+    participants, contributors = len(job_terms.participants), record.contributors
+    rows = sum(approval.rows for approval in job.approvals if approval.org in contributors)
     tiles = [
-        (f"{len(job_terms.participants)}", "participants"),
+        (f"{len(contributors)} of {participants}", "participants contributed"),
         (f"{len(record.trained):,} of {job_terms.rounds:,}", "rounds completed"),
-        (f"{sum(approval.rows for approval in job.approvals):,}", "rows, as declared"),
+        (f"{rows:,}", "rows of the contributors, as declared"),
     ]
-    if (value := members.metric_curves(record, recipe)[members.OVERALL].get(result.training_round)) is not None:
-        tiles.append((members.metric_text(value), f"{members.metric_title(recipe)}, as declared"))
+    reported, clipping = record.metrics.get(result.training_round), members.clipping_warning(record, recipe)
+    if reported and clipping is None:
+        value = members.metric_curves(record, recipe)[members.OVERALL][result.training_round]
+        label = f"{members.metric_title(recipe)}, as declared by {len(reported)} of {participants}"
+        tiles.append((members.metric_text(value), label))
     if (promised := terms.guarantee(record, recipe)) is not None:
         epsilon, delta = terms.at_usual_delta(*promised)
         tiles.append((f"ε = {epsilon:g}", f"for this job, at δ\N{NO-BREAK SPACE}=\N{NO-BREAK SPACE}{delta:g}"))
@@ -57,6 +62,8 @@ def _summary(network: str, record: JobRecord, recipe: Mapping[str, Any]) -> Html
         warnings.append(join(tag("b", "The job failed. "), "Recorded reason: “", quoted(job.reason), "”"))
     if not result.training_round:
         warnings.append(join(tag("b", "This is the job's starting model. "), "It contains no member's updates."))
+    if clipping is not None:
+        warnings.append(clipping)
     if record.false_sums or any(each.conflicts for each in record.rounds):
         warnings.append(join(tag("b", "The ledger records misbehaviour in this job. "), "See Contributions."))
     return join(
@@ -71,6 +78,7 @@ def _summary(network: str, record: JobRecord, recipe: Mapping[str, Any]) -> Html
         facts(
             [
                 ("Model file (SHA-256)", digest(result.model)),
+                ("Confirmed by", ", ".join(record.confirmed_by)),
                 ("Outcome", _outcome(record)),
                 ("Network", quoted(network)),
                 ("Job", digest(record.id)),
@@ -113,7 +121,8 @@ def _verification(certified: CertifiedHeader, *, has_own_results: bool) -> Html:
         tag("p", "Get the genesis file from a source that you trust, not from whoever gave you this card."),
         facts([*meanings, *block]),
         note(
-            "Verification shows that the participants agreed on this exact file under these terms. It does not show "
-            "that they trained on the data that they declared, or that the model is accurate, fair or safe."
+            "Verification shows that a quorum of the round's participants confirmed this exact file under these terms. "
+            "It does not show that they trained on the data that they declared, that other members endorse the model, "
+            "or that it is accurate, fair or safe."
         ),
     )

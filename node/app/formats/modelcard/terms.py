@@ -96,7 +96,7 @@ def protections_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     robust = "Off. One malicious participant could have corrupted the model without being detected."
     if aggregation.is_robust:
         faults = aggregation.max_byzantine
-        robust = f"On. Up to {faults} of the participants may have been malicious, and {faults + 1} signed each sum."
+        robust = f"On. It tolerates attacks by up to {faults} of the participants; {faults + 1} signed each sum."
     rows = [
         ("Secure aggregation", secure),
         ("Robust aggregation", robust),
@@ -104,7 +104,7 @@ def protections_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     ]
     parts = [facts(rows)]
     if charged := list(_charges(record.uses)):
-        headings = ("Data set", "Used by", "δ", "ε of this job", "ε of all jobs", "ε budget")
+        headings = ("Data set", "Used by", "δ", "ε of this use", "ε of all jobs", "ε budget")
         parts += [tag("h3", "Privacy budgets"), table(headings, charged, numeric=True)]
     elif record.protection.privacy_cost is not None:
         parts.append(note("No data set had a privacy budget, so the ledger does not add up ε across jobs."))
@@ -121,7 +121,8 @@ def guarantee(record: JobRecord, recipe: Mapping[str, Any]) -> tuple[float, floa
         case {"epsilon": int() | float() as epsilon, "delta": float(delta), "rounds": int(rounds)}:
             is_valid = 0 < epsilon <= EPSILON_MAX and 0 < delta < 1 and rounds >= record.proposed.terms.rounds
             if is_valid and cost_of(epsilon, delta) == record.protection.privacy_cost:
-                return epsilon, delta
+                factor = record.privacy_cost_factor
+                return (epsilon if factor == 1 else epsilon_of(factor * cost_of(epsilon, delta), delta)), delta
     return None
 
 
@@ -151,8 +152,11 @@ def _privacy(record: JobRecord, recipe: Mapping[str, Any]) -> str:
         return "No guarantee. The job's privacy terms contradict each other."
     epsilon, delta = promised
     text = f"On. The job spent at most ε = {epsilon:g} at δ = {delta:g} for each row."
+    if record.privacy_cost_factor > 1:
+        text += " This exceeds the ε in the terms, because a data set was used more than once."
     if delta > USUAL_DELTA:
         text += f" At the usual δ = {USUAL_DELTA:g}, this is ε = {at_usual_delta(epsilon, delta)[0]:g}."
+    text += " The guarantee is weaker for a person with several rows, or a row that is in several data sets or files."
     has_program = _object(recipe.get("model")).get("kind") == "program"
     if has_program:
         text += " This holds only if the program is honest and treats examples independently."

@@ -14,13 +14,13 @@ from typer.testing import CliRunner
 
 from node.app.formats.modelcard import ModelCardError, own_results_of, verify_card
 from node.app.formats.modelcard.file import FILE_BYTES_MAX, PROOF_BYTES_MAX, Embedded
-from node.base.accounting import cost_of
+from node.base.accounting import cost_of, epsilon_of
 from node.base.codec import decode, encode
 from node.base.types import Genesis
 from node.cli.main import lepton
 from node.learning.evaluation.reports import Difference, Estimate, ModelComparison, ModelReport, Schedule
 from node.ledger.audit.excerpt import prove_query
-from node.ledger.contracts import training
+from node.ledger.contracts import sharing, training
 from node.ledger.errors import Unprovable
 from node.testing.signing import verify_hash
 from tests.tools.founding import Founding
@@ -84,9 +84,9 @@ def with_entries(card, entries):
     return with_embedded(card, excerpt=replace(embedded_in(card).excerpt, entries=tuple(entries)))
 
 
-def finished(recipe=RECIPE, file=None, **terms):
+def finished(recipe=RECIPE, file=None, steps=None, **terms):
     story = Story().start(recipe, rounds=1, **terms)
-    story.train(file=file)
+    story.train(steps, file=file)
     return story
 
 
@@ -127,6 +127,51 @@ def test_a_private_job_shows_its_whole_charge_even_if_it_failed():
         assert claim in text
     assert "ε = 3.472 for this job, at δ = 1e-05" in text
     assert re.search(r"At the usual δ = 1e-05, this is ε = (3\.\d+)\..* east/patients east 1e-05 \1 \1 8 ", text)
+
+
+def test_the_summary_counts_only_the_members_that_are_in_the_model():
+    story = Story().start(rounds=1, minimum=1)
+    for org in ORGS[1:]:
+        story.call(org, "leave", training.Leave(story.id, ""))
+    story.train(30)
+    story.commit(45)
+
+    text = Page(story.card()).text
+
+    assert "1 of 4 participants contributed" in text
+    assert "1,000 rows of the contributors" in text
+    assert "0.900 AUC, as declared by 1 of 4" in text
+    assert "Confirmed by east Outcome" in text
+
+
+def test_a_narrow_range_cannot_advertise_a_score_that_the_model_did_not_reach():
+    story = finished(RECIPE | {"metric": {"name": "auc", "direction": "maximize", "range": [0.98, 1]}}, steps=0)
+    story.commit(0)
+
+    text = Page(story.card()).text
+
+    assert "AUC, as declared" not in text
+    assert "The metric is clipped. The score from east is the worst that could be published (0.980)" in text
+
+
+def test_epsilon_adds_up_over_members_that_use_the_same_data_set():
+    story = Story()
+    owned = story.register("east")
+    basis = story.call("east", "authorize", sharing.Authorize(owned.data, "south"), sharing.NAME)
+    story.start(
+        RECIPE | {"privacy": {"epsilon": 3, "rounds": 1}},
+        aggregation=training.Aggregation(max_update_billionths=10**9),
+        cost=cost_of(3),
+        used={"east": (owned,), "south": (replace(owned, basis=basis),)},
+        rounds=1,
+    )
+    story.train()
+
+    text, epsilon = Page(story.card()).text, epsilon_of(2 * cost_of(3))
+
+    assert f"ε = {epsilon:g} for this job" in text
+    assert f"spent at most ε = {epsilon:g} at δ = 1e-05 for each row. This exceeds the ε in the terms" in text
+    assert "rows may be counted more than once" in text
 
 
 @pytest.mark.parametrize(("cost", "rounds"), [(None, 1), (cost_of(8), 1), (cost_of(1), 0)])
@@ -210,7 +255,7 @@ def test_a_card_needs_its_networks_genesis_and_a_quorum(story, card, verify):
 def test_a_changed_model_file_fails(story, card, verify):
     file = model_file(5)[1]
     for changed in (file[:-1] + b"\x01", model_file(5, mean=51.0)[1], model_file(5, RECIPE | {"seed": 2})[1]):
-        with pytest.raises(ModelCardError, match="not the model that the network agreed on"):
+        with pytest.raises(ModelCardError, match="not the model that the participants agreed on"):
             verify(card, story.genesis, changed)
     with pytest.raises(ModelCardError, match="model from round 6, but the card describes round 5"):
         verify(card, story.genesis, model_file(6)[1])
