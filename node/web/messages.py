@@ -24,6 +24,7 @@ TEMPLATES = (
     "training",
     "loading its data",
     "waiting for the ledger",
+    "waiting for {members}",
     "evaluating the final model",
     "epoch {number} of {count}",
     "receiving from {org}",

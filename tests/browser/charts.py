@@ -174,7 +174,7 @@ async def test_charts_of_every_kind_of_job(open_link, tmp_path):
 
 async def test_a_paused_round_and_a_false_sum_are_announced(open_link, tmp_path, monkeypatch):
     async with Cluster(members=4, network="memory") as cluster, dashboard(cluster) as (m1, login, _):
-        file, orgs = tmp_path / "job.json", ["m3", "m2", "m1"]
+        file, orgs = tmp_path / "job.json", ["m1", "m2", "m3"]
         job = {
             "name": "A secure job",
             "purpose": "tests",
@@ -184,16 +184,12 @@ async def test_a_paused_round_and_a_false_sum_are_announced(open_link, tmp_path,
         }
         file.write_text(json.dumps(job))
         async with Member(m1.folder.root) as member:
-            proposed = await member.jobs.propose(file, participants=sorted(orgs), minimum=3, deadline_ms=500)
-        await cluster.until_height(proposed.height)
-        for org in orgs:
-            write_rows(cluster[org], 100)
-            assert (await cluster[org].up.backend.approve(proposed.transaction, "rows.csv", "", b"", ())).accepted
-            if org == "m3":
-                await cluster.kill(org)
-        # The contract's own tests produce real false sums. Here only the message matters.
-        jobs, false_sums = m1.up.backend.jobs, {"false_sums": [{"org": "m2", "training_round": 4}]}
-        monkeypatch.setattr(m1.up.backend, "jobs", lambda id_: [one | false_sums for one in jobs(id_)])
+            proposed = await member.jobs.propose(file, participants=orgs)
+        # The contract's own tests produce real pauses and false sums. Here only the messages matter.
+        jobs = m1.up.backend.jobs
+        incidents = {"state": "training", "shortfall": 1, "missing": ["m3"]}
+        incidents["false_sums"] = [{"org": "m2", "training_round": 4}]
+        monkeypatch.setattr(m1.up.backend, "jobs", lambda id_: [one | incidents for one in jobs(id_)])
 
         for name, kind, paused, false_sum in (
             ("english", {}, "Participants still needed: 1. Missing: m3.", "m2 signed a false sum in training round 4"),

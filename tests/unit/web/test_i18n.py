@@ -23,7 +23,13 @@ TEXT_ARGUMENTS = {
     "render": 2,
 }
 MESSAGE_SOURCES = (
-    *("app/daemon/key_reload.py", "engine/signing_permit.py", "engine/training/*.py", "learning/data/*.py"),
+    *(
+        "app/daemon/key_reload.py",
+        "engine/signing_permit.py",
+        "engine/training/*.py",
+        "engine/exchange/*.py",
+        "learning/data/*.py",
+    ),
     *("learning/training/*.py", "learning/worker/*.py", "core/averaging/*.py", "ledger/contracts/training/*.py"),
 )
 
