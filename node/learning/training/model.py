@@ -33,9 +33,10 @@ from node.learning.program.loader import (
     training_mode,
     wrap_program_errors,
 )
+from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.modelfile import finite_parameters
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Numeric, Program, Recipe, Survival
+from node.learning.spec.recipe import Program, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, has_small_batches
 from node.learning.training.batchnorm import adjusted_for_pooling
 from node.learning.training.embedding import PiecewiseLinear

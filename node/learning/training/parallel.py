@@ -20,7 +20,8 @@ from torch.nn.parallel import DistributedDataParallel
 from node.base.ports import LearnerError
 from node.learning.data.batches import Batch, Batches
 from node.learning.program.loader import averaged_tensors, program_function, seed_everything
-from node.learning.spec.recipe import Program, Recipe, Survival
+from node.learning.spec.columns import Survival
+from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.losses import loss_function
 
 _IGNORED_CLASS: Final = -100

@@ -12,8 +12,9 @@ from pydantic import Field, StringConstraints, TypeAdapter, ValidationError, mod
 from node.base.errors import describe_errors
 from node.base.metrics import METRICS_MAX, Evaluation
 from node.base.selection import METRIC_NAME
+from node.learning.spec.fields import StrictModel
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX
-from node.learning.spec.recipe import PARAMETERS_MAX, StrictModel
+from node.learning.spec.recipe import PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.programs.framing import BODY_BYTES_MAX, FrameError
 
