@@ -63,9 +63,11 @@ from node.engine.training import EgressPolicy, TrainingEngine
 from node.engine.transfer import TransferDependencies, TransferEngine
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import evidence, membership
-from node.ledger.contracts.contract import touches
+from node.ledger.contracts.contract import touches, view
 from node.ledger.contracts.evidence import Report
 from node.ledger.contracts.membership import Present
+from node.ledger.contracts.training import TRAINING
+from node.ledger.contracts.training import job as training_job
 from node.ledger.genesis import genesis_writes
 from node.ledger.signers import key_in_force
 from node.ledger.system import nonce_window
@@ -307,7 +309,7 @@ class MemberNode:
     def _assemble_training(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         key = split_key(self._folder.split_key, entropy)
         self._cluster = cluster_of(self._settings, self._folder.root)
-        learner = learner_of(self._folder, self._settings, key, self._cluster)
+        learner = learner_of(self._folder, self._settings, key, self._cluster, self._participants_of)
         sealer, egress = FileSealer(*self._keys.data), EgressPolicy(**self._settings.egress.model_dump())
         rows = ApprovedRows(self.org, self._folder, self.store.state, clock, self._vault)
         self._stack.push_async_callback(rows.close)
@@ -381,6 +383,10 @@ class MemberNode:
             transfers=self.transfers,
             renewal=self.renewal,
         )
+
+    def _participants_of(self, id_: Digest) -> tuple[OrgId, ...]:
+        job = training_job(view(self.store.state, TRAINING.name), id_)
+        return () if job is None else job.terms.participants
 
     def _assemble_tasks(self, clock: Clock, rows: ApprovedRows) -> None:
         work, limits = engine_of(self._settings, self._cluster), self._settings.tasks

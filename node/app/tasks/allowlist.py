@@ -3,7 +3,7 @@
 import hashlib
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from pathlib import Path
@@ -106,7 +106,11 @@ def _versions(digest: str) -> Sequence[str]:
 
 
 def learner_of(
-    folder: Folder, settings: Settings, split_key: bytes, cluster: DaskEngine | None = None
+    folder: Folder,
+    settings: Settings,
+    split_key: bytes,
+    cluster: DaskEngine | None = None,
+    participants_of: Callable[[Digest], Sequence[OrgId]] = lambda _job: (),
 ) -> ProcessLearner:
     """The learner for a member's daemon, configured by its settings. It runs only allowed programs.
 
@@ -128,6 +132,7 @@ def learner_of(
         workers=learning.workers,
         remote=remote,
         isolates_jobs=True,
+        participants_of=participants_of,
         allows=programs.is_allowed,
         output=lambda job, lines: logs.append(job.hex(), lines),
     )

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import torch
@@ -10,6 +10,9 @@ from torch.utils.data import ConcatDataset, DataLoader, Dataset, Subset
 
 from node.learning.data.collation import collate, numeric_array
 from node.learning.program.loader import ProgramError, wrap_program_errors
+
+PARTITION_VARIABLE: Final = "LEPTON_PARTITION"
+"""Environment variable with the member's position among a job's participants, such as 0/4. Unset in local commands."""
 
 Indices = np.ndarray[Any, np.dtype[np.int64]]
 
@@ -34,6 +37,20 @@ class Pairs(Dataset[tuple[Any, Any]]):
         if not all(isinstance(part, np.ndarray | torch.Tensor) for part in self._parts):
             return None
         return tuple(torch.as_tensor(part[indices]) for part in self._parts)
+
+
+class Placeholders(Dataset[int]):
+    """Stands for the examples of a program that reads and splits its data itself. Each is a distinct integer."""
+
+    def __init__(self, training: int, validation: int, first: int) -> None:
+        self.training_values = range(first, first + training)
+        self.validation_values = range(first + training, first + training + validation)
+
+    def __len__(self) -> int:
+        return len(self.training_values) + len(self.validation_values)
+
+    def __getitem__(self, index: int) -> int:
+        return self.training_values.start + index
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +85,10 @@ class Examples:
 
     def __getitem__(self, selection: Any) -> "Examples":
         return replace(self, indices=self.indices[selection])
+
+    def own_split(self) -> np.ndarray[Any, np.dtype[np.bool_]] | None:
+        """A mask of the validation examples, if the program splits its data itself."""
+        return self.indices >= len(self.dataset.training_values) if isinstance(self.dataset, Placeholders) else None
 
     def group_ids(self) -> Iterator[bytes]:
         """Each example's group id, which is its position unless the program supplies one."""

@@ -99,7 +99,8 @@ def score(preprocessing: Preprocessing, parameters: bytes, rows: Rows, groups: H
     evaluation, outputs = evaluate_with_outputs(preprocessing, parameters, rows)
     values, replicates = _values(evaluation), {}
     distinct, ranks = np.unique(groups, return_inverse=True)
-    if len(distinct) >= BLOCKS:
+    # A program that splits its own data cannot evaluate a part of it.
+    if len(distinct) >= BLOCKS and (rows.examples is None or rows.examples.own_split() is None):
         blocks = [ranks % BLOCKS == block for block in range(BLOCKS)]
         if outputs is not None and rows.labels is not None:
             replicates = _jackknife(recipe, outputs, blocks, values)

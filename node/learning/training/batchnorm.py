@@ -20,7 +20,7 @@ from torch.nn.modules.batchnorm import _BatchNorm
 def adjusted_for_pooling(module: nn.Module) -> Iterator[None]:
     """Track the module's BatchNorm layers during training, and correct their running means on exit."""
     trackers = {
-        layer: _MeanTracker()
+        layer: MeanTracker()
         for layer in module.modules()
         if isinstance(layer, _BatchNorm) and layer.track_running_stats
     }
@@ -33,7 +33,7 @@ def adjusted_for_pooling(module: nn.Module) -> Iterator[None]:
         tracker.adjust(layer)
 
 
-class _MeanTracker:
+class MeanTracker:
     """Tracks how far one layer's running mean moves in a round."""
 
     def __init__(self) -> None:

@@ -104,6 +104,7 @@ class ProcessLearner:
         allows: Callable[[Program], bool] = lambda _program: True,
         source_of: Callable[[str], str | None] = lambda _digest: None,
         protected: Callable[[], Collection[Path]] = tuple,
+        participants_of: Callable[[Digest], Sequence[OrgId]] = lambda _job: (),
         output: Callable[[Digest, list[str]], None] | None = None,
         device: str = "auto",
         threads: int = 1,
@@ -123,6 +124,7 @@ class ProcessLearner:
             allows: Returns whether the operator has allowed a program.
             source_of: Returns an allowed program's source by its digest, for recipes that omit it.
             protected: Returns the paths that a data folder must not lead to.
+            participants_of: Returns a job's participants, so that its program can know this member's position.
             output: Receives the lines that a job's program prints, in another thread.
             device: The device for large models.
             threads: The number of CPU threads for large models.
@@ -136,6 +138,7 @@ class ProcessLearner:
         self._isolates_jobs = isolates_jobs
         self._source_of = source_of
         self._protected = protected
+        self._participants_of = participants_of
         self._output = output
         self._unconfined = unconfined
         self._allows = allows
@@ -256,6 +259,8 @@ class ProcessLearner:
         # Reinsert to keep the dict in LRU order.
         process = self._processes.pop(job)
         self._processes[job] = process
+        if self._org in (participants := self._participants_of(job)):
+            request = {**request, "partition": f"{participants.index(self._org)}/{len(participants)}"}
         return await process.call(request, parts, reply_type, progress, data)
 
     def _launch_for(self, job: Digest, document: bytes) -> Launch:

@@ -18,6 +18,7 @@ from typing import Any, Final
 import torch
 
 from node.base.ports import LearnerError
+from node.learning.data.datasets import PARTITION_VARIABLE
 from node.learning.data.examples import read_rows
 from node.learning.data.features import Features, training_data
 from node.learning.data.holdout import split_holdout
@@ -79,6 +80,8 @@ class Worker:
 
     def serve(self, header: dict[str, Any], parts: list[bytes]) -> None:
         """Handle one request."""
+        if "partition" in header:
+            os.environ[PARTITION_VARIABLE] = header["partition"]
         try:
             match header["do"]:
                 case "statistics":

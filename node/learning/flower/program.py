@@ -1,0 +1,163 @@
+"""The functions of a Flower app's program. Jobs and model files import this module, so its names must stay."""
+
+import copy
+import json
+import math
+import os
+import sys
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+import safetensors.numpy
+import torch
+from blake3 import blake3
+
+from node.learning.data.datasets import PARTITION_VARIABLE, Placeholders
+from node.learning.flower import runtime
+from node.learning.flower.app import APP_FOLDER, SETTINGS_FILE, Config, FlowerError, Settings, imported
+from node.learning.flower.arrays import ArrayModule
+
+_NETWORK_EVENTS: Final = frozenset(("socket.getaddrinfo", "socket.gethostbyname", "urllib.Request"))
+
+
+@dataclass(slots=True)
+class _Node:
+    """The member as a Flower node."""
+
+    examples: Placeholders
+    context: Any
+    trial_context: Any
+    """The context after the trial round, for evaluations that precede training."""
+    trained_round: int = 0
+    validation_loss: float = 0.0
+
+
+_nodes: list[_Node] = []
+"""The node of the last `load_data`. It is kept here because Lepton may import the program again."""
+_network_use: set[str] = set()
+sys.addaudithook(lambda event, _arguments: _network_use.add(event) if event in _NETWORK_EVENTS else None)
+# Hugging Face's libraries would retry for minutes.
+os.environ.update(HF_HUB_OFFLINE="1", HF_DATASETS_OFFLINE="1")
+
+
+class FlowerProgram:
+    """Implements a program's functions with the ClientApp next to the entry module."""
+
+    def __init__(self, entry: str) -> None:
+        self._folder = Path(entry).with_name(APP_FOLDER)
+        self._settings = Settings(**json.loads(Path(entry).with_name(SETTINGS_FILE).read_text()))
+
+    def build_model(self, config: Config) -> ArrayModule:
+        """A module with the proposer's initial arrays."""
+        arrays = safetensors.numpy.load_file(config["files"][config["initial_arrays"]])
+        return ArrayModule({key: arrays[key] for key in self._settings.array_keys})
+
+    def load_data(self, path: str, config: Config) -> Placeholders:
+        """Run a trial round, whose result is discarded. It is the only way to learn the numbers of examples."""
+        node_config = {**self._partition(), "data-path": path}
+        context, trial = (runtime.new_context(self._settings.run_config, node_config) for _ in range(2))
+        model = self.build_model(config)
+        trained = self._call(trial, model, 1, training=True)
+        model.assign(trained.arrays)
+        held_out = 0 if self._settings.evaluate_config is None else self._call(trial, model, 1, training=False).examples
+        # The examples seed each round, and other members must not be able to predict the app's batches.
+        digest = blake3()
+        for value in trained.arrays.values():
+            digest.update(value.tobytes())
+        _nodes[:] = [_Node(Placeholders(trained.examples, held_out, int.from_bytes(digest.digest(7))), context, trial)]
+        return _nodes[0].examples
+
+    def train(self, model: ArrayModule, batches: Iterable[torch.Tensor], config: Config) -> float:
+        """Send a train message. Returns the loss that the app reports, or else its last validation loss."""
+        (node,) = _nodes
+        _require_all(batches, node.examples.training_values)
+        with model.adjusted_for_pooling():
+            reply = self._call(node.context, model, config["round"], training=True)
+            model.assign(reply.arrays)
+        if reply.examples != len(node.examples.training_values):
+            raise FlowerError(
+                f"The ClientApp trained on {reply.examples} examples, but on {len(node.examples.training_values)} "
+                "when the data was loaded. A member's weight is fixed, so report the same number in every round."
+            )
+        node.trained_round = config["round"]
+        return _numbers(reply.metrics).get("loss", node.validation_loss)
+
+    def evaluate(self, model: ArrayModule, batches: Iterable[torch.Tensor], config: Config) -> dict[str, float]:
+        """Send an evaluate message, and return the metrics that are single numbers."""
+        (node,) = _nodes
+        _require_all(batches, node.examples.validation_values)
+        if not node.examples.validation_values:
+            return {"loss": math.nan}
+        context = node.context if node.trained_round else copy.deepcopy(node.trial_context)
+        with torch.enable_grad():
+            metrics = _numbers(self._call(context, model, max(1, node.trained_round), training=False).metrics)
+        if math.isfinite(metrics.get("loss", math.nan)):
+            node.validation_loss = metrics["loss"]
+        return metrics
+
+    def loss(self, model: ArrayModule, batch: Any) -> NoReturn:
+        """Lepton calls this if the job selects its best model by a loss that `evaluate` did not return."""
+        raise FlowerError(
+            "The ClientApp's evaluation must return exactly one metric with `loss` in its name. Otherwise, name "
+            'another in [recipe] of the job file, such as metric = { name = "accuracy", direction = "maximize" }.'
+        )
+
+    def predict(self, model: ArrayModule, batch: Any) -> NoReturn:
+        """Flower has no message for predictions."""
+        raise FlowerError(
+            "A Flower app cannot predict. Export its arrays, and load them into your model: "
+            "lepton model export JOB --out model.safetensors"
+        )
+
+    def _partition(self) -> Config:
+        partition, partitions = map(int, os.environ.get(PARTITION_VARIABLE, "0/1").split("/"))
+        if self._settings.trimming is not None and PARTITION_VARIABLE in os.environ:
+            beta, trimmed = self._settings.trimming
+            if int(beta * partitions) != trimmed:
+                raise FlowerError(
+                    f"With {partitions} participants, FedTrimmedAvg trims {int(beta * partitions)} values at each "
+                    f"end, but this job was drafted for {trimmed}. Draft it again with --members {partitions}."
+                )
+        return {"partition-id": partition, "num-partitions": partitions}
+
+    def _call(self, context: Any, model: ArrayModule, server_round: int, *, training: bool) -> runtime.Reply:
+        # An early start removes participants after the data was loaded.
+        context.node_config.update(self._partition())
+        _network_use.clear()
+        try:
+            with imported(self._folder, self._settings.client_app) as app:
+                return runtime.call(app, context, self._settings, model.arrays(), server_round, training=training)
+        except Exception as error:
+            # Libraries report a failed download with all kinds of exceptions.
+            if not _network_use and not _is_offline_error(error):
+                raise
+            raise FlowerError(
+                "The Flower app failed after it tried to use the network, probably to download data. Apps run without "
+                'a network. Read local data from context.node_config["data-path"] instead, which is the file or '
+                f"folder given with --data. The error was {type(error).__name__}: {error!s:.200}"
+            ) from error
+
+
+def _is_offline_error(error: BaseException | None) -> bool:
+    """Whether the error goes back to a failed connection, or to Hugging Face's offline mode."""
+    if error is None or isinstance(error, BrokenPipeError):
+        return False
+    is_own = isinstance(error, ConnectionError) or type(error).__name__ == "LocalEntryNotFoundError"
+    return is_own or _is_offline_error(error.__context__)
+
+
+def _require_all(batches: Iterable[torch.Tensor], expected: range) -> None:
+    if sorted(value for batch in batches for value in batch.tolist()) != list(expected):
+        raise FlowerError(
+            "A Flower app reads and splits its own data, so Lepton cannot train or evaluate it on other examples. "
+            "Keep epochs = 1 in the job file, and evaluate a job on its own validation data."
+        )
+
+
+def _numbers(metrics: Config) -> dict[str, float]:
+    """The metrics that are single numbers. If only one has a name such as `eval_loss`, it is also the `loss`."""
+    numbers = {name: float(value) for name, value in metrics.items() if isinstance(value, int | float)}
+    losses = [value for name, value in numbers.items() if "loss" in name.lower()]
+    return {"loss": losses[0], **numbers} if len(losses) == 1 else numbers

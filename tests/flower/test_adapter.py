@@ -1,0 +1,170 @@
+"""Drafts jobs from small apps, and runs their programs without daemons."""
+
+import json
+import shutil
+import socket
+import textwrap
+import tomllib
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+
+from node.app.formats.jobfile import check_proposal
+from node.app.jobs.flower import draft_flower
+from node.base.ports import LearnerError
+from node.learning.data.datasets import PARTITION_VARIABLE
+from node.learning.evaluation.dry_run import try_job
+from node.learning.flower.app import FlowerError
+from node.learning.flower.arrays import ArrayModule
+from node.learning.spec.recipe import FILES_VARIABLE
+from node.learning.training.batchnorm import adjusted_for_pooling
+
+# Flower uses deprecated functions of its dependencies.
+pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
+
+APPS = Path(__file__).parent / "apps"
+SERVER = """
+import numpy as np
+from flwr.app import ArrayRecord
+from flwr.serverapp import ServerApp
+from flwr.serverapp.strategy import *
+
+app, arrays = ServerApp(), ArrayRecord([np.zeros((1, 8)), np.zeros(1)])
+
+@app.main()
+def main(grid, context):
+"""
+
+
+@pytest.fixture
+def draft(tmp_path, monkeypatch):
+    """Drafts a copy of an app with another `main` for its ServerApp, or with text replaced in its files."""
+    monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
+
+    def run(main=None, *, app="scikit-learn", edits=(), **options):
+        folder = shutil.copytree(APPS / app, tmp_path / "app")
+        if main is not None:
+            (folder / "demo" / "server.py").write_text(SERVER + textwrap.indent(main, "    "))
+        for name, old, new in edits:
+            text = (folder / "demo" / name).read_text()
+            assert old in text
+            (folder / "demo" / name).write_text(text.replace(old, new))
+        draft_flower(folder, tmp_path / "job.toml", **options)
+        return tmp_path / "job.toml"
+
+    return run
+
+
+def check(file, data, rounds=2):
+    return try_job(check_proposal(file).terms.recipe, data, rounds)
+
+
+@pytest.mark.parametrize(
+    ("main", "reason"),
+    [
+        ("Krum().start(grid, arrays)", "Krum is not supported"),
+        ("FedAdam().start(grid, arrays)", "FedAdam is not supported"),
+        ("class Own(FedAvg):\n  aggregate_train = print\nOwn().start(grid, arrays)", "Own overrides aggregate_train"),
+        ("class Own(FedAvg):\n  def start(self, grid): grid.get_node_ids()\nOwn().start(grid)", "Own overrides start"),
+        ("FedAvgM(server_learning_rate=0.5).start(grid, arrays)", "server_learning_rate = 0.5"),
+        ("grid.get_node_ids()", "uses grid.get_node_ids"),
+        ("for _ in range(2):\n  FedAvg().start(grid, arrays)", "more than once"),
+        ("FedAvg().start(grid, arrays)\nFedMedian().start(grid, arrays)", "more than once"),
+        ("raise KeyError('missing-setting')", "KeyError: 'missing-setting'"),
+    ],
+)
+def test_a_server_that_cannot_be_reproduced_is_rejected(draft, tmp_path, main, reason):
+    with pytest.raises(FlowerError, match=reason):
+        draft(main)
+
+    assert [path.name for path in tmp_path.iterdir()] == ["app"]
+
+
+def test_a_subclass_keeps_the_rule_of_its_base(draft):
+    file = draft("class Own(FedMedian):\n  summary = print\nOwn(fraction_train=0.5).start(grid, arrays, 7)")
+
+    job = tomllib.loads(file.read_text())
+    assert (job["rounds"], job["aggregation"]) == (7, {"rule": "median"})
+    assert "fraction_train = 0.5 is ignored" in file.read_text()
+
+
+def test_trimming_must_match_the_number_of_participants(draft, data, monkeypatch):
+    file = draft("FedTrimmedAvg(beta=0.25).start(grid, arrays)")
+    monkeypatch.setenv(PARTITION_VARIABLE, "1/4")
+    assert check(file, data).trained_on == 100
+
+    monkeypatch.setenv(PARTITION_VARIABLE, "1/8")
+    with pytest.raises(FlowerError, match="--members 8"):
+        check(file, data)
+
+
+def test_the_apps_own_split_and_metrics_are_reported(draft, data):
+    trial = check(draft(app="pytorch"), data)
+
+    metrics = trial.held_out.metrics
+    assert (trial.rows, trial.held_out.rows) == (400, 240)
+    assert metrics["loss"] == metrics["eval_loss"]
+    assert metrics["eval_acc"] > 0.8
+
+
+def test_an_app_need_not_evaluate(draft, data):
+    trial = check(draft(edits=[("client.py", "@app.evaluate()\n", "")]), data)
+
+    assert (trial.rows, trial.held_out.rows, trial.held_out.metrics) == (400, 0, {})
+
+
+def test_a_client_supplies_missing_initial_parameters(draft, data):
+    method = "    def get_parameters(self, config):\n        return [np.zeros(8), np.zeros(1)]\n\n    def fit("
+    edits = [("server.py", "initial_parameters=", "# "), ("client.py", "    def fit(", method)]
+
+    file = draft(app="numpy-client", edits=edits, data=data)
+
+    assert check(file, data).update_values == 9
+    settings = json.loads((file.parent / "job-program" / "flower.json").read_text())
+    assert settings["train_config"] == [{"lr": 0.5}, {"lr": 0.25}, {"lr": 0.5 / 3}]
+
+
+def test_a_download_gets_advice(draft, data):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        download = f"__import__('http.client').client.HTTPConnection(*{closed.getsockname()}).connect()"
+        file = draft(edits=[("client.py", 'context.node_config["data-path"]', download)])
+
+        with pytest.raises(FlowerError, match=r'Read local data from context.node_config\["data-path"\]'):
+            check(file, data)
+
+
+def test_a_private_job_is_rejected(draft, data):
+    file = draft()
+    file.write_text(file.read_text() + "\n[privacy]\nepsilon = 4\n")
+
+    with pytest.raises(LearnerError, match="must run the training loop"):
+        check(file, data)
+
+
+def test_batchnorm_in_a_list_is_treated_like_a_programs_own():
+    own, apps, inputs = nn.BatchNorm1d(3), nn.BatchNorm1d(3), torch.arange(12.0).reshape(4, 3)
+    with adjusted_for_pooling(own):
+        own(inputs)
+
+    def as_list():
+        return {str(index): value.numpy() for index, value in enumerate(apps.state_dict().values())}
+
+    model = ArrayModule(as_list())
+    with model.adjusted_for_pooling():
+        apps(inputs)
+        model.assign(as_list())
+
+    assert [name for name, _ in model.named_parameters()] == ["0", "1"]
+    assert torch.equal(model.get_buffer("2.running_mean"), own.running_mean)
+    assert [value.dtype for value in model.arrays().values()] == [np.float32] * 4 + [np.int64]
+
+
+def test_a_changed_integer_array_is_rejected():
+    model = ArrayModule({"weight": np.zeros(2), "counts": np.zeros(2, np.int64)})
+
+    with pytest.raises(FlowerError, match="integer array `counts`"):
+        model.assign({"weight": np.ones(2), "counts": np.ones(2, np.int64)})
