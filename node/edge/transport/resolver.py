@@ -72,4 +72,9 @@ def _look_up(host: str) -> tuple[str, ...] | str:
         return error.strerror or str(error)
     except ValueError:
         return "not a valid name for host:port"
-    return tuple(dict.fromkeys(str(entry[4][0]) for entry in entries))
+    return tuple(dict.fromkeys(_ip_of(entry[4]) for entry in entries))
+
+
+def _ip_of(address: tuple[object, ...]) -> str:
+    """A socket address's IP, with the scope id without which a link-local IPv6 address is unreachable."""
+    return f"{address[0]}%{address[3]}" if len(address) == 4 and address[3] else str(address[0])

@@ -115,7 +115,8 @@ def _grpc_target(ips: Sequence[str], port: int) -> str:
     """A target whose addresses gRPC tries concurrently (RFC 8305). It has one family, so a mixed list is all IPv6."""
     if not any(":" in ip for ip in ips):
         return "ipv4:" + ",".join(f"{ip}:{port}" for ip in ips)
-    return "ipv6:" + ",".join(f"[{ip if ':' in ip else '::ffff:' + ip}]:{port}" for ip in ips)
+    # The target is a URI, so the "%" before a scope id is escaped (RFC 6874).
+    return "ipv6:" + ",".join(f"[{ip.replace('%', '%25') if ':' in ip else '::ffff:' + ip}]:{port}" for ip in ips)
 
 
 def _reason(error: OSError, timeout_s: float) -> str:

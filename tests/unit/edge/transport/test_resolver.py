@@ -8,6 +8,7 @@ import pytest
 
 from node.base.ports import LinkError
 from node.edge.transport.resolver import Resolver
+from node.edge.transport.router import _grpc_target
 
 
 class NameServer:
@@ -21,6 +22,8 @@ class NameServer:
             self.answer.wait(30)
         if host == "unknown.test":
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        if host == "fe80::1%eth0":
+            return [(0, 0, 0, "", ("fe80::1", 0, 0, 12))]
         return [(0, 0, 0, "", (ip, 0)) for ip in (["::1", "127.0.0.1"] if host == "dual.test" else ["127.0.0.1"])]
 
 
@@ -51,6 +54,13 @@ async def test_a_failed_lookup_is_explained_and_not_cached(names):
             await resolver.resolve("unknown.test")
 
     assert len(names.queries) == 2
+
+
+async def test_a_link_local_address_keeps_its_scope_id(names):
+    ips = await Resolver().resolve("fe80::1%eth0")
+
+    assert ips == ("fe80::1%12",)
+    assert _grpc_target(ips, 7400) == "ipv6:[fe80::1%2512]:7400"
 
 
 async def test_a_link_falls_back_from_ipv6_to_ipv4(parties, names):
