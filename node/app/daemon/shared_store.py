@@ -50,7 +50,9 @@ class SharedStore:
         """Give the job an intact copy that its proposer has supplied before, and return whether there was one."""
         target = self.path(job.id, digest)
         with self._lock:
-            self._unstage(job)
+            # A job that has ended must not take a later proposal's file, which would be deleted with its own.
+            if job.state is JobState.PROPOSED or job.active:
+                self._unstage(job)
             copies = [self.path(other.id, digest) for other in (job, *others) if other.proposer == job.proposer]
             copy = next((path for path in copies if path.exists() and digest_of(path) == digest.hex()), None)
             if copy is not None and copy != target:
