@@ -112,7 +112,8 @@ class Guard:
             )
         public = self._login.url or ""
         # A proxy may rewrite `Host` or drop its port, so the public URL is compared as a whole, with its scheme.
-        is_same_origin = (origin == public != "") or (origin_host == host != urlsplit(public).netloc)
+        is_public_host = host in (urlsplit(public).netloc, urlsplit(public).hostname)
+        is_same_origin = (origin == public != "") or (origin_host == host and not is_public_host)
         if request.method not in SAFE_METHODS and not is_same_origin:
             return self._notice(request, 403, "Rejected a cross-origin request. Nothing was changed.")
         return None

@@ -211,7 +211,8 @@ async def test_the_configured_url_of_a_reverse_proxy_is_accepted_and_no_other():
         for host in ("lepton.example:8443", "lepton.example", listen):
             assert (await browser.open("/do/jobs.stop", {}, Host=host, Origin=url))[0] == 422
         for origin in ("http://lepton.example:8443", "https://lepton.example", "null", ""):
-            assert (await browser.open("/do/jobs.stop", {}, Host="lepton.example:8443", Origin=origin))[0] == 403
+            for host in ("lepton.example:8443", "lepton.example"):
+                assert (await browser.open("/do/jobs.stop", {}, Host=host, Origin=origin))[0] == 403
     for invalid in ("lepton.example", "https://x/lepton", "https://a:b@x", "https://x:99999"):
         with pytest.raises(ValueError, match="without a path"):
             Web(listen=listen, url=invalid)
