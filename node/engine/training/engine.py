@@ -333,6 +333,9 @@ class TrainingEngine(Capability):
             self._tasks.spawn(id_, self._secure.forget, id_)
         for job_view in changed:
             if self._org not in job_view.terms.participants:
+                if job_view.is_left_out(self._org):
+                    # The job started early. An attempt to approve it may have left a learner process with the data.
+                    self._tasks.spawn(job_view.id, self._release, job_view.id)
                 continue
             was_running = self._jobs.pop(job_view.id, None) is not None
             if job_view.active or job_view.state is JobState.DONE:

@@ -6,10 +6,19 @@ import numpy as np
 import pytest
 
 from node.base.codec import encode
-from node.base.types import Height, OrgId
+from node.base.types import Digest, Height, OrgId
 from node.core.averaging import Layout, encode_update, flat
 from node.engine.training import EgressPolicy
-from node.ledger.contracts.training import Phase, Refuse
+from node.ledger.contracts.training import (
+    Aggregation,
+    AggregationTerms,
+    Approve,
+    EarlyStartTerms,
+    LeafTerms,
+    Phase,
+    Refuse,
+    Start,
+)
 from node.ledger.contracts.training.types import LEAF_VALUES
 from node.ledger.memory import MemoryState
 from tests.tools.averaging import SEED, reduced, result_of, sums_in
@@ -78,6 +87,19 @@ async def test_a_job_that_ends_before_it_begins_leaves_no_learner_behind(tmp_pat
         for _ in range(5):
             await asyncio.sleep(0)
         assert [member.learner.closed for member in world.members.values()] == [[world.id]] * 2
+
+
+async def test_an_early_start_closes_the_learner_of_a_member_that_it_removes(tmp_path):
+    async with TrainingWorld(tmp_path, 3) as world:
+        await asyncio.sleep(0)
+        terms = AggregationTerms(LeafTerms(world.terms, LEAF_VALUES, None), Aggregation(), None)
+        world.id, _ = world.bench.call("m0", "propose-with-early-start", EarlyStartTerms(terms, 2))
+        for org in ("m0", "m1"):
+            world.take(org, "approve", encode(Approve(world.id, Digest(bytes(32)), 100)))
+        world.take("m0", "start", encode(Start(world.id)))
+        await asyncio.sleep(1)
+
+        assert world.id in world.members["m2"].learner.closed
 
 
 @pytest.mark.parametrize("length", [1, 200, 256, 257, 600, 1025])
