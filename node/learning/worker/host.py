@@ -8,7 +8,7 @@ because its parent was killed, it stops the worker and deletes the data.
 | `configure` | the settings and the program's source |
 | `clear` | forget the data, because other data follows |
 | `append` | a piece of a data file or an extra file |
-| `call` | a request for the worker; answered by `status` and `output` frames, then `done` or `error` |
+| `call` | a request for the worker; answered by `status` and `output` frames, then `done`, `error` or `unusable` |
 | `cancel` | kill the worker in its request, but keep the data |
 """
 
@@ -108,7 +108,7 @@ class Host:
 
     async def _answer(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
         if self._problem is not None:
-            self._send({"kind": "error", "reason": self._problem})
+            self._send({"kind": "unusable", "reason": self._problem})
             return
         lines = deque[str](maxlen=1)
         reporting = asyncio.create_task(self._report_status(lines))

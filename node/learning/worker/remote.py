@@ -203,6 +203,9 @@ class RemoteWorker:
                     self._worked_s = worked_s
                     if line is not None and not call.abandoned.is_set():
                         call.progress(line)
+                case {"kind": "unusable", "reason": str(reason)}:
+                    # Such a host never recovers, so treat it as lost. That also deletes its partial data.
+                    raise WorkError(reason)
                 case {"kind": "output"}:
                     await self._log(body.decode("utf-8", "replace").split("\n"))
                 case _:
