@@ -347,8 +347,9 @@ class TrainingEngine(Capability):
                 self._notify_scheduler(JobAbandoned(job_view.id))
             if not job_view.active and (was_running or job_view.id in self._jobs or job_view.id in self._abandoned):
                 self._tasks.spawn(job_view.id, self._retire, job_view)
-            if unread is not None and job_view.state in (JobState.REFUSED, JobState.WITHDRAWN):
-                # The job never started, but its learner process did when this member approved it.
+            has_ended = not job_view.active and job_view.state is not JobState.PROPOSED
+            if unread is not None and has_ended and job_view.id != self._scheduler.current:
+                # The job may never have had its turn, but its learner process started when this member approved it.
                 self._tasks.spawn(job_view.id, self._release, job_view.id)
 
     async def _retire(self, job_view: JobView) -> None:

@@ -18,6 +18,7 @@ from node.ledger.contracts.training import (
     Phase,
     Refuse,
     Start,
+    Stop,
 )
 from node.ledger.contracts.training.types import LEAF_VALUES
 from node.ledger.memory import MemoryState
@@ -87,6 +88,21 @@ async def test_a_job_that_ends_before_it_begins_leaves_no_learner_behind(tmp_pat
         for _ in range(5):
             await asyncio.sleep(0)
         assert [member.learner.closed for member in world.members.values()] == [[world.id]] * 2
+
+
+async def test_a_job_that_is_stopped_in_the_queue_leaves_no_learner_behind(tmp_path):
+    async with TrainingWorld(tmp_path, 2) as world:
+        learner = world.members["m1"].learner
+        learner.gate.clear()
+        world.approve()
+        await learner.began.wait()
+        world.id, _ = world.bench.call("m0", "propose", world.terms)
+        world.approve()
+        await asyncio.sleep(0.1)
+        world.take("m0", "stop", encode(Stop(world.id)))
+        await asyncio.sleep(0.1)
+
+        assert learner.closed == [world.id]
 
 
 async def test_an_early_start_closes_the_learner_of_a_member_that_it_removes(tmp_path):
