@@ -14,7 +14,7 @@ from node.api import Member
 from node.app.common.units import counted
 from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
 from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE
-from node.base.metrics import format_metric
+from node.base.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 from node.cli.common import CommandError, Json, call_member, console, print_json, print_note, print_table, write_out
 from node.cli.progress import byte_bar
 from node.cli.table import ReadAs, print_notes
@@ -28,6 +28,10 @@ if TYPE_CHECKING:
     from node.learning.evaluation.metrics import Evaluation
 
 VALUE_BYTES = 4
+TOO_FEW_ROWS = (
+    f"These metrics are unreliable: they need at least {REPORTED_ROWS_MIN} held-out rows, and "
+    f"{REPORTED_CLASS_ROWS_MIN} of each class. In a job, a member with fewer publishes no score."
+)
 
 
 def add_to(job: typer.Typer) -> None:
@@ -155,6 +159,8 @@ def print_trial(file: Path, data: Path, rounds: int, trial: "Trial", *, secure: 
             ("time per round", f"{trial.round_s:.2f} s"),
         ],
     )
+    if not trial.held_out.has_enough_rows:
+        console.print(TOO_FEW_ROWS, soft_wrap=True)
     print_table("what a federated run would share", ["shared with", "data"], _shared_rows(trial, secure))
     if trial.outside:
         reasons = "; ".join(f"{name}: {why}" for name, why in trial.outside.items())
@@ -182,7 +188,8 @@ def _label_metric_rows(evaluation: "Evaluation", held_out: str, auc_error: float
         )
         return [(f"R² on {held_out}", r_squared), ("mean absolute error", f"{evaluation.mean_error:.4g}")]
     auc = "undefined (only one class)" if evaluation.auc is None else f"{evaluation.auc:.3f}"
-    if (auc_error := auc_error or evaluation.auc_error) is not None:
+    auc_error = evaluation.auc_error if auc_error is None else auc_error
+    if auc_error is not None:
         auc += f" \N{PLUS-MINUS SIGN} {auc_error:.3f}"
     return [
         (f"AUC on {held_out}", auc),

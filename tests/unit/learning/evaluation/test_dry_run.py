@@ -106,6 +106,7 @@ def test_two_named_classes_get_a_standard_error_and_the_majority_class_accuracy(
     output = capsys.readouterr().out
     assert f"± {trial.auc_error:.3f}" in output
     assert re.search(r"majority-class accuracy\W+90.0%", output)
+    assert "These metrics are unreliable" in output
 
 
 @pytest.mark.parametrize("privacy", [None, {"epsilon": 4, "rounds": 1}])
