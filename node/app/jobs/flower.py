@@ -124,11 +124,8 @@ def app_files(app: Path, client_app: str) -> dict[str, str]:
     """The app's Python files, and the text files in the ClientApp's package. Other files may be the user's data."""
     package, files = app / re.split(r"[.:]", client_app)[0], {}
     for parent, folders, names in os.walk(app):
-        # Skip virtual environments and earlier drafts.
-        skipped = {
-            name for name in folders for mark in ("pyvenv.cfg", SETTINGS_FILE) if Path(parent, name, mark).exists()
-        }
-        folders[:] = sorted(name for name in folders if name.isidentifier() and name not in skipped)
+        packages = [name for name in folders if name.isidentifier()]
+        folders[:] = sorted(name for name in packages if not Path(parent, name, "pyvenv.cfg").exists())
         for path in (Path(parent, name) for name in sorted(names) if not name.startswith(".")):
             if path.suffix == ".py" or (path.suffix in TEXT_SUFFIXES and path.is_relative_to(package)):
                 if path.is_symlink() or not path.is_file():

@@ -37,7 +37,14 @@ class _Node:
 _nodes: list[_Node] = []
 """The node of the last `load_data`. It is kept here because Lepton may import the program again."""
 _network_use: set[str] = set()
-sys.addaudithook(lambda event, _arguments: _network_use.add(event) if event in _NETWORK_EVENTS else None)
+
+
+def _note_network_use(event: str, _arguments: Any) -> None:
+    if event in _NETWORK_EVENTS:
+        _network_use.add(event)
+
+
+sys.addaudithook(_note_network_use)
 # Hugging Face's libraries would retry for minutes.
 os.environ.update(HF_HUB_OFFLINE="1", HF_DATASETS_OFFLINE="1")
 
@@ -87,9 +94,9 @@ class FlowerProgram:
     def evaluate(self, model: ArrayModule, batches: Iterable[torch.Tensor], config: Config) -> dict[str, float]:
         """Send an evaluate message, and return the metrics that are single numbers."""
         (node,) = _nodes
-        _require_all(batches, node.examples.validation_values)
-        if not node.examples.validation_values:
+        if next(iter(batches), None) is None:
             return {"loss": math.nan}
+        _require_all(batches, node.examples.validation_values)
         context = node.context if node.trained_round else copy.deepcopy(node.trial_context)
         with torch.enable_grad():
             metrics = _numbers(self._call(context, model, max(1, node.trained_round), training=False).metrics)
@@ -101,7 +108,8 @@ class FlowerProgram:
         """Lepton calls this if the job selects its best model by a loss that `evaluate` did not return."""
         raise FlowerError(
             "The ClientApp's evaluation must return exactly one metric with `loss` in its name. Otherwise, name "
-            'another in [recipe] of the job file, such as metric = { name = "accuracy", direction = "maximize" }.'
+            'another in [recipe] of the job file, such as metric = { name = "accuracy", direction = "maximize" }, '
+            "or set held_out = false to skip evaluation."
         )
 
     def predict(self, model: ArrayModule, batch: Any) -> NoReturn:

@@ -68,9 +68,9 @@ def intercept(on_start: Callable[[Run], NoReturn]) -> None:
         bound = parameters.bind(*arguments, **keywords)
         bound.apply_defaults()
         given = bound.arguments
-        configs = (dict(given[name] or {}) for name in ("train_config", "evaluate_config"))
+        train, evaluate = (dict(given[name] or {}) for name in ("train_config", "evaluate_config"))
         arrays = _arrays_of(given["initial_arrays"])
-        on_start(Run(given["self"], given["num_rounds"], arrays, False, *configs, evaluate_fn=given["evaluate_fn"]))
+        on_start(Run(given["self"], given["num_rounds"], arrays, False, train, evaluate, given["evaluate_fn"]))
 
     def start_grid(*, server: Any, config: Any, strategy: Any, client_manager: Any, grid: Any) -> NoReturn:
         if (custom := client_manager if server is None else server) is not None:

@@ -116,7 +116,7 @@ def _name_of(strategy: Any) -> str:
     """The name of the supported strategy that this one behaves like. Raises `FlowerError`."""
     classes, own_name = type(strategy).__mro__, type(strategy).__name__
     base = next((cls for cls in classes if cls.__module__.startswith("flwr.")), None)
-    if base not in runtime.STRATEGY_NAMES:
+    if base is None or base not in runtime.STRATEGY_NAMES:
         raise FlowerError(f"The strategy {own_name} is not supported. {_ADVICE}")
     added = [strategy, *(cls for cls in classes if cls not in base.__mro__)]
     names = {name for owner in added for name in vars(owner) if callable(getattr(base, name, None))}
