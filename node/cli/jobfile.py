@@ -42,7 +42,9 @@ def add_to(job: typer.Typer) -> None:
 
 def new(
     context: typer.Context,
-    label: Annotated[str, typer.Option(help="The column to predict: binary (0 and 1), categorical or numeric.")],
+    label: Annotated[
+        str | None, typer.Option(help="The column to predict: binary (0 and 1), categorical or numeric.")
+    ] = None,
     table: Annotated[Path | None, typer.Argument(help="Your data: a CSV, Excel, Parquet or JSON Lines file.")] = None,
     event: Annotated[
         str | None,
@@ -58,8 +60,12 @@ def new(
         float | None, typer.Option(min=0.01, max=1000, help="Draft a differentially private job with this epsilon.")
     ] = None,
     read_as: ReadAs = None,
+    flower: Annotated[Path | None, typer.Option(help="Draft from the Flower app in this folder instead.")] = None,
+    members: Annotated[
+        int | None, typer.Option(min=1, help="With --flower: the number of participants, for FedTrimmedAvg.")
+    ] = None,
 ) -> None:
-    """Draft a job file from a table or a schema.
+    """Draft a job file from a table, a schema or a Flower app.
 
     Nothing is published. Review and edit the draft before you propose it.
 
@@ -70,7 +76,20 @@ def new(
     Example: lepton job new rows.csv --label days --event died
 
     Example: lepton job new --schema cleveland/heart --label disease
+
+    Example: lepton job new --flower ./my-app --out job.toml
     """
+    if flower is not None:
+        if epsilon is not None:
+            raise CommandError("a Flower app has its own training loop, so it cannot be private; remove --epsilon")
+        if label or event or schema or read_as:
+            raise CommandError("a Flower app reads its own data; remove --label, --event, --schema and --read-as")
+        _new_from_flower(flower, out, table, members, name or "", purpose or "")
+        return
+    if members is not None:
+        raise CommandError("--members applies only to --flower")
+    if label is None:
+        raise typer.BadParameter("name the column to predict", param_hint="'--label'")
     if (table is None) == (schema is None):
         raise CommandError("specify either a data file or --schema OWNER/NAME to draft the job from")
     if out.exists():
@@ -91,6 +110,17 @@ def new(
     Member(context.obj.dir, say=print_note).jobs.read(out)
     data = "FILE" if table is None else table
     console.print(f"Wrote {out}. Review it, then test it with: lepton job check {out} --data {data}", soft_wrap=True)
+
+
+def _new_from_flower(app: Path, out: Path, data: Path | None, members: int | None, name: str, purpose: str) -> None:
+    from node.app.jobs.flower import draft_flower
+
+    draft = draft_flower(app, out, data=data, members=members, name=name, purpose=purpose)
+    summary = [("strategy", draft.strategy), ("rounds", str(draft.rounds)), ("program", str(draft.program))]
+    print_table(f"Flower app in {out}", ["", ""], [*summary, ("files for participants", ", ".join(draft.files))])
+    print_table("differences from Flower", [""], [(difference,) for difference in draft.differences])
+    advice = f"Wrote {out}. Review it, then test it with: lepton job check {out} --data {data or 'PATH'}"
+    console.print(advice, markup=False, soft_wrap=True)
 
 
 def check(

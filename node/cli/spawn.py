@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from node.cli.common import CommandError
 from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
 
 SEED_MAX = (1 << 53) - 1
@@ -73,6 +74,13 @@ def spawn(
         Path | None, typer.Option(help="Where to create the network. Default: a new folder in clusters/.")
     ] = None,
     json: Annotated[Path | None, typer.Option(metavar="FILE", help="Also write the results to this JSON file.")] = None,
+    flower: Annotated[
+        Path | None, typer.Option(help="Run the Flower app in this folder instead of a scenario.")
+    ] = None,
+    data: Annotated[
+        list[Path] | None,
+        typer.Option(help="With --flower: a file or folder for all members, or repeat it to give each its own."),
+    ] = None,
 ) -> None:
     """Run a federated learning demo on this machine.
 
@@ -91,8 +99,16 @@ def spawn(
 
     lepton spawn --keep --dir hospitals         keep the network running
 
+    lepton spawn --flower ./my-app --data ./d   a Flower app
+
     Example: lepton spawn --scenario drives
     """
+    if flower is None and data:
+        raise CommandError("--data applies only to --flower; a scenario has its own data")
+    if flower is not None and scenario != "heart":
+        raise CommandError("specify either --scenario or --flower")
+    if flower is not None and epsilon is not None:
+        raise CommandError("a Flower app has its own training loop, so it cannot be private; remove --epsilon")
     # Imported here because it loads torch, which would slow down every other command.
     from node.local.command import SpawnOptions, spawn
     from node.local.protections import Protections
@@ -102,4 +118,5 @@ def spawn(
         # `lepton --dir X spawn`: the global --dir normally names a member's folder, but here the network's.
         dir = context.obj.dir
     protections = Protections(secure, None if rule is None else rule.value, epsilon)
-    raise typer.Exit(spawn(SpawnOptions(scenario, members, rounds, seed, keep, dir, json, protections)))
+    options = SpawnOptions(scenario, members, rounds, seed, keep, dir, json, protections, flower, tuple(data or ()))
+    raise typer.Exit(spawn(options))

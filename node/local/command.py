@@ -21,6 +21,7 @@ from node.base.selection import metric_title
 from node.learning.spec.recipe import custom_program_in
 from node.ledger.protocol import LATEST
 from node.local.comparison import Comparison, MemberComparison, measure, program_output
+from node.local.flower import flower_scenario, keep_flower_files
 from node.local.plan import Scenario, job_of, member_names, partition_rows, read_scenario, write_job
 from node.local.preflight import check_files, check_shares
 from node.local.processes import ClusterError, ProcessCluster
@@ -47,17 +48,22 @@ class SpawnOptions:
     dir: Path | None
     json: Path | None
     protections: Protections = field(default_factory=Protections)
+    flower: Path | None = None
+    """A Flower app to run instead of the scenario."""
+    data: tuple[Path, ...] = ()
 
 
 def spawn(options: SpawnOptions) -> int:
     """Create the network, train, and show the results. Returns the exit code. Raises `ExplainedError`."""
-    return asyncio.run(until_signalled(_run(options), "spawn"))
+    if options.flower is None:
+        return asyncio.run(until_signalled(_run(options, read_scenario(options.scenario)), "spawn"))
+    with flower_scenario(options.flower, options.data, options.members) as scenario:
+        return asyncio.run(until_signalled(_run(options, scenario), "spawn"))
 
 
-async def _run(options: SpawnOptions) -> int:
+async def _run(options: SpawnOptions, baseline: Scenario) -> int:
     started = time.monotonic()
     # The baselines use the scenario's own settings, so that the comparison shows what the protections cost.
-    baseline = read_scenario(options.scenario)
     baseline = replace(
         baseline, rounds=options.rounds or baseline.rounds, recipe=baseline.recipe | {"seed": options.seed}
     )
@@ -79,6 +85,8 @@ async def _run(options: SpawnOptions) -> int:
             screen.say(scenario.title)
             screen.step("Creating the network")
             scenario, job_file = write_job(scenario, root, options.seed)
+            if options.flower is not None:
+                scenario = keep_flower_files(scenario, root)
             shares = await asyncio.to_thread(partition_rows, scenario, members, root, options.seed)
             await asyncio.to_thread(check_shares, shares, recipe)
             await asyncio.to_thread(cluster.found, scenario.name)

@@ -80,6 +80,8 @@ def measure(
 
     `progress` receives a description, the number of finished baselines and their total. `say` prints a warning.
     """
+    if not scenario.has_baselines:
+        return None
     if any(share.held_out is None for share in shares):
         say("No baselines: each member's data must be a table, or a folder with train/ and test/ and no links.")
         return None

@@ -43,6 +43,8 @@ class Scenario:
     files: dict[str, str]
     settings: dict[str, Any]
     """The fields in `SETTINGS` that the job file has."""
+    has_baselines: bool = True
+    """False if the program splits the data itself. Each member then gets its file or folder as it is."""
 
     @property
     def label(self) -> str:
@@ -190,6 +192,8 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
 
     Raises `ClusterError`, `LearnerError`.
     """
+    if not scenario.has_baselines:
+        return [_whole_share(org, scenario.folder / file, root / org, may_split=False) for org, file in members]
     members_per_file = Counter(file for _, file in members)
     partitions: dict[str, list[pa.Table]] = {}
     for file, parts in members_per_file.items():
@@ -249,12 +253,12 @@ def _is_table(path: Path) -> bool:
     return path.suffix.lower() in TABLE_KINDS and not path.is_dir()
 
 
-def _whole_share(org: str, data: Path, member: Path) -> Share:
+def _whole_share(org: str, data: Path, member: Path, *, may_split: bool = True) -> Share:
     """Give a member data that only the program can read. A folder is linked, not copied."""
     (member / "data").mkdir(parents=True, exist_ok=True)
     if not data.is_dir():
         return Share(org, Path(shutil.copy(data, member / "data")), None)
-    is_split = (data / "train").is_dir() and (data / "test").is_dir()
+    is_split = may_split and (data / "train").is_dir() and (data / "test").is_dir()
     link, _ = link_folder(member, data / "train" if is_split else data)
     # The baselines read the folders directly, where a program could skip linked ones.
     has_baselines = is_split and not any(scan(data / part).links for part in ("train", "test"))

@@ -54,6 +54,8 @@ def held_out_mask(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> M
             "held_out cannot name a column when the program uses load_data. Set held_out = true, and define "
             "group_ids(data, config) to keep related examples together."
         )
+    if rows.examples is not None and (own := rows.examples.own_split()) is not None:
+        return own
     if isinstance(setting, Latest):
         is_held_out = latest_rows(data, setting.latest)
     else:

@@ -148,6 +148,8 @@ def _split(recipe: Recipe, rows: Rows, data: Path) -> tuple[Rows, Rows]:
 
     Events and censored rows count as classes.
     """
+    if rows.examples is not None and (own := rows.examples.own_split()) is not None:
+        return rows.part(np.flatnonzero(~own).tolist()), rows.part(np.flatnonzero(own).tolist())
     is_test = None
     if not isinstance(recipe.held_out, bool):
         is_test = local_test_mask(data, recipe.held_out)
