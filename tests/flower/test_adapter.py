@@ -116,6 +116,15 @@ def test_an_app_need_not_evaluate(draft, data):
     assert (trial.rows, trial.held_out.rows, trial.held_out.metrics) == (400, 0, {})
 
 
+def test_the_job_can_turn_evaluation_off(draft, data):
+    file = draft(app="numpy-client")
+    file.write_text(file.read_text().replace("held_out = true", "held_out = false"))
+
+    trial = check(file, data)
+
+    assert (trial.rows, trial.trained_on, trial.held_out.metrics) == (400, 400, {})
+
+
 def test_a_client_supplies_missing_initial_parameters(draft, data):
     method = "    def get_parameters(self, config):\n        return [np.zeros(8), np.zeros(1)]\n\n    def fit("
     edits = [("server.py", "initial_parameters=", "# "), ("client.py", "    def fit(", method)]

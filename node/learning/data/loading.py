@@ -21,7 +21,7 @@ from torch.utils.data import (
 )
 
 from node.learning.data.collation import collate_stacked, numeric_array, tensors_in
-from node.learning.data.datasets import Examples, Indices, Pairs
+from node.learning.data.datasets import Examples, Indices, Pairs, Placeholders
 from node.learning.data.table import Rows
 from node.learning.program.helpers import HOOK_PARAMETERS
 from node.learning.program.loader import (
@@ -86,6 +86,8 @@ def _usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[st
 def _examples(recipe: Recipe, loaded: Any) -> Examples:
     collate, options = program_function(recipe, "collate"), {}
     subset = None
+    if isinstance(loaded, Placeholders) and not recipe.held_out:
+        subset = np.arange(len(loaded.training_values))
     if isinstance(loaded, DataLoader):
         collate = collate or (None if loaded.collate_fn is default_collate else loaded.collate_fn)
         options = _loader_options(loaded)
