@@ -61,7 +61,7 @@ def print_metrics(job: Mapping[str, Any]) -> None:
         return
     result = next((entry for entry in entries if entry["training_round"] == job["model_round"]), entries[-1])
     shown = {entry["training_round"]: entry for entry in (entries[0], result, entries[-1])}
-    columns = [f"round {number}{' (final)' if entry is result else ''}" for number, entry in shown.items()]
+    columns = [f"round {number}{' (result)' if entry is result else ''}" for number, entry in shown.items()]
     orgs = [org for org in job["participants"] if any(org in entry["members"] for entry in shown.values())]
     rows = [
         (org, f"{job['rows'][org]:,}", *(number(entry["members"].get(org)) for entry in shown.values())) for org in orgs

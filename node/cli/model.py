@@ -274,7 +274,7 @@ _VERSION_COLUMNS = ["round", "overall metric", "your metric", "contributors", "d
 def _version_row(version: ModelVersion) -> tuple[str, ...]:
     here = version["here"]
     return (
-        f"{version['training_round']}{' (final)' if version['is_result'] else ''}",
+        f"{version['training_round']}{' (result)' if version['is_result'] else ''}",
         number(version["together"]),
         number(None if here is None else here["headline"]),
         str(len(version["contributors"])),

@@ -68,7 +68,7 @@ def test_the_result_is_shown_by_member_and_together_with_counts():
     (together,) = [line for line in lines if "overall" in line]
     assert bob.replace("│", " ").split() == ["bob", "1,200", "0.500", "0.860", "0.800"]
     assert together.replace("│", " ").split() == ["overall", "1,600", "0.500", "0.840", "0.800"]
-    assert any("round 2 (final)" in line for line in lines)
+    assert any("round 2 (result)" in line for line in lines)
     assert any("0.800 (95% CI 0.70 to 0.90)" in line for line in lines)
     assert not any("cid" in line for line in lines)
 
