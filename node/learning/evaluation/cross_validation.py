@@ -23,8 +23,10 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
     """Train on all folds except `fold` (zero-based), and evaluate on that one. Raises `LearnerError`."""
     recipe, start = with_start_file(parse_recipe(recipe_json))
     rows = read_rows(recipe, data, labelled=True)
-    assert rows.labels is not None, "labelled rows have labels"
-    strata = np.copysign(1.0, rows.labels) if isinstance(recipe.label, Survival) else rows.labels
+    # Examples with tensor targets, or without any, form one stratum.
+    strata = np.zeros(rows.count) if rows.labels is None else rows.labels
+    if isinstance(recipe.label, Survival):
+        strata = np.copysign(1.0, strata)
     row_folds = _folds(strata, folds, is_number=isinstance(recipe.label, Numeric))
     train_rows, test_rows = (
         rows.part(np.flatnonzero(mask).tolist()) for mask in (row_folds != fold, row_folds == fold)
