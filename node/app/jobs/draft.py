@@ -25,6 +25,7 @@ from node.app.jobs.draft_columns import (
     within_column_limit,
     without_unsafe_text,
 )
+from node.app.jobs.draft_leakage import with_leakage_warnings
 from node.app.jobs.draft_settings import choose_settings
 from node.app.jobs.draft_text import job_text
 from node.base.errors import ExplainedError
@@ -62,7 +63,7 @@ class JobDraft:
     inputs: tuple[Input, ...]
     """All columns except the label, including the excluded ones."""
     notes: tuple[str, ...]
-    """How the file was read."""
+    """How the file was read, and warnings about its columns."""
     rows: int | None
     """None for a schema."""
     label: Input
@@ -131,7 +132,9 @@ def draft_from_rows(
     keep_markers = dict.fromkeys(named, NA_VALUES)
     texts = _texts(open_rows(source, columns=named, texts=keep_markers, only=True, read_as=choice))
     inputs = [without_unsafe_text(markers_to_missing(column, texts.get(column.name, ()))) for column in inputs]
-    notes = _relevant_notes(rows.notes, [*inputs, predicted])
+    targets = [predicted] if event is None else [predicted, Input(event, "boolean")]
+    inputs, warnings = with_leakage_warnings(inputs, targets, table)
+    notes = (*_relevant_notes(rows.notes, [*inputs, predicted]), *warnings)
     return JobDraft(within_column_limit(inputs), notes, table.num_rows, predicted, event)
 
 
