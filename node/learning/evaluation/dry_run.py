@@ -27,7 +27,7 @@ from node.learning.data.survival import times_and_events
 from node.learning.data.table import Rows
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.metrics import Evaluation
-from node.learning.evaluation.predict import probability_warnings
+from node.learning.evaluation.predict import predict_warnings, probability_warnings
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.spec.columns import Survival
 from node.learning.spec.preprocessing import pooled_layers, prepare, write_preprocessing
@@ -126,6 +126,7 @@ def try_job(
     if isinstance(recipe.model, Program) and rows.labels is not None:
         outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, test_rows)))
         notes += probability_warnings(recipe, outputs)
+    notes += predict_warnings(preprocessing, parameters, test_rows)
     return Trial(
         rows=summary["rows"],
         trained_on=len(features),

@@ -9,11 +9,13 @@ from typing import Any, Final
 import numpy as np
 import pyarrow
 
+from node.base.ports import LearnerError
 from node.learning.data.additions import notes_on_unseen
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import lazy_features_of
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
+from node.learning.data.table import Rows
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.outputs import flat_columns
 from node.learning.evaluation.validation import evaluate_rows
@@ -102,6 +104,17 @@ def probability_warnings(recipe: Recipe, outputs: Sequence[Any]) -> list[str]:
         f"all outputs of {source} lie between 0 and 1. If they are probabilities, Lepton's are wrong, because it "
         "expects logits: remove the final sigmoid or softmax, or define predict(model, batch) to return logits"
     ]
+
+
+def predict_warnings(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> list[str]:
+    """Warn if a program's `predict` fails on the first batch. Without a label, a job never calls it."""
+    if preprocessing.recipe.label is not None or program_function(preprocessing.recipe, "predict") is None:
+        return []
+    try:
+        next(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)))
+    except LearnerError as error:
+        return [f"the job can train, but `lepton model predict` would fail, so fix predict before you propose. {error}"]
+    return []
 
 
 def columns_of(outputs: Sequence[Any], file: bytes) -> dict[str, list[Any]]:

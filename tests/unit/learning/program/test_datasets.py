@@ -293,6 +293,17 @@ def test_without_a_label_the_validation_loss_selects_the_model(tmp_path):
     assert 0 < later.headline == later.metrics["loss"] < first.headline
 
 
+@pytest.mark.parametrize(
+    ("result", "cause"),
+    [("model(batch[0])", None), ("model(batch[2])", "IndexError"), ("model(batch[0]).mean()", "one prediction for")],
+)
+def test_a_dry_run_without_a_label_tries_predict(tmp_path, result, cause):
+    trial = try_job(recipe(f"{LOSS}predict = lambda model, batch: {result}"), tmp_path, 1)
+
+    warnings = [note for note in trial.notes if "`lepton model predict` would fail" in note]
+    assert [cause in note for note in warnings] == ([True] if cause else [])
+
+
 def test_a_model_that_returns_its_loss_needs_no_loss_function(tmp_path):
     source = """
 load_data = lambda path, config: [{"x": x, "labels": y} for x, y in zip(X, Y)]
