@@ -17,6 +17,7 @@ from node.app.tasks.builtin import inputs
 from node.base.work import WorkProgram
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.recipe import FILES_VARIABLE, custom_program_in
+from node.programs.extra_files import CODE_SUFFIXES
 
 WRAPPED: Final = ("train", "search", "validate", "predict")
 _TEMPLATE: Final = '''"""Lepton's built-in task `{kind}`, in the sandbox, for a model with the program below."""
@@ -73,6 +74,11 @@ def functions_of(kind: str, source: str) -> dict[str, Callable[..., Any]]:
     inputs.permitted_sources.add(source)
 
     def run(item: Any, data: str | None, config: Mapping[str, Any]) -> Any:
+        # The program could import it, and the operator has reviewed only the program.
+        if code := [name for name in config["files"] if name.lower().endswith(CODE_SUFFIXES)]:
+            raise inputs.InputError(
+                f"{code[0]} is code, which belongs in the program's folder: remove it from `files`."
+            )
         if kind == "predict" and data is None and model_source(kind, map(Path, config["files"].values())) != source:
             raise inputs.InputError("The model's program is not the one that the task contains.")
         # All of a task's files are in one folder. This also enables the loader.

@@ -17,10 +17,12 @@ TASK_PROGRAMS: Final = Catalog(
         "search": [
             "f8140ab19b24fbe76d836a3e2e72fc9efeed77680bb1385fda944d26b780a84c",
             "4f771ef4d60b72be50a2040dffa5fbe3fceeda58366ca45972299c9f3853b3a9",
+            "fee6736557e0db5dc3ca4edd2ca1f7f15b271d24f0e8b81f57908a5a5bd47df6",
         ],
         "validate": [
             "798089e03f3cf79f11f3af886e846a71cf608280a59d7518be80a2a402cabe5e",
             "d8003074a7e5857849854eddcc5b2c9c929de11af51ff7ad1c0c4f56031613c9",
+            "5ba7a812afa856e3827ab928cf1762d7c0f1e855639a24b537cca9c1f7fbf0c4",
         ],
         "predict": [
             "1abf7c2263adc5555627faa3d1f609af141373dc5552b8498b17aaee00e5be66",

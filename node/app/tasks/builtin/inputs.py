@@ -1,6 +1,7 @@
 """Helpers for the built-in programs: finding their inputs, and rounding what they disclose about a dataset."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -8,6 +9,7 @@ from node.app.formats.jobfile import read_job_file
 from node.app.formats.program_table import source_fields
 from node.base.errors import ExplainedError
 from node.base.metrics import STEPS, Evaluation
+from node.base.selection import selection_of
 from node.base.table_formats import TABLE_KINDS
 from node.programs.extra_files import digest_of
 
@@ -24,7 +26,7 @@ NO_TRAINING_ON_DATA: Final = (
 
 permitted_sources: Final[set[str]] = set()
 """The model program that this process may run. Only a sandboxed wrapper adds one: see `tasks.model_programs`."""
-_NOT_DATA: Final = (".toml", ".json", ".py", ".safetensors", ".pt", ".pth")
+_NOT_DATA: Final = (".toml", ".json", ".safetensors", ".pt", ".pth")
 
 
 class InputError(ExplainedError):
@@ -96,8 +98,21 @@ def rounded_count(count: int) -> int:
     return 0 if count < COUNT_STEP else round(count / COUNT_STEP) * COUNT_STEP
 
 
-def metrics(evaluation: Evaluation, data: str | None) -> dict[str, Any]:
-    """A model's metrics. On a dataset, only the score, quantized like the scores reported in training rounds."""
-    if data is None:
-        return {"score": evaluation.headline, "accuracy": evaluation.accuracy, "rows": evaluation.rows}
-    return {"score": None if evaluation.told is None else evaluation.told / STEPS}
+def metrics(evaluation: Evaluation, recipe: Mapping[str, Any], data: str | None) -> dict[str, Any]:
+    """A model's metrics. On a dataset, only the score, quantized like the scores reported in training rounds.
+
+    Higher scores are better, so a metric that the job minimizes is negated.
+    """
+    selection, value = selection_of(recipe), evaluation.headline
+    if data is not None and value is not None:
+        if evaluation.told is None:
+            value = None
+        elif selection.bounds == (0, 1):
+            value = evaluation.told / STEPS
+        else:
+            # Not the job's range: the task's owner could narrow it to read the exact value.
+            scale = replace(selection, bounds=None)
+            value = scale.value_of(scale.steps_of(value))
+    score = value if selection.maximize or not value else -value
+    others = {"accuracy": evaluation.accuracy, "rows": evaluation.rows} if data is None else {}
+    return {"score": score, **others}

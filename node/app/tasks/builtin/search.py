@@ -95,7 +95,7 @@ def _run_trial(settings: dict[str, Any], data: str | None, config: dict[str, Any
         part[last] = value
     require_no_program(recipe)
     evaluation = evaluate_fold(json.dumps(recipe).encode(), table_in(data, config), rounds, 0, FOLDS)
-    return {"settings": settings, **metrics(evaluation, data)}
+    return {"settings": settings, **metrics(evaluation, recipe, data)}
 
 
 def combine(results: list[list[dict[str, Any]]], config: dict[str, Any]) -> dict[str, Any]:

@@ -29,7 +29,7 @@ def run(item: Any, data: str | None, config: dict[str, Any]) -> list[dict[str, A
     recipe, rounds = job_in(config)
     text, table, folds = json.dumps(recipe).encode(), table_in(data, config), config.get("folds", FOLDS)
     chosen = [item] if data is None else range(folds)
-    return [{"fold": fold, **metrics(evaluate_fold(text, table, rounds, fold, folds), data)} for fold in chosen]
+    return [{"fold": fold, **metrics(evaluate_fold(text, table, rounds, fold, folds), recipe, data)} for fold in chosen]
 
 
 def combine(results: list[list[dict[str, Any]]], config: dict[str, Any]) -> dict[str, Any]:

@@ -12,12 +12,24 @@ from node.app.tasks.builtin import builtin_programs, inputs, is_builtin, train
 from node.app.tasks.model_programs import model_source, wrapper
 from node.app.tasks.policy import program_rule
 from node.app.tasks.taskfile import TaskFile, TaskFileError, prepare
+from node.base.metrics import Evaluation
 from node.learning.evaluation.predict import predict
 from node.learning.spec.recipe import FILES_VARIABLE, Program
 from node.ledger.contracts.tasks import Source
 from node.ledger.memory import MemoryState
 
 SOURCE = "import torch\n\n\ndef build_model(config):\n    return torch.nn.Linear(config['inputs'], 1)  # '''\u202e\n"
+UNLABELLED = """import torch
+
+def load_data(path, config):
+    return list(torch.linspace(-1, 1, 240)[:, None])
+
+def build_model(config):
+    return torch.nn.Linear(1, 1)
+
+def loss(model, batch):
+    return ((model(batch) - 10) ** 2).mean()
+"""
 RECIPE = {
     "label": "ill",
     "columns": [{"kind": "numeric", "name": "age"}],
@@ -119,3 +131,38 @@ def test_a_task_cannot_swap_the_approved_program(tmp_path):
         run({"model.source": "import os"}, None, config_in(tmp_path, {"file": "net.py"}))
     with pytest.raises(inputs.InputError, match="only built-in model kinds"):
         run({}, None, config_in(tmp_path, {"kind": "program", "source": "import os"}))
+
+
+def test_a_task_cannot_supply_code_as_an_extra_file(tmp_path):
+    config = config_in(tmp_path, {"file": "net.py", "files": ["helper.py"]})
+    (tmp_path / "helper.py").write_text("x = 1\n")
+    config["files"]["helper.py"] = str(tmp_path / "helper.py")
+
+    with pytest.raises(inputs.InputError, match=r"helper\.py is code"):
+        load("validate")["run"](0, None, config)
+
+
+@pytest.mark.parametrize("on_data", [False, True])
+def test_search_ranks_the_lowest_loss_first_for_examples_without_labels(tmp_path, on_data):
+    config = config_in(tmp_path, {"file": "net.py"}, trials=2, search={"training.learning_rate": [1e-6, 0.02]})
+    job = json.loads((tmp_path / "job.json").read_text())
+    del job["recipe"]["label"], job["recipe"]["columns"]
+    (tmp_path / "job.json").write_text(json.dumps(job))
+    search = load("search", UNLABELLED)
+
+    if on_data:
+        results = [search["run"](0, config["files"]["rows.csv"], config)]
+    else:
+        results = [search["run"](item, None, config) for item in search["split"](config)]
+    best, worst = search["combine"](results, config)["trials"]
+
+    assert best["settings"] == {"training.learning_rate": 0.02}
+    assert worst["score"] < min(best["score"], -1)
+
+
+def test_a_narrow_range_does_not_reveal_the_exact_score_on_data():
+    recipe = {"metric": {"name": "auc", "direction": "maximize", "range": [0.7, 0.701]}}
+
+    scores = {inputs.metrics(Evaluation(auc, None, 50, 50), recipe, "rows.csv")["score"] for auc in (0.7001, 0.7009)}
+
+    assert len(scores) == 1
