@@ -30,8 +30,8 @@ _METRIC_TITLES = {
     C_INDEX: "C-index",
 }
 _TOO_FEW_ROWS = (
-    "A reliable result needs at least 50 rows in 20 groups, with 10 rows of each class or 10 events, and enough for a "
-    "program's own metric to be defined on a twentieth of them."
+    "A reliable result needs at least 50 rows, including 10 of each class or 10 events. If the job groups rows, for "
+    "example by patient, it also needs 20 groups."
 )
 
 
