@@ -2,13 +2,14 @@
 
 import asyncio
 import json
+import math
 import re
 import urllib.request
 from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from node.app.daemon.metrics import Metrics
+from node.app.daemon.metrics import Metrics, _quality
 from node.base.codec import encode
 from node.base.types import Digest
 from node.edge.transport import free_port
@@ -50,6 +51,15 @@ async def test_every_metric_is_there_from_the_start_and_follows_what_happens():
     assert after["lepton_height",] == before["lepton_height",] + 2
     assert all(value >= before[name] for name, value in after.items() if name[0].endswith("_total"))
     assert_known({name for name, *_ in after})
+
+
+def test_the_loss_of_a_private_job_is_not_exported():
+    def exported(privacy_cost):
+        job = {"training_round": 2, "figures": [], "privacy_cost": privacy_cost}
+        return {metric.name: metric.samples[0].value for metric in _quality({"loss": 0.25}, job)}
+
+    assert exported(None)["lepton_training_loss"] == 0.25
+    assert math.isnan(exported(1000)["lepton_training_loss"])
 
 
 def assert_known(served: set[str]) -> None:

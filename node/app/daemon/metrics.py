@@ -5,7 +5,6 @@ describes the metrics.
 """
 
 import asyncio
-import math
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
@@ -17,7 +16,7 @@ from prometheus_client.registry import Collector
 
 from node.app.common.timestamps import now_ms
 from node.app.daemon.handlers import Backend
-from node.app.daemon.work_metrics import latest_score, leases_by_role, pending_approvals, remaining_items
+from node.app.daemon.work_metrics import latest_score, leases_by_role, pending_approvals, public_loss, remaining_items
 from node.app.folder.settings import Folder
 from node.base.codec import decode
 from node.base.ports import ChainReader, StateReader, Writes
@@ -155,7 +154,7 @@ def _training(status: shapes.Status, counts: Counter[str], awaited: list[str]) -
 
 
 def _quality(status: shapes.Status, job: shapes.Job | None) -> Iterator[Metric]:
-    loss = math.nan if status["loss"] is None else status["loss"]
+    loss = public_loss(status["loss"], job)
     yield _gauge(
         "training_round", "Round of the job that this member last trained", job["training_round"] if job else 0
     )

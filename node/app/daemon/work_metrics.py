@@ -61,3 +61,8 @@ def latest_score(job: shapes.Job | None) -> float:
     """The members' mean validation metric for the job's newest evaluated model; NaN if there is none."""
     scores = [entry["together"] for entry in (job["figures"] if job else ()) if entry["is_complete"]]
     return next((score for score in reversed(scores) if score is not None), math.nan)
+
+
+def public_loss(loss: float | None, job: shapes.Job | None) -> float:
+    """The training loss to export; NaN in a private job, whose guarantee does not cover the exact loss."""
+    return math.nan if loss is None or job is None or job["privacy_cost"] is not None else loss

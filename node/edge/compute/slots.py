@@ -53,7 +53,7 @@ class Room:
 
     @asynccontextmanager
     async def place(self, work: WorkRange) -> AsyncIterator[tuple[int, ...]]:
-        """Acquire a slot for one item. Yields the indexes of its GPUs."""
+        """Acquire a slot for one item. Yields the indexes of its GPUs. Raises `WorkError` if it can no longer fit."""
         slot = _Slot(work.needs, work.pool, work.pool_size or self.total)
         self._waiting.insert(0 if work.is_urgent else len(self._waiting), slot)
         self._grant()
@@ -88,10 +88,15 @@ class Room:
             raise errors.exceptions[0] from None
 
     def _grant(self) -> None:
+        for slot in self._waiting:
+            # After the cluster has shrunk, such an item would block the queue forever.
+            if not slot.gpus.done() and not fits([slot.needs], self.total):
+                reason = f"An item needs {_describe(slot.needs)}, but the cluster now has {_describe(self.total)}."
+                slot.gpus.set_exception(WorkError(reason))
         for slot in tuple(self._waiting):
             in_pool = [other.needs for other in self._taken if other.pool == slot.pool]
-            # A cancelled slot leaves the queue only when its task resumes.
-            if slot.gpus.cancelled() or not fits([slot.needs, *in_pool], slot.pool_size):
+            # A cancelled or failed slot leaves the queue only when its task resumes.
+            if slot.gpus.done() or not fits([slot.needs, *in_pool], slot.pool_size):
                 continue
             if not fits([slot.needs, *(other.needs for other in self._taken)], self.total):
                 # Later requests wait too, or small items would starve a large one.
