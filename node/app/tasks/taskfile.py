@@ -238,7 +238,8 @@ async def _split(root: Path, path: Path, task_file: TaskFile, program: WorkProgr
     results: list[ItemResult] = []
     engine = engine_of(read_settings(root))
     files = {Path(name).name: path.parent / name for name in task_file.files}
-    needs = Resources(1, size_mb(task_file.needs.memory) << 20)
+    # The items may need more than this machine has, because they can run elsewhere.
+    needs = Resources(1, min(size_mb(task_file.needs.memory) << 20, (await engine.capacity()).memory_bytes))
     work = WorkRange(program, [None], task_file.config, "split", files=files, needs=needs)
     try:
         await engine.run(work, results.append)

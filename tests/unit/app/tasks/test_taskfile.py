@@ -32,6 +32,15 @@ def test_items_are_a_number_or_a_list(tmp_path):
     assert (terms.items, inputs.item(1)) == (2, "b")
 
 
+def test_a_task_may_need_more_than_its_owners_machine_has(tmp_path):
+    (tmp_path / "node.toml").write_text('org = "ada"\nlisten = "127.0.0.1:7400"\n[compute]\nmemory_mb = 1000\n')
+    (tmp_path / "task.toml").write_text('program = "train"\nneeds = { cpu = 16, memory = "32 GB" }\n')
+
+    terms = prepare(tmp_path, tmp_path / "task.toml", read_task_file(tmp_path / "task.toml"), {})
+
+    assert (terms.items, terms.needs.cpu, terms.needs.memory_mb) == (1, 16, 32_000)
+
+
 def test_files_may_have_any_plain_name_and_the_task_file_a_byte_order_mark(tmp_path):
     for name in ("Köln 2024 (1).csv", ".hidden"):
         (tmp_path / name).write_text("a\n1\n")
