@@ -1,6 +1,7 @@
 """Runs items on a Dask worker, with the local engine and its sandbox.
 
-Dask calls these functions on the worker's event loop, so Lepton must be installed there.
+Dask calls these functions on the worker's event loop, so Lepton must be installed there. `get_worker` works only in a
+task, so the functions for `Client.run` take `dask_worker`, which Dask passes by that name.
 """
 
 import asyncio
@@ -14,7 +15,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from distributed import get_worker
+from distributed import Worker, get_worker
 
 from node.base.work import ItemResult, Resources, WorkError, WorkRange
 from node.edge.compute.local import LocalEngine
@@ -47,8 +48,7 @@ class Ended:
 class _Machine:
     """The state that a worker keeps between items."""
 
-    def __init__(self) -> None:
-        worker = get_worker()
+    def __init__(self, worker: Worker) -> None:
         here = whole_machine()
         memory = worker.memory_manager.memory_limit or here.memory_bytes
         self.engine = LocalEngine(Resources(worker.state.nthreads, memory, here.gpu))
@@ -65,7 +65,7 @@ async def run_item(
     client: str, range_id: str, work: WorkRange, inputs: Inputs, index: int, item: Any, policy: Mapping[str, bool]
 ) -> Ended:
     """Run one item of a range; `policy` has the options of `LocalEngine.run_as`. Raises `WorkError`."""
-    machine = _machine()
+    machine = _machine(get_worker())
     folder = machine.folder / range_id
     if not folder.exists():
         await asyncio.to_thread(_unpack, inputs, folder)
@@ -92,9 +92,9 @@ async def run_item(
     return Ended(replace(results[0], index=index), written)
 
 
-async def keep_alive(client: str, ranges: Collection[str]) -> None:
+async def keep_alive(client: str, ranges: Collection[str], dask_worker: Worker) -> None:
     """Record a client's heartbeat, and stop its ranges that are not listed."""
-    machine = _machine()
+    machine = _machine(dask_worker)
     machine.last_seen[client] = time.monotonic()
     for range_id in [name for name in machine.running if name.startswith(client) and name not in ranges]:
         for task in machine.running.pop(range_id):
@@ -102,16 +102,16 @@ async def keep_alive(client: str, ranges: Collection[str]) -> None:
         await asyncio.to_thread(shutil.rmtree, machine.folder / range_id, ignore_errors=True)
 
 
-async def measure(client: str) -> dict[str, Load]:
+async def measure(client: str, dask_worker: Worker) -> dict[str, Load]:
     """The load of a client's pools on this worker, since the last call."""
-    machine, prefix = _machine(), f"{client}/"
+    machine, prefix = _machine(dask_worker), f"{client}/"
     own = [(pool.removeprefix(prefix), pid) for pool, pid in machine.engine.processes() if pool.startswith(prefix)]
     return dict((await asyncio.to_thread(machine.meters[client].measure, own)).pools)
 
 
 @cache
-def _machine() -> _Machine:
-    return _Machine()
+def _machine(worker: Worker) -> _Machine:
+    return _Machine(worker)
 
 
 def _files_in(folder: Path) -> dict[str, bytes]:
