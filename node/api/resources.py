@@ -179,7 +179,10 @@ class Resources:
                 break
             why_not = waiting["why_not"]
             if wait_s and is_possible and not waiting["possible"]:
-                self._session.say(f"Waiting for a new offer, because no current one allows this:{_reasons(why_not)}")
+                note = f"Waiting for a new offer, because no current one allows this:{_reasons(why_not)}"
+                # Each note is printed as a single line.
+                for line in note.splitlines():
+                    self._session.say(line)
             is_possible = bool(waiting["possible"])
             if asyncio.get_running_loop().time() >= until_s or (not wait_s and all(why_not.values())):
                 await self.release(id_, "nobody has room")
