@@ -29,7 +29,7 @@ from node.cli.common import (
     sanitize,
 )
 from node.cli.jobprotections import print_protections, review_approval
-from node.cli.jobstatus import Notices, job_state, unused_rows
+from node.cli.jobstatus import Notices, job_state, start_advice, unused_rows
 from node.cli.jobterms import print_job
 from node.cli.metrics import comparison_rows, print_metrics, round_line
 from node.ledger.contracts.training import (
@@ -383,13 +383,17 @@ async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
 
 
 def _proposal_summary(folder: MemberFolder, outcome: Outcome) -> str:
+    early = ""
     # The proposal is already on the ledger, so a failed query must not fail the command.
     with suppress(OperatorError):
-        print_protections(call_member(folder, lambda member: member.jobs.get(outcome.id))["protections"])
+        job = call_member(folder, lambda member: member.jobs.get(outcome.id))
+        print_protections(job["protections"])
+        if job["start_with"] is not None:
+            early = f"\nTo start it once {job['start_with']} have approved, run: lepton job start {outcome.id[:16]}"
     return (
         f"Proposed job {outcome.id[:16]}. Training starts once every participant has approved it.\n"
         f"To review it, run: lepton job show {outcome.id[:16]}\n"
-        f"To approve it, run: lepton job approve {outcome.id[:16]} --data FILE"
+        f"To approve it, run: lepton job approve {outcome.id[:16]} --data FILE{early}"
     )
 
 
@@ -397,9 +401,9 @@ def _approval_summary(folder: MemberFolder, job: str) -> str:
     summary = f"Approved job {job[:16]}."
     # The approval is already on the ledger, so a failed query must not fail the command.
     with suppress(OperatorError):
-        missing = _missing_approvals(call_member(folder, lambda member: member.jobs.get(job)))
-        if missing:
-            return f"{summary} Waiting for: {', '.join(missing)}."
+        approved = call_member(folder, lambda member: member.jobs.get(job))
+        if missing := _missing_approvals(approved):
+            return f"{summary} Waiting for: {', '.join(missing)}. {start_advice(approved)}".rstrip()
     return f"{summary} To follow the training, run: lepton job watch {job[:16]}"
 
 

@@ -27,6 +27,8 @@ JOB = {
     "awaited": [],
     "protections": {"privacy": "On.", "budget": "It depends."},
     "recipe": None,
+    "start_with": None,
+    "queued_behind": [],
 }
 STATUS = {
     "height": 3,
@@ -106,6 +108,16 @@ def test_a_proposal_says_how_to_approve_it(output_of):
 )
 def test_an_approval_says_what_comes_next(output_of, job, next_step):
     assert output_of("approve", "3f9a", "--data", "rows.csv", job=job) == [f"Approved job 3f9a. {next_step}", RECEIPT]
+
+
+def test_a_proposal_and_an_approval_mention_an_early_start(output_of):
+    job = JOB | {"state": "proposed", "proposer": "bob", "start_with": 2, "approved": ["ada", "bob"]}
+
+    proposal = output_of("propose", "job.toml", job=job)
+    approval = output_of("approve", "3f9a", "--data", "rows.csv", job=job)
+
+    assert proposal[-2] == "To start it once 2 have approved, run: lepton job start 77c277c277c277c2"
+    assert approval[-2].endswith("cid. To start with those who approved, bob can run: lepton job start 3f9a")
 
 
 def test_a_proposal_and_an_approval_show_the_protections(output_of):
