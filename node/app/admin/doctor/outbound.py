@@ -24,7 +24,10 @@ ADDRESSES_PER_PEER_MAX = 4
 
 
 async def probe_outbound(folder: Folder, settings: Settings, connected: Collection[str]) -> OutboundInfo:
-    """Time the DNS lookups that the daemon needs, and test the proxy with the peers that are not `connected`."""
+    """Time the DNS lookups that the daemon needs, and test the proxy with the peers that are not `connected`.
+
+    If all are, it is tested with one of them: they may have opened the links themselves, which hides a broken proxy.
+    """
     # Only the names: the values may contain passwords.
     variables = tuple(sorted(name for name, value in os.environ.items() if value and name.lower() in PROXY_VARIABLES))
     try:
@@ -38,10 +41,15 @@ async def probe_outbound(folder: Folder, settings: Settings, connected: Collecti
     resolved_here = [address for _, address in targets if router.proxy_for(address) is None]
     hosts = sorted({host_of(address) for address in (*resolved_here, *([proxy.address] if proxy else []))})
     lookups = await asyncio.gather(*(_time_lookup(router, host) for host in hosts))
-    proxied = [(org, address) for org, address in targets if org not in connected and router.proxy_for(address)]
+    proxied = [(org, address) for org, address in targets if router.proxy_for(address)]
+    unconnected = [(org, address) for org, address in proxied if org not in connected]
+    proxied = unconnected or [(org, address) for org, address in proxied if org == proxied[0][0]]
     # Try one first, so that wrong credentials cause a single failed login.
     tunnels = [await _try_tunnel(router, *target) for target in proxied[:1]]
     tunnels += await asyncio.gather(*(_try_tunnel(router, *target) for target in proxied[1:]))
+    if not unconnected and any(tunnel.outcome == "failed" for tunnel in tunnels):
+        # The proxy works, and a connected peer need not accept connections.
+        tunnels = []
     return OutboundInfo(settings.network.proxy, None, variables, tuple(lookups), tuple(tunnels))
 
 

@@ -6,8 +6,9 @@ from dataclasses import replace
 import pytest
 
 from node.app.admin.doctor import Severity, examine, gather
+from node.app.admin.doctor.outbound import probe_outbound
 from node.app.admin.doctor.snapshot import LookupInfo, OutboundInfo
-from node.app.folder.settings import Folder
+from node.app.folder.settings import Folder, read_settings
 from node.edge.storage import write_atomically
 from node.local.processes import ProcessCluster
 from tests.tools.middleboxes import ConnectProxy
@@ -51,6 +52,21 @@ async def test_the_proxy_is_tested_and_no_password_is_shown(founded, monkeypatch
     assert second == (Severity.NOTE, "the environment sets HTTPS_PROXY, which connections to other members ignore")
     assert [lookup.host for lookup in snapshot.outbound.lookups] == ["127.0.0.1"], "the proxy resolves the peers"
     assert "hunter" not in f"{snapshot} {examine(snapshot)}"
+
+
+@pytest.mark.parametrize(("password", "severity"), [("hunter2", Severity.OK), ("hunter3", Severity.PROBLEM)])
+async def test_the_proxy_is_tested_even_if_every_peer_is_connected(founded, password, severity):
+    root, settings = founded
+    write_atomically(root / "login", f"me:{password}".encode(), mode=0o600)
+    async with ConnectProxy({}) as bob, ConnectProxy({}, b"me:hunter2") as proxy:
+        proxy.routes["bob.test:443"] = int(bob.address.rpartition(":")[2])
+        table = f'[network]\nproxy = "http://{proxy.address}"\nproxy_credentials_file = "login"\n'
+        Folder(root).settings.write_text(settings + table)
+
+        outbound = await probe_outbound(Folder(root), read_settings(root), {"bob", "cid"})
+
+    [(found, _)] = findings(replace(HEALTHY, outbound=replace(outbound, variables=())), "proxy")
+    assert (found, len(proxy.requests)) == (severity, 1)
 
 
 def test_a_member_behind_a_proxy_is_not_told_to_open_a_port():
