@@ -54,7 +54,13 @@ spec:
             capabilities: {drop: [ALL]}
         - name: network
           image: *image
-          command: [sh, -c, 'until [ -e "$LEPTON_DIR/genesis.json" ]; do sleep 2; done']
+          # `lepton network join` applies after it has installed the genesis, and dies if this container exits first.
+          command:
+            - sh
+            - -c
+            - >-
+              [ -e "$LEPTON_DIR/genesis.json" ] ||
+              { until [ -e "$LEPTON_DIR/genesis.json" ]; do sleep 2; done; sleep 30; }
           env: *env
           volumeMounts: *mounts
           securityContext: *restricted
