@@ -165,7 +165,7 @@ def _log_request(request: Request, status: int | None, headers: Headers) -> None
     else:
         return
     path = quote(request.scope["path"])[:LOGGED_PATH_MAX]
-    log.info(event, user=user.name, path=path, status=status, **request.state.logged)
+    log.info(event, user=user.name, method=request.method, path=path, status=status, **request.state.logged)
 
 
 def _host_name(host: str) -> str:

@@ -194,6 +194,7 @@ async def test_actions_downloads_and_denials_are_logged_with_their_user(logged):
             ("action", "owner", "failed"),
             ("download", "alice", None),
         ]
+        assert (logged[3]["method"], logged[6]["method"]) == ("POST", "GET")
         assert (logged[4]["path"], logged[4]["fields"]) == ("/do/jobs.withdraw", {"job": job})
         assert "training.withdraw" in (await owner.open(f"/history/transactions/{logged[4]['transaction']}"))[2]
         assert alice.link.partition("~")[2] not in repr(logged)

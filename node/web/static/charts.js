@@ -59,7 +59,10 @@ function options(element) {
     padding: [22, 14, 0, 0],
     cursor: { y: false, points: { size: 7 } },
     legend: { markers: { dash: (_, at) => (chart.series[at - 1]?.style === "dashed" ? "dotted" : "solid") } },
-    scales: { x: { time: false, range: (_, low, high) => (low === high ? [low - 1, high + 1] : [low, high]) } },
+    scales: {
+      x: { time: false, range: (_, low, high) => (low === high ? [low - 1, high + 1] : [low, high]) },
+      y: { range: valueRange },
+    },
     axes: [
       { ...axis, label: chart.x, size: 24, grid: { show: false }, incrs: ROUND_STEPS },
       { ...axis, label: chart.y, size: 56, grid: { stroke: colour("rule"), width: 1 }, values: (_, ticks) => ticks.map(tick) },
@@ -84,6 +87,13 @@ function restingIndex(chart) {
   if (chart.best !== null) return chart.rounds.indexOf(chart.best);
   const complete = chart.rounds.findLastIndex((_, at) => chart.series.every((series) => series.values[at] !== null));
   return complete < 0 ? chart.rounds.length - 1 : complete;
+}
+
+// uPlot would draw a constant between zero and twice its value, which gives an AUC of 0.9 an axis up to 1.8.
+function valueRange(_, low, high) {
+  if (low === null) return [null, null];
+  const margin = low === high ? Math.abs(low) / 100 : 0;
+  return uPlot.rangeNum(low - margin, high + margin, 0.1, true);
 }
 
 function markBest(plot, chart) {
