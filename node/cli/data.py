@@ -18,6 +18,7 @@ from node.cli.common import (
     call_member,
     console,
     print_json,
+    print_note,
     print_table,
     print_truncation_hint,
     report,
@@ -112,7 +113,7 @@ def show(
         return
     columns, replicas = details.pop("columns"), details.pop("copies")
     title = f"{name}, version {details['version']}"
-    print_table(title, ["", ""], [(key, str(value)) for key, value in details.items()])
+    print_table(title, ["", ""], [(key, str(value)) for key, value in details.items() if value is not None])
     print_table("columns", ["name", "type"], [(column["name"], column["type"]) for column in columns])
     if replicas:
         print_table("replicas", ["member", "state", "reason"], [(c["holder"], c["state"], c["why"]) for c in replicas])
@@ -140,6 +141,10 @@ def verify(
     for problem in result.problems:
         typer.echo(problem.reason, err=True)
     if result.problems:
+        # Only fetched data sets are named OWNER/NAME.
+        own = {(one.name, one.version) for one in result.problems if one.chunk is not None and "/" not in one.name}
+        for damaged, version in sorted(own):
+            print_note(f"If it has replicas, run: lepton data restore {damaged} --version {version}")
         chunks = sum(problem.chunk is not None for problem in result.problems)
         records = len(result.problems) - chunks
         parts = [counted(chunks, "chunk")] * (chunks > 0) + [counted(records, "record")] * (records > 0)

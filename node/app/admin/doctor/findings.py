@@ -63,7 +63,10 @@ def folder(snapshot: Snapshot) -> Iterator[Finding]:
         has_findings = True
         advice = "restore it from a backup"
         if name == "genesis.json":
-            advice = f"install the network's genesis: {snapshot.lepton} network install GENESIS"
+            advice = (
+                f"join a network: {snapshot.lepton} network join INVITE; "
+                f"or install its genesis file: {snapshot.lepton} network install GENESIS"
+            )
         yield Finding("folder", Severity.PROBLEM, f"{name} is missing", advice)
     for name in snapshot.folder.exposed:
         has_findings = True
