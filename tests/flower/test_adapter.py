@@ -5,6 +5,7 @@ import shutil
 import socket
 import textwrap
 import tomllib
+import traceback
 from pathlib import Path
 
 import numpy as np
@@ -17,7 +18,7 @@ from node.app.jobs.flower import draft_flower
 from node.base.ports import LearnerError
 from node.learning.data.datasets import PARTITION_VARIABLE
 from node.learning.evaluation.dry_run import try_job
-from node.learning.flower.app import FlowerError
+from node.learning.flower.app import FlowerError, imported
 from node.learning.flower.arrays import ArrayModule
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.batchnorm import adjusted_for_pooling
@@ -73,7 +74,7 @@ def check(file, data, rounds=2):
         ("grid.get_node_ids()", "uses grid.get_node_ids"),
         ("for _ in range(2):\n  FedAvg().start(grid, arrays)", "more than once"),
         ("FedAvg().start(grid, arrays)\nFedMedian().start(grid, arrays)", "more than once"),
-        ("raise KeyError('missing-setting')", "KeyError: 'missing-setting'"),
+        ("raise KeyError('missing-setting')", r"KeyError: 'missing-setting' \(demo/server.py, line \d+\)$"),
     ],
 )
 def test_a_server_that_cannot_be_reproduced_is_rejected(draft, tmp_path, main, reason):
@@ -108,6 +109,7 @@ def test_the_apps_own_split_and_metrics_are_reported(draft, data):
     assert (trial.rows, trial.held_out.rows) == (400, 240)
     assert metrics["loss"] == metrics["eval_loss"]
     assert metrics["eval_acc"] > 0.8
+    assert not [note for note in trial.notes if "predict" in note]
 
 
 def test_an_app_need_not_evaluate(draft, data):
@@ -144,6 +146,43 @@ def test_a_download_gets_advice(draft, data):
 
         with pytest.raises(FlowerError, match=r'Read local data from context.node_config\["data-path"\]'):
             check(file, data)
+
+
+@pytest.mark.parametrize(
+    ("path", "reason"),
+    [
+        ('context.node_config["dataset"]', r"KeyError: 'dataset' \(demo/client.py, line \d+\).* has only .*data-path"),
+        ('open("data/rows.npz")', r'FileNotFoundError.* read it from context.node_config\["data-path"\]'),
+        ("1 / 0", r"ZeroDivisionError: division by zero \(demo/client.py, line \d+\)$"),
+    ],
+)
+def test_a_clients_exception_is_described_in_flowers_terms(draft, data, path, reason):
+    file = draft(edits=[("client.py", 'context.node_config["data-path"]', path)])
+
+    with pytest.raises(LearnerError, match=f"^The ClientApp failed to train: {reason}") as raised:
+        check(file, data)
+
+    assert traceback.extract_tb(raised.value.__cause__.__traceback__)[0].filename.endswith("demo/client.py")
+
+
+def test_a_wrong_component_name_points_to_pyproject(tmp_path):
+    (tmp_path / "misnamed.py").write_text("app = None")
+
+    with pytest.raises(FlowerError, match=r"no `ap`.*pyproject.toml"), imported(tmp_path, "misnamed:ap"):
+        pass
+
+
+def test_a_client_without_parameters_is_told_what_to_add(draft, data):
+    with pytest.raises(FlowerError, match="or the client get_parameters"):
+        draft(app="numpy-client", edits=[("server.py", "initial_parameters=", "# ")], data=data)
+
+
+def test_all_files_of_an_earlier_draft_are_named(tmp_path):
+    (tmp_path / "job-program").mkdir()
+    (tmp_path / "job-initial.safetensors").touch()
+
+    with pytest.raises(FlowerError, match=r"job-program, .*job-initial.safetensors"):
+        draft_flower(APPS / "pytorch", tmp_path / "job.toml")
 
 
 def test_a_private_job_is_rejected(draft, data):

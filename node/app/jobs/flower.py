@@ -61,7 +61,8 @@ def draft_flower(
     app, stem = app.resolve(), re.sub(r"[^A-Za-z0-9_-]", "_", out.stem).lstrip("-")[:60]
     program, arrays = out.with_name(f"{stem}-program"), out.with_name(f"{stem}-initial.safetensors")
     if existing := [path for path in (out, program, arrays) if path.exists()]:
-        raise FlowerError(f"{existing[0]} already exists; remove it, or choose another file with --out")
+        names = ", ".join(map(str, existing))
+        raise FlowerError(f"the draft would overwrite {names}; remove that draft, or choose another file with --out")
     project, request = read_project(app)
     sources = app_files(app, request["client_app"])
     try:

@@ -19,7 +19,7 @@ from node.learning.data.table import Rows
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.outputs import flat_columns
 from node.learning.evaluation.validation import evaluate_rows
-from node.learning.program.loader import program_function
+from node.learning.program.loader import NoPredictionsError, program_function
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
@@ -112,6 +112,8 @@ def predict_warnings(preprocessing: Preprocessing, parameters: bytes, rows: Rows
         return []
     try:
         next(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)))
+    except NoPredictionsError:
+        return []
     except LearnerError as error:
         return [f"the job can train, but `lepton model predict` would fail, so fix predict before you propose. {error}"]
     return []

@@ -2,6 +2,7 @@
 
 import importlib
 import sys
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -66,12 +67,30 @@ def imported(folder: Path, reference: str) -> Iterator[Any]:
     before = set(sys.modules)
     sys.path.insert(0, str(folder))
     try:
-        yield reduce(getattr, attribute.split("."), importlib.import_module(module))
+        yield _resolve(module, attribute)
     finally:
         own = [name for name in sys.modules.keys() - before if _is_inside(name, folder)]
         for name in own:
             del sys.modules[name]
         sys.path.remove(str(folder))
+
+
+def _resolve(module: str, attribute: str) -> Any:
+    component = importlib.import_module(module)
+    try:
+        return reduce(getattr, attribute.split("."), component)
+    except AttributeError as error:
+        raise FlowerError(
+            f"The module {module} has no `{attribute}`. Correct [tool.flwr.app.components] in the app's "
+            "pyproject.toml, and draft the job again."
+        ) from error
+
+
+def describe_failure(error: BaseException, folder: Path) -> str:
+    """The exception, and the last line of the app's own code that it passed through."""
+    own = [frame for frame in traceback.extract_tb(error.__traceback__) if Path(frame.filename).is_relative_to(folder)]
+    place = f" ({Path(own[-1].filename).relative_to(folder)}, line {own[-1].lineno})" if own else ""
+    return f"{type(error).__name__}: {error}{place}"
 
 
 def _is_inside(name: str, folder: Path) -> bool:

@@ -5,6 +5,7 @@ import json
 import math
 import os
 import sys
+import traceback
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,10 +15,20 @@ import safetensors.numpy
 import torch
 from blake3 import blake3
 
+from node.base.ports import LearnerError
 from node.learning.data.datasets import PARTITION_VARIABLE, Placeholders
 from node.learning.flower import runtime
-from node.learning.flower.app import APP_FOLDER, SETTINGS_FILE, Config, FlowerError, Settings, imported
+from node.learning.flower.app import (
+    APP_FOLDER,
+    SETTINGS_FILE,
+    Config,
+    FlowerError,
+    Settings,
+    describe_failure,
+    imported,
+)
 from node.learning.flower.arrays import ArrayModule
+from node.learning.program.loader import NoPredictionsError, ProgramError
 
 _NETWORK_EVENTS: Final = frozenset(("socket.getaddrinfo", "socket.gethostbyname", "urllib.Request"))
 
@@ -114,7 +125,7 @@ class FlowerProgram:
 
     def predict(self, model: ArrayModule, batch: Any) -> NoReturn:
         """Flower has no message for predictions."""
-        raise FlowerError(
+        raise NoPredictionsError(
             "A Flower app cannot predict. Export its arrays, and load them into your model: "
             "lepton model export JOB --out model.safetensors"
         )
@@ -140,12 +151,34 @@ class FlowerProgram:
         except Exception as error:
             # Libraries report a failed download with all kinds of exceptions.
             if not _network_use and not _is_offline_error(error):
-                raise
+                if isinstance(error, LearnerError):
+                    raise
+                raise ProgramError(
+                    f"The ClientApp failed to {'train' if training else 'evaluate'}: "
+                    f"{describe_failure(error, self._folder)}{_advice(error, context)}"
+                ) from _from_app(error, self._folder)
             raise FlowerError(
                 "The Flower app failed after it tried to use the network, probably to download data. Apps run without "
                 'a network. Read local data from context.node_config["data-path"] instead, which is the file or '
                 f"folder given with --data. The error was {type(error).__name__}: {error!s:.200}"
             ) from error
+
+
+def _advice(error: Exception, context: Any) -> str:
+    """The fix for an app that looks for its data where it was under Flower."""
+    if isinstance(error, FileNotFoundError) and not str(error.filename).startswith(context.node_config["data-path"]):
+        return '. If that is your data, read it from context.node_config["data-path"], the path given with --data.'
+    if isinstance(error, KeyError) and "node_config" in (traceback.extract_tb(error.__traceback__)[-1].line or ""):
+        return f". In Lepton, context.node_config has only {', '.join(context.node_config)}."
+    return ""
+
+
+def _from_app(error: Exception, folder: Path) -> Exception:
+    """Start the error's traceback at the app's own code, if it has any."""
+    entry = error.__traceback__
+    while entry is not None and not Path(entry.tb_frame.f_code.co_filename).is_relative_to(folder):
+        entry = entry.tb_next
+    return error.with_traceback(entry or error.__traceback__)
 
 
 def _is_offline_error(error: BaseException | None) -> bool:

@@ -13,7 +13,7 @@ import numpy as np
 import safetensors.numpy
 
 from node.learning.flower import runtime
-from node.learning.flower.app import Config, FlowerError, Settings, imported
+from node.learning.flower.app import Config, FlowerError, Settings, describe_failure, imported
 
 _HARMLESS: Final = ("summary",)
 """The methods that a subclass may override, apart from those such as `__init__`."""
@@ -37,10 +37,15 @@ class _NoGrid:
 def main() -> None:
     """Read the request in the file that the argument names, and replace it with the result."""
     file = Path(sys.argv[1])
+    request = json.loads(file.read_text())
     try:
-        result = _describe(json.loads(file.read_text()))
+        result = _describe(request)
     except FlowerError as error:
         result = {"error": str(error)}
+    except Exception as error:
+        # The app's code can raise anything.
+        failure = describe_failure(error, Path(request["folder"]))
+        result = {"error": f"The app failed before its strategy started: {failure}"}
     file.write_text(json.dumps(result))
 
 
@@ -60,6 +65,10 @@ def _describe(request: Config) -> Config:
         node_config = {"partition-id": 0, "num-partitions": 1, "data-path": request["data"]}
         with imported(folder, settings.client_app) as app:
             arrays = runtime.initial_arrays(app, runtime.new_context(settings.run_config, node_config))
+        if not arrays:
+            raise FlowerError(
+                "The app has no initial arrays. Give the strategy initial_parameters, or the client get_parameters."
+            )
     if invalid := [key for key, value in arrays.items() if value.dtype.kind not in "fiub"]:
         raise FlowerError(
             f"The array `{invalid[0]}` has the type {arrays[invalid[0]].dtype}, which cannot be averaged."
@@ -121,7 +130,11 @@ def _name_of(strategy: Any) -> str:
     added = [strategy, *(cls for cls in classes if cls not in base.__mro__)]
     names = {name for owner in added for name in vars(owner) if callable(getattr(base, name, None))}
     if overridden := sorted(name for name in names if name not in _HARMLESS and not name.startswith("__")):
-        raise FlowerError(f"The strategy {own_name} overrides {', '.join(overridden)} of {base.__name__}. {_ADVICE}")
+        raise FlowerError(
+            f"The strategy {own_name} overrides {', '.join(overridden)} of {base.__name__}, but Lepton runs no "
+            f"server-side code. If that only logs metrics or saves models, use {base.__name__} itself, with "
+            "`lepton job show` and `lepton model export`."
+        )
     if (rate := getattr(strategy, "server_learning_rate", 1)) != 1:
         raise FlowerError(f"{own_name} has server_learning_rate = {rate}, but Lepton's server momentum needs 1.")
     if getattr(strategy, "fraction_train", 1) == 0:

@@ -37,6 +37,10 @@ class ProgramError(LearnerError):
     """A program lacks a required function, raised an exception or returned an invalid value."""
 
 
+class NoPredictionsError(LearnerError):
+    """A program cannot predict by design, so its author has nothing to fix."""
+
+
 def variables_of(recipe: Recipe) -> dict[str, Any]:
     """Return the program's global variables. Raises `ProgramError`."""
     assert isinstance(recipe.model, Program)
