@@ -5,7 +5,6 @@ import json
 import math
 import os
 import sys
-import traceback
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -168,9 +167,7 @@ def _advice(error: Exception, context: Any) -> str:
     """The fix for an app that looks for its data where it was under Flower."""
     if isinstance(error, FileNotFoundError) and not str(error.filename).startswith(context.node_config["data-path"]):
         return '. If that is your data, read it from context.node_config["data-path"], the path given with --data.'
-    if isinstance(error, KeyError) and "node_config" in (traceback.extract_tb(error.__traceback__)[-1].line or ""):
-        return f". In Lepton, context.node_config has only {', '.join(context.node_config)}."
-    return ""
+    return "".join(f". {note}" for note in getattr(error, "__notes__", ()))
 
 
 def _from_app(error: Exception, folder: Path) -> Exception:

@@ -55,9 +55,19 @@ class Reply:
     metrics: Config
 
 
+class _NodeConfig(dict[str, Any]):
+    """Explains a missing key, which the app's author would have set with Flower's `--node-config`."""
+
+    def __missing__(self, key: str) -> NoReturn:
+        error = KeyError(key)
+        error.add_note(f"In Lepton, context.node_config has only {', '.join(self)}.")
+        raise error
+
+
 def new_context(run_config: Config, node_config: Config) -> Any:
     """A node's context, with an empty state."""
-    return Context(1, 2 + node_config.get("partition-id", -1), dict(node_config), RecordDict(), dict(run_config))
+    config = _NodeConfig(node_config) if node_config else {}
+    return Context(1, 2 + node_config.get("partition-id", -1), config, RecordDict(), dict(run_config))
 
 
 def intercept(on_start: Callable[[Run], NoReturn]) -> None:
