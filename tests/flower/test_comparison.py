@@ -32,7 +32,7 @@ async def network(tmp_path):
     async with AsyncExitStack() as stack:
         stack.callback(cluster.stop)
         await cluster.start()
-        yield cluster, [await stack.enter_async_context(Member(cluster.folder(org))) for org in ORGS]
+        yield cluster, [await stack.enter_async_context(Member(cluster.folder(org), say=print)) for org in ORGS]
 
 
 async def until(member, job, condition):
