@@ -15,6 +15,7 @@ from node.app.common.units import duration_ms, rate_mbit_s, size_mb
 from node.app.formats.protection_tables import UPGRADE
 from node.base.errors import describe_errors
 from node.ledger.contracts.resources import (
+    BANDWIDTH_MBIT_S_MIN,
     BANDWIDTH_SINCE,
     Amount,
     Apply,
@@ -145,8 +146,8 @@ class Resources:
         elif application.amount == Amount():
             raise InvalidArgument("bandwidth is leased together with cores or storage; add --cpu or --storage")
         else:
+            call = ApplyBandwidth(application, _bandwidth_mbit_s(bandwidth))
             await self._require_bandwidth()
-            call = ApplyBandwidth(application, rate_mbit_s(bandwidth))
             applied = await self._session.submit("resources", "apply-with-bandwidth", call)
         return await self._wait_for_lease(applied.id, wait_ms / 1000)
 
@@ -219,7 +220,13 @@ def _read_offer(path: Path, bandwidth: str) -> tuple[Offer, Bandwidth | None]:
     total, per_lease = bandwidth or spec.bandwidth, spec.lease and spec.lease.bandwidth
     if per_lease and not total:
         raise InvalidArgument(f"{path} limits the bandwidth of a lease, so it also needs a total `bandwidth`")
-    return offer, Bandwidth(rate_mbit_s(total), rate_mbit_s(per_lease or total)) if total else None
+    return offer, Bandwidth(_bandwidth_mbit_s(total), _bandwidth_mbit_s(per_lease or total)) if total else None
+
+
+def _bandwidth_mbit_s(text: str) -> int:
+    if (mbit_s := rate_mbit_s(text)) < BANDWIDTH_MBIT_S_MIN:
+        raise InvalidArgument(f"the bandwidth must be at least {BANDWIDTH_MBIT_S_MIN} Mbit/s, not {text}")
+    return mbit_s
 
 
 def _minute(clock: str) -> int:

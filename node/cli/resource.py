@@ -150,13 +150,14 @@ def release(
     ] = "",
     json: Json = False,
 ) -> None:
-    """End a lease, as its holder or its provider.
+    """End a lease, as its holder or its provider, or withdraw a waiting request.
 
     Example: lepton resource release 3f9a
     """
-    publish(
-        context.obj, lambda member: member.resources.release(lease, why), json=json, done=f"Ended lease {lease[:12]}."
-    )
+    waiting = call_member(context.obj, lambda member: member.resources.get(), json=json)["waiting"]
+    is_waiting = any(entry["id"].startswith(lease.lower()) for entry in waiting)
+    done = f"Withdrew request {lease[:12]}." if is_waiting else f"Ended lease {lease[:12]}."
+    publish(context.obj, lambda member: member.resources.release(lease, why), json=json, done=done)
 
 
 @commands.command()

@@ -22,14 +22,18 @@ def top(context: typer.Context, json: Json = False) -> None:
     """Show live resource usage of this machine and of each lease.
 
     Covers CPU, memory, disk, network and GPUs, and the items that run on your Dask cluster. Press Ctrl-C to exit.
+    Without a terminal, it prints one snapshot.
 
     Example: lepton resource top
     """
-    if json:
+    if json or not console.is_terminal:
         # The daemon measures only while a client is polling.
         while (load := call_member(context.obj, lambda client: client.status())["load"]) is None:
             time.sleep(POLL_INTERVAL_S)
-        print_json(load)
+        if json:
+            print_json(load)
+        else:
+            console.print(load_table(load, time.time()))
         return
     last: dict[str, Any] | None = None
     with Live(console=console, auto_refresh=False) as live:

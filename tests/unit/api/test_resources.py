@@ -2,7 +2,8 @@
 
 import pytest
 
-from node.api.resources import AmountSpec
+from node.api.errors import InvalidArgument
+from node.api.resources import AmountSpec, Resources
 from node.app.common.units import AmountError, duration_ms, size_mb
 from node.ledger.contracts.resources import Amount
 
@@ -23,3 +24,13 @@ def test_units_may_be_spelled_out():
 def test_what_is_no_time_is_refused(text):
     with pytest.raises(AmountError, match="is not a duration"):
         duration_ms(text)
+
+
+async def test_a_bandwidth_under_the_minimum_is_rejected_without_a_daemon(tmp_path):
+    resources, file = Resources(None), tmp_path / "offer.toml"
+    file.write_text('cpu = 2\nlease = { cpu = 1, bandwidth = "4Mbit" }')
+
+    with pytest.raises(InvalidArgument, match="at least 5 Mbit/s, not 1Mbit"):
+        await resources.lease("1h", cpu=1, bandwidth="1Mbit")
+    with pytest.raises(InvalidArgument, match="at least 5 Mbit/s, not 4Mbit"):
+        await resources.offer(file, bandwidth="5Mbit")
