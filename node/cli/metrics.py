@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from node.base.metrics import format_metric
+from node.base.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 from node.base.selection import metric_title, selection_of
-from node.cli.common import print_table
+from node.cli.common import console, print_table
 
 _BARS = "▁▂▃▄▅▆▇█"
 CURVE_ROUNDS_MAX = 40
@@ -72,6 +72,14 @@ def print_metrics(job: Mapping[str, Any]) -> None:
     title = f"{metric_name(job)} on held-out rows{direction}"
     if orgs:
         print_table(title, ["member", "training rows", *columns], rows)
+        if omitted := [org for org in job["participants"] if org in job["rows"] and org not in orgs]:
+            console.print(
+                f"No published score from {', '.join(omitted)}. A member publishes one only for rounds that it takes "
+                f"part in, and only with at least {REPORTED_ROWS_MIN} held-out examples "
+                f"({REPORTED_CLASS_ROWS_MIN} of each class).",
+                markup=False,
+                soft_wrap=True,
+            )
     elif any(entry["here"] for entry in shown.values()):
         own = ("your data only", *(number(metric_value(entry)) for entry in shown.values()))
         print_table(title, ["no published scores", *columns], [own])
