@@ -33,7 +33,6 @@ from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import (
     ApproveSecure,
     FalseSum,
-    JobState,
     JobView,
     awaited,
     newest_jobs,
@@ -226,8 +225,7 @@ class Backend:
         `basis`.
         """
         job = self._require_job(view(self._store.state, "training"), job_id)
-        if job.state is not JobState.PROPOSED:
-            raise OperatorRefusal(f"the job is {job.state.name.lower()}; only a proposed job can be approved")
+        self._approvals.require_proposed(job)
         if data_set:
             prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range)
         else:

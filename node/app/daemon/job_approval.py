@@ -24,10 +24,12 @@ from node.ledger.contracts import sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Approve, JobState, JobView, Used, why_not_used
+from node.ledger.contracts.training.early_start import NOT_APPROVED
 from node.ledger.messages import refusal_message
 from node.ledger.system import head
 from node.operator import OperatorRefusal
 
+DASK_NOTE = "this job trains on your Dask cluster, whose scheduler and worker see your rows"
 _TRAINS = (Operation.TRAIN, None)
 """An authorization has no operation, and permits all of them."""
 
@@ -54,6 +56,8 @@ class Approvals:
         vault: Callable[[], Vault],
         entropy: Entropy,
         egress: EgressPolicy = NO_LIMITS,
+        *,
+        trains_on_dask: bool = False,
     ) -> None:
         self._org = org
         self._folder = folder
@@ -64,6 +68,19 @@ class Approvals:
         self._entropy = entropy
         self._egress = egress
         self._programs = Programs(folder)
+        self._placement = (DASK_NOTE,) if trains_on_dask else ()
+
+    def require_proposed(self, job: JobView) -> None:
+        """Reject the approval of a job that has started or ended."""
+        if job.state is JobState.PROPOSED:
+            return
+        state = job.state.name.lower()
+        if any(left.org == self._org and left.why == NOT_APPROVED for left in job.left_out):
+            raise OperatorRefusal(
+                f"{job.proposer} started the job without {self._org}, which had not approved it yet, so you can no "
+                f"longer join it; the job is {state}"
+            )
+        raise OperatorRefusal(f"the job is {state}; only a proposed job can be approved")
 
     async def with_file(self, job: JobView, data: str, accept_range: Collection[str] = ()) -> PreparedApproval:
         """Prepare an approval that trains on a file or folder in the member's folder."""
@@ -85,7 +102,8 @@ class Approvals:
         await asyncio.to_thread(archive_selection, self._folder.approvals, job.id)
         await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
         charge = charge_summary(self._state, job, "", self._org)
-        return PreparedApproval(Approve(job.id, committed.commitment, statistics.rows), _notes(statistics, charge))
+        approve = Approve(job.id, committed.commitment, statistics.rows)
+        return PreparedApproval(approve, self._notes(statistics, charge))
 
     async def with_data_set(
         self, job: JobView, data: str, basis: bytes, accept_range: Collection[str] = ()
@@ -121,7 +139,7 @@ class Approvals:
         finally:
             # Others may approve late or never, so don't keep the data decrypted until the job starts.
             await self._rows.release(job.id)
-        return PreparedApproval(Approve(job.id, version.root, statistics.rows, used), _notes(statistics, charge))
+        return PreparedApproval(Approve(job.id, version.root, statistics.rows, used), self._notes(statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
         """Return the data notes recorded at approval or, before it, why the egress policy forbids the job."""
@@ -203,6 +221,5 @@ class Approvals:
             raise OperatorRefusal(f"there is no file {data} in the member's folder")
         return path
 
-
-def _notes(statistics: Statistics, charge: str) -> tuple[str, ...]:
-    return (*statistics.reading, *statistics.notes, *([charge] if charge else []))
+    def _notes(self, statistics: Statistics, charge: str) -> tuple[str, ...]:
+        return (*statistics.reading, *statistics.notes, *self._placement, *([charge] if charge else []))

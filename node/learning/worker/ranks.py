@@ -47,7 +47,7 @@ class Ranks:
         if (reason := self._why_alone(recipe)) is not None:
             return [f"this job trains in one process despite workers = {self._size}, because {reason}"]
         if not isinstance(recipe.model, Program):
-            return []
+            return [f"each batch is split across {self._size} workers"]
         return [
             f"each batch is split across {self._size} workers: BatchNorm, and a loss that is not a mean over examples, "
             "see only one slice, so their results differ from those of one process"

@@ -17,10 +17,11 @@ from node.engine.training.egress import EgressPolicy
 from node.ledger.contracts.access import ACCESS, Ask, Grant
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
-from node.ledger.contracts.training import TRAINING, JobTerms, job
+from node.ledger.contracts.training import TRAINING, JobTerms, Start, job
 from node.ledger.system import HEAD_KEY, Head
 from node.operator import OperatorRefusal
 from node.testing.contract_bench import ContractBench
+from tests.unit.ledger.contracts.test_training_early_start import proposed
 
 ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
 
@@ -230,3 +231,28 @@ def test_a_participant_is_told_that_its_egress_policy_forbids_a_proposal(tmp_pat
     notes = approvals.notes(job(bench.view, id_))
 
     assert ["egress.contributors_min is 2" in note for note in notes] == [True] * count
+
+
+@pytest.mark.parametrize(("org", "refusal"), [("m1", "m0 started the job without m1"), ("m2", "only a proposed job")])
+def test_a_late_approval_says_that_the_job_started_without_the_member(tmp_path, org, refusal):
+    world, desk = proposed(["m0", "m2", "m3"]), Desk()
+    approvals = Approvals(OrgId(org), Folder(tmp_path), world.bench.state, desk, desk, lambda: desk, None)
+    approvals.require_proposed(world.job)
+
+    world.call("m0", "start", Start(world.id))
+
+    with pytest.raises(OperatorRefusal, match=refusal):
+        approvals.require_proposed(world.job)
+
+
+async def test_an_approval_says_that_the_job_trains_on_dask(tmp_path):
+    desk = Desk()
+    desk.bench.call("ada", "authorize", Authorize("ada/rows", OrgId("bob")), contract=SHARING)
+    desk.end_block()
+    approvals = Approvals(
+        "bob", Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, None, trains_on_dask=True
+    )
+
+    notes = (await approvals.with_data_set(plain_job(), "ada/rows", b"")).notes
+
+    assert "on your Dask cluster" in notes[-1]
