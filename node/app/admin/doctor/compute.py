@@ -15,6 +15,9 @@ def compute(snapshot: Snapshot) -> Iterator[Finding]:
     if daemon.compute_error is not None:
         advice = "tasks resume once the cluster is back; after changing node.toml, restart the daemon"
         yield Finding("compute", Severity.PROBLEM, f"cannot run task items: {daemon.compute_error}", advice)
+    elif snapshot.managed_cluster is not None:
+        message = f"the Dask cluster ({snapshot.managed_cluster}) starts on demand; doctor does not start it"
+        yield Finding("compute", Severity.OK, message)
     if daemon.cluster is None:
         return
     limit = daemon.cluster["item_max"]

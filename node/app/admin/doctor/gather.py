@@ -89,6 +89,7 @@ async def gather(root: Path) -> Snapshot:
         sandbox_fix="" if sandbox is None else sandbox.fix,
         sandbox_tested_by_daemon=tested_by_daemon,
         allows_unconfined=settings.learning.unconfined,
+        managed_cluster=settings.compute.cluster,
         lepton=f"lepton --dir {shlex.quote(str(root))}",
     )
 

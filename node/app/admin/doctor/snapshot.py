@@ -228,5 +228,7 @@ class Snapshot:
     """False if the test ran in this process, without the restrictions of the daemon's systemd unit or container."""
     allows_unconfined: bool = False
     """Whether `unconfined = true` lets them run without the sandbox in that case."""
+    managed_cluster: str | None = None
+    """The class of the Dask cluster that the daemon starts on demand, if any."""
     lepton: str = "lepton"
     """The command prefix for this member, for use in advice."""

@@ -6,9 +6,9 @@ from node.app.admin.doctor import Severity
 from node.app.admin.doctor.compute import compute
 
 
-def findings(compute_error=None, cluster=None, unfit_tasks=()):
+def findings(compute_error=None, cluster=None, unfit_tasks=(), managed_cluster=None):
     daemon = SimpleNamespace(compute_error=compute_error, cluster=cluster, unfit_tasks=dict(unfit_tasks))
-    return list(compute(SimpleNamespace(daemon=daemon)))
+    return list(compute(SimpleNamespace(daemon=daemon, managed_cluster=managed_cluster)))
 
 
 def test_an_unusable_cluster_is_a_problem_and_an_oversized_item_a_warning():
@@ -22,3 +22,11 @@ def test_an_unusable_cluster_is_a_problem_and_an_oversized_item_a_warning():
     assert "Cannot reach" in dead.says
     assert "2 workers; an item can use up to 1 core" in healthy.says
     assert "task 3f9a: An item needs cpu = 2" in oversized.says
+
+
+def test_a_cluster_that_starts_on_demand_has_one_row():
+    (idle,) = findings(managed_cluster="distributed.LocalCluster")
+    (failing,) = findings("Cannot start the cluster.", managed_cluster="distributed.LocalCluster")
+
+    assert (idle.severity, failing.severity) == (Severity.OK, Severity.PROBLEM)
+    assert "(distributed.LocalCluster) starts on demand" in idle.says
