@@ -304,6 +304,10 @@ def read_job_file(file: Path) -> dict[str, Any]:
         tables.check_placement(job, FIELDS)
     except (ValueError, RecursionError) as error:
         raise JobFileError(f"{file}: {error}") from error
+    training = job["recipe"].get("training") if isinstance(job["recipe"], dict) else None
+    if isinstance(training, dict) and training.get("optimiser") == "adamw":
+        # "adam" is AdamW, and the only spelling that older members accept in a recipe.
+        training["optimiser"] = "adam"
     return job
 
 

@@ -134,3 +134,12 @@ def test_a_field_that_has_no_effect_is_named_with_the_closest_one(tmp_path):
 def test_a_field_with_what_it_cannot_say_is_refused(tmp_path, said):
     with pytest.raises(JobFileError, match=r"an integer|a list of organisations|not a valid organisation name"):
         proposed(tmp_path, said)
+
+
+def test_adamw_gives_the_same_recipe_as_adam(tmp_path):
+    adam, adamw = (
+        proposed(tmp_path, {"recipe": RECIPE | {"training": RECIPE["training"] | {"optimiser": name}}})[0]
+        for name in ("adam", "adamw")
+    )
+
+    assert adamw.recipe == adam.recipe
