@@ -44,6 +44,8 @@ def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
     if distinct < IDENTIFIER_ROWS_MIN:
         return ""
     if column.type == "text":
+        if _is_prose(cells):
+            return ""
         # One typo makes a column of amounts text, which has its own advice.
         return unique if is_unique and 2 * pc.sum(typed("number", cells)[1]).as_py() >= distinct else ""
     numbers = np.asarray(typed("integer", cells)[0].drop_null())
@@ -101,3 +103,8 @@ def _expected_repeats(numbers: np.ndarray[Any, Any]) -> float:
 def _words(name: str) -> list[str]:
     """The lower-case words of a name in snake case, camel case or plain text, without digits."""
     return re.findall(r"[^\W\d_]+", re.sub("(?<=[a-z])(?=[A-Z])", " ", name).lower())
+
+
+def _is_prose(cells: Any) -> bool:
+    """Whether most values have at least four words, which keys and most names don't."""
+    return bool(pc.mean(pc.match_substring_regex(as_text(cells), r"\S(\s+\S+){3}")).as_py() > 0.5)

@@ -46,6 +46,7 @@ def drafted(path):
         ("postal code", range(10_000, 10_100), None, "too many values for categories (100)"),
         ("income", ["about 900", *map(str, AMOUNTS[1:])], None, "mostly numeric, but not in 1 of 240 cells"),
         ("ref", [f"X-{amount}" for amount in AMOUNTS], None, "probably an identifier"),
+        ("review", [f"Order {amount} arrived two days late" for amount in AMOUNTS], None, "probably free text"),
         ("instant", RNG.permutation(3 * ROWS), None, "probably an identifier"),
         ("ref", AMOUNTS * 1_000 + 4_000_000_000, None, "probably an identifier"),
         ("loan_id", AMOUNTS, None, "probably an identifier"),
