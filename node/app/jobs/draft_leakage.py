@@ -77,4 +77,4 @@ def _rank_correlation(first: _Array, second: _Array) -> float:
     ranks = [np.searchsorted(np.sort(one[is_complete]), one[is_complete]) for one in (first, second)]
     if is_complete.sum() < ROWS_MIN or not all(one.any() for one in ranks):
         return 0.0
-    return float(abs(np.corrcoef(ranks)[0, 1]))
+    return float(abs(np.asarray(np.corrcoef(ranks))[0, 1]))
