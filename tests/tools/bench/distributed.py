@@ -17,9 +17,8 @@ import statistics
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 
@@ -27,30 +26,38 @@ from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder, Settings
 from node.app.tasks.allowlist import learner_of
 from node.app.tasks.engines import cluster_of
-from node.base.types import Digest
-from node.programs.background import lower_priority
+from node.base.types import Digest, OrgId
+from node.learning.worker.learner import ProcessLearner
 from tests.tools.bench.figures import Figure, ratio
 from tests.tools.dask_cluster import dask_cluster
 
 ROUNDS = 7
 ROWS, COLUMNS, HIDDEN, BATCH_ROWS, LEARNING_RATE = 16_384, 16, 512, 256, 0.01
-JOB = Digest(bytes(32))
+JOB, ORG = Digest(bytes(32)), OrgId("ada")
 Round = Callable[[], Awaitable[None]]
 
 
 async def measure_ddp(root: Path) -> list[Figure]:
     """`ddp_over_torchrun`."""
-    async with _lepton(root / "ddp", {"workers": 2}) as lepton, _torchrun(root) as plain:
+    # Both sides run at normal priority. At the lowest, any other work on the machine stalls every all-reduce.
+    command = [sys.executable, "-c", "from node.learning.worker.process import main; main()"]
+    logs = job_logs(Folder(root))
+    learner = ProcessLearner(ORG, workers=2, command=command, output=lambda job, lines: logs.append(job.hex(), lines))
+    async with _lepton(root, learner) as lepton, _torchrun(root) as plain:
         return [await _compare("ddp_over_torchrun", lepton_s=lepton, torchrun_s=plain)]
 
 
 async def measure_dask(root: Path) -> list[Figure]:
     """`dask_round_over_local`."""
     with dask_cluster(root) as (address, _):
-        async with (
-            _lepton(root / "dask", {"engine": "dask"}, scheduler=address) as remote,
-            _lepton(root / "local", {}) as local,
-        ):
+        fields = {"learning": {"engine": "dask", "threads": 1}, "compute": {"scheduler": address}}
+        settings = Settings.model_validate({"org": ORG, "listen": "127.0.0.1:1", **fields})
+        cluster = cluster_of(settings, root)
+        assert cluster is not None, "the settings name a scheduler"
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(cluster.close)
+            remote = await stack.enter_async_context(_lepton(root, learner_of(Folder(root), settings, b"", cluster)))
+            local = await stack.enter_async_context(_lepton(root, ProcessLearner(ORG)))
             return [await _compare("dask_round_over_local", dask_s=remote, local_s=local)]
 
 
@@ -67,7 +74,7 @@ async def _compare(name: str, **sides: Round) -> Figure:
 
 
 @asynccontextmanager
-async def _lepton(root: Path, learning: dict[str, Any], **compute: str) -> AsyncIterator[Round]:
+async def _lepton(root: Path, learner: ProcessLearner) -> AsyncIterator[Round]:
     names = [f"x{number}" for number in range(COLUMNS)]
     data = _write_rows(root, names)
     fields = {
@@ -77,14 +84,10 @@ async def _lepton(root: Path, learning: dict[str, Any], **compute: str) -> Async
         "training": {"epochs": 1, "batch_rows": BATCH_ROWS, "optimiser": "sgd", "learning_rate": LEARNING_RATE},
         "seed": 0,
     }
-    settings = Settings.model_validate(
-        {"org": "ada", "listen": "127.0.0.1:1", "learning": {**learning, "threads": 1}, "compute": compute}
-    )
-    cluster, recipe = cluster_of(settings, root), json.dumps(fields).encode()
-    learner = learner_of(Folder(root), settings, b"", cluster)
+    recipe = json.dumps(fields).encode()
     try:
         blob = (await learner.statistics(JOB, recipe, data)).blob
-        plan = await learner.prepare(JOB, recipe, {settings.org_id: blob})
+        plan = await learner.prepare(JOB, recipe, {ORG: blob})
 
         async def run() -> None:
             await learner.load(JOB, plan.preparation, data)
@@ -95,14 +98,12 @@ async def _lepton(root: Path, learning: dict[str, Any], **compute: str) -> Async
             raise ValueError(f"training did not run as configured: {lines}")
     finally:
         await learner.close_all()
-        if cluster is not None:
-            await cluster.close()
 
 
 def _write_rows(root: Path, names: list[str]) -> Path:
     inputs, data = np.random.default_rng(0).normal(size=(ROWS, COLUMNS)), root / "rows.csv"
-    root.mkdir()
-    np.savetxt(data, np.c_[inputs, inputs[:, 0] > 0], "%.4g", ",", header=",".join([*names, "y"]), comments="")
+    if not data.exists():
+        np.savetxt(data, np.c_[inputs, inputs[:, 0] > 0], "%.4g", ",", header=",".join([*names, "y"]), comments="")
     return data
 
 
@@ -112,7 +113,7 @@ async def _torchrun(root: Path) -> AsyncIterator[Round]:
     ranks: asyncio.Queue[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = asyncio.Queue()
     server = await asyncio.start_server(lambda *streams: ranks.put_nowait(streams), "127.0.0.1", 0)
     options = ["--nproc-per-node=2", "--rdzv-backend=c10d", "--rdzv-endpoint=127.0.0.1:0", "--local-addr=127.0.0.1"]
-    # Without --run-path each rank gets its own session, where Linux's autogroups would cancel its low priority.
+    # Without --run-path each rank gets its own session, and Linux's autogroups would give it more CPU time.
     script = ["--run-path", __file__, str(server.sockets[0].getsockname()[1])]
     command = [sys.executable, "-m", "torch.distributed.run", *options, *script]
     environment = {
@@ -147,7 +148,6 @@ def _plain_rank(port: int) -> None:
     import torch
     from torch import distributed, nn
 
-    lower_priority()
     distributed.init_process_group("gloo")
     torch.manual_seed(0)
     inputs = torch.randn(ROWS, COLUMNS)
