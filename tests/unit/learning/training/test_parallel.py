@@ -36,6 +36,10 @@ def test_a_job_that_cannot_be_split_says_so_at_approval(changes, reason, monkeyp
     assert Ranks(1).describe(recipe) == []
 
 
+def test_a_built_in_model_that_is_split_says_so_at_approval():
+    assert Ranks(2).describe(parse_recipe(json.dumps(RECIPE).encode())) == ["each batch is split across 2 workers"]
+
+
 def test_the_dask_engine_needs_a_cluster():
     with pytest.raises(ValueError, match="needs `scheduler` or `cluster`"):
         Settings.model_validate({"org": "ada", "listen": "127.0.0.1:1", "learning": {"engine": "dask"}})
