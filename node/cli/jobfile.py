@@ -239,7 +239,7 @@ def _shared_rows(trial: "Trial", secure: bool | Literal["auto"]) -> list[tuple[s
     numeric = [("participants", f"approximate statistics of: {', '.join(statistics.numeric)}")]
     update = "update" if trial.without_noise is None else "update with noise"
     return [
-        ("all members", f"your row count ({trial.rows:,}) and a salted hash of the file"),
+        ("all members", f"your row count ({trial.rows:,}) and a salted hash of your data"),
         *(numeric if statistics.numeric else ()),
         *(
             ("participants", f"categories present in {name}: {', '.join(categories)}")
