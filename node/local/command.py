@@ -169,6 +169,9 @@ def _report(
     print_line(console, f"SHA-256: {ended.job['model']}")
     print_line(console, f"Ledger:  height {head['height']}, head {head['head_digest'][:16]}")
     print_line(console, f"Time:    {seconds:.0f} s")
+    if options.flower is not None:
+        member, model = short_path(cluster.folder(cluster.orgs[0])), short_path(Path(ended.model_path))
+        print_line(console, f"Export:  lepton --dir {member} model export --model {model} --out model.safetensors")
     if not options.keep:
         print_line(console, "Next:    add --keep to leave the network running and try other commands")
     if comparison is not None:
