@@ -57,8 +57,8 @@ def run_daemon(
     folder = Folder(root)
     if not folder.genesis.exists():
         raise SettingsError(
-            f"{root} belongs to no network yet. Join one: lepton --dir {root} network join INVITE\n"
-            f"Or install its genesis file: lepton --dir {root} network install GENESIS"
+            f"{root} belongs to no network yet. Join one (lepton --dir {root} network join INVITE), "
+            f"or install its genesis file (lepton --dir {root} network install GENESIS)."
         )
     with exclusive_lock(folder):
         keys = MemberKeys(load_member_keys(root, ask_passphrase()))
