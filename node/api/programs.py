@@ -197,7 +197,7 @@ class Programs:
 
 
 def functions_in(file: Path, source: str) -> set[str]:
-    """Return the names of the functions that the entry module defines or imports, without executing it."""
+    """Return the names of the functions that the entry module defines, imports or assigns, without executing it."""
     try:
         modules = [ast.parse(text, name).body for name, text in files_in(source).items() if name.endswith(".py")]
     except (SyntaxError, ValueError, RecursionError) as error:
@@ -205,7 +205,10 @@ def functions_in(file: Path, source: str) -> set[str]:
     imports = [node for node in modules[0] if isinstance(node, ast.ImportFrom) and len(modules) > 1]
     imported = {alias.asname or alias.name for node in imports for alias in node.names}
     visible = modules if "*" in imported else modules[:1]
-    return imported | {node.name for module in visible for node in module if isinstance(node, ast.FunctionDef)}
+    statements = [node for module in visible for node in module]
+    targets = [part for node in statements if isinstance(node, ast.Assign) for part in ast.walk(node)]
+    assigned = {part.id for part in targets if isinstance(part, ast.Name) and isinstance(part.ctx, ast.Store)}
+    return imported | assigned | {node.name for node in statements if isinstance(node, ast.FunctionDef)}
 
 
 def _program(source: str) -> Program:

@@ -1,8 +1,10 @@
-"""Dry runs of a program without a job file."""
+"""Inspection and dry runs of a program without a job file."""
 
 import pytest
 
 from node.api import Member
+from node.api.programs import functions_in
+from node.app.jobs.flower import _ENTRY
 from node.base.ports import LearnerError
 
 SOURCE = """
@@ -22,3 +24,7 @@ async def test_a_program_that_needs_the_jobs_files_is_pointed_to_job_check(tmp_p
 
     with pytest.raises(LearnerError, match=r"KeyError: 'weights.pt'.* lepton job check"):
         await Member(tmp_path / "member").programs.try_out(tmp_path / "mine.py", tmp_path / "data.txt")
+
+
+def test_the_functions_that_a_flower_program_assigns_are_found(tmp_path):
+    assert functions_in(tmp_path / "program.py", _ENTRY) >= {"load_data", "train", "evaluate", "loss", "predict"}
