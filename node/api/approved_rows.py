@@ -39,7 +39,9 @@ async def approved_rows(session: Session, job: Job, version: ModelVersion) -> As
     if selection is None:
         raise InvalidArgument(f"{folder.approvals} has no record of this job's data; restore it from a backup")
     key = await run_in_thread(lambda: folder.split_key.read_bytes()[: approved_data.SPLIT_KEY_BYTES])
-    split = JobSplit(key.hex(), job["rows"][org], None if version["here"] is None else version["here"]["rows"])
+    validation_rows = None if version["here"] is None else version["here"]["rows"]
+    partition = f"{job['participants'].index(org)}/{len(job['participants'])}"
+    split = JobSplit(key.hex(), job["rows"][org], validation_rows, partition)
     with ExitStack() as stack:
         if isinstance(selection, approved_data.SelectedDataSet):
             rows = approved_data.decrypted(await session.vault(), selection)

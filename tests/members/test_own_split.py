@@ -49,3 +49,6 @@ async def test_a_program_knows_its_partition_and_keeps_its_split(tmp_path):
         assert job["rows"] == {"m1": 10, "m2": 20}
         assert job["figures"][-1]["members"].keys() == {"m1", "m2"}
         assert job["figures"][-1]["here"]["metrics"] == {"loss": 1, "first": 1020, "last": 1069}
+
+        report = await members[1].models.evaluate(proposed.id)
+        assert (report.metrics["first"].value, report.metrics["last"].value) == (1020, 1069)

@@ -12,7 +12,7 @@ from node.learning.data.collation import collate, numeric_array
 from node.learning.program.loader import ProgramError, wrap_program_errors
 
 PARTITION_VARIABLE: Final = "LEPTON_PARTITION"
-"""Environment variable with the member's position among a job's participants, such as 0/4. Unset in local commands."""
+"""Environment variable with the member's position among a job's participants, such as 0/4. Unset without a job."""
 
 Indices = np.ndarray[Any, np.dtype[np.int64]]
 

@@ -40,6 +40,8 @@ class JobSplit:
     """The row count on the ledger."""
     validation_rows: int | None
     """The number of rows on which the daemon evaluated the model, if it did."""
+    partition: str = "0/1"
+    """The member's position among the participants, by which a program may select its examples."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -94,6 +94,8 @@ def report_on(
     """Run `scoring.report_on` in a worker."""
     preprocessing, _ = open_model(file)
     request = {"do": "report", "split": split and asdict(split), "accepted": list(accepted), "read_as": list(read_as)}
+    if split is not None:
+        request["partition"] = split.partition
     _, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data))
     return _validate(MODEL_REPORT, body)
 
@@ -103,7 +105,7 @@ def finetune(
 ) -> tuple[ModelComparison, bytes]:
     """Run `finetuning.finetune` in a worker."""
     preprocessing, _ = open_model(file)
-    request = {"do": "finetune", "split": asdict(split), "search": asdict(search)}
+    request = {"do": "finetune", "split": asdict(split), "search": asdict(search), "partition": split.partition}
     reply = learner.call(_JOB, request, [preprocessing, file], FinetuneReply, progress, data)
     _, (body, parameters) = _run(learner, reply)
     # The metadata is written here, so that a program cannot change what the file claims.
