@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     # Imported lazily: loads torch.
     from node.learning.evaluation.dry_run import Trial
 
+_ALIASES = (ast.Name, ast.Attribute, ast.Lambda, ast.Tuple)
 TRAINING = {"epochs": 3, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.001}
 """Training settings for a dry run without a job file."""
 ROUNDS = 3
@@ -206,7 +207,9 @@ def functions_in(file: Path, source: str) -> set[str]:
     imported = {alias.asname or alias.name for node in imports for alias in node.names}
     visible = modules if "*" in imported else modules[:1]
     statements = [node for module in visible for node in module]
-    targets = [part for node in statements if isinstance(node, ast.Assign) for part in ast.walk(node)]
+    # Only aliases count: the result of a call, as in `run = wandb.init()`, is rarely a function.
+    aliases = [node for node in statements if isinstance(node, ast.Assign) and isinstance(node.value, _ALIASES)]
+    targets = [part for node in aliases for part in ast.walk(node)]
     assigned = {part.id for part in targets if isinstance(part, ast.Name) and isinstance(part.ctx, ast.Store)}
     return imported | assigned | {node.name for node in statements if isinstance(node, ast.FunctionDef)}
 

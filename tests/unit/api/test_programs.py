@@ -28,3 +28,7 @@ async def test_a_program_that_needs_the_jobs_files_is_pointed_to_job_check(tmp_p
 
 def test_the_functions_that_a_flower_program_assigns_are_found(tmp_path):
     assert functions_in(tmp_path / "program.py", _ENTRY) >= {"load_data", "train", "evaluate", "loss", "predict"}
+
+
+def test_variables_are_not_taken_for_functions(tmp_path):
+    assert functions_in(tmp_path / "program.py", "run = start()\nloss = 0.0\ntrain = fit\n") == {"train"}
