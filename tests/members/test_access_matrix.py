@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 
 from node.app.folder.vaults import vault_of
 from node.app.tasks.allowlist import Programs
-from node.app.tasks.builtin import KINDS
+from node.app.tasks.builtin import KINDS, builtin_programs
 from node.app.tasks.taskfile import TaskFile, prepare
 from node.base.codec import encode
 from node.base.ports import PeerRefused
@@ -79,6 +79,7 @@ TASK_FILES = {
     "schema.toml": 'name = "rows"\n[[column]]\nname = "name"\ntype = "integer"\n',
     "count.py": "def run(item, data, config):\n    return len(open(data).readlines())\n",
     "raise.py": "def run(item, data, config):\n    raise ValueError(open(data).readlines()[1])\n",
+    "train.py": builtin_programs()["train"].source,
 }
 TASKS = {
     "statistics": {},
@@ -86,11 +87,12 @@ TASKS = {
     "validate": {"files": ["job.json"], "config": {"folds": 2}},
     "search": {"files": ["job.json"], "config": {"trials": 1}},
     "predict": {},
+    "train": {"files": ["job.json"]},
     "count.py": {},
     "raise.py": {},
 }
-NEVER_SUCCEED = ("predict", "raise.py")
-"""Predictions describe single rows, and the error of `raise.py` quotes the canary."""
+NEVER_SUCCEED = ("predict", "train", "raise.py")
+"""Predictions and models describe single rows, and the error of `raise.py` quotes the canary."""
 
 
 def canary(name):
@@ -248,7 +250,9 @@ async def test_keys_chunks_and_training_follow_the_grant(protocol, temporary):
 async def task_succeeds(net, name, program, folder, *, approved):
     """Propose a task on the data set, whatever its grant is for."""
     cluster, data = net.cluster, f"m1/{name}"
-    described = TaskFile(program=program, data=[data], purpose=PURPOSE, **TASKS[program])
+    # The client refuses `train` on data, so propose a copy of its source, as a dishonest member would.
+    file = "train.py" if program == "train" else program
+    described = TaskFile(program=file, data=[data], purpose=PURPOSE, **TASKS[program])
     terms = prepare(cluster[GRANTEE].folder.root, folder / "task.toml", described, {data: net.bases[name]})
     task_store = TaskStore(cluster[GRANTEE].folder.tasks)
     if approved:
