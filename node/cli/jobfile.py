@@ -19,7 +19,7 @@ from node.cli.common import CommandError, Json, call_member, console, print_json
 from node.cli.progress import byte_bar
 from node.cli.table import ReadAs, print_notes
 from node.learning.spec.recipe import privacy_in
-from node.ledger.contracts.training import ROUNDS_MAX
+from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
 
 if TYPE_CHECKING:
     # For annotations only: these modules load pyarrow and torch.
@@ -62,7 +62,8 @@ def new(
     read_as: ReadAs = None,
     flower: Annotated[Path | None, typer.Option(help="Draft from the Flower app in this folder instead.")] = None,
     members: Annotated[
-        int | None, typer.Option(min=1, help="With --flower: the number of participants, for FedTrimmedAvg.")
+        int | None,
+        typer.Option(min=1, max=PARTICIPANTS_MAX, help="With --flower: the number of participants, for FedTrimmedAvg."),
     ] = None,
 ) -> None:
     """Draft a job file from a table, a schema or a Flower app.
