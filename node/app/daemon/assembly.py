@@ -204,6 +204,14 @@ class MemberNode:
             halt_at=read_halt(self._folder.halt),
             cel_version=installed_cel_version(),
         )
+        self._members, self._epoch = members, members.epoch
+        self._assemble_network(clock, members)
+        self._assemble_consensus(clock, replica, vote_log)
+        self._assemble_sync(clock)
+        self._assemble_transfers(clock, members)
+        self._assemble_work(clock, entropy, members)
+
+    def _assemble_network(self, clock: Clock, members: LedgerMembers) -> None:
         self.transport = self._make_transport(
             Wiring(
                 members,
@@ -223,6 +231,8 @@ class MemberNode:
             on_fault=lambda peer, reason: self.engine.blame(peer, reason),
             shaper=self._traffic.shaper,
         )
+
+    def _assemble_consensus(self, clock: Clock, replica: Replica, vote_log: FileVoteLog) -> None:
         self.engine = Engine(
             replica,
             self.store,
@@ -261,10 +271,6 @@ class MemberNode:
             is_behind=lambda: not replica.tips or self._is_behind(),
             connected=self.transport.connected,
         )
-        self._members, self._epoch = members, members.epoch
-        self._assemble_sync(clock)
-        self._assemble_transfers(clock, members)
-        self._assemble_training(clock, entropy, members)
 
     def _assemble_sync(self, clock: Clock) -> None:
         snapshot_store, settings = SnapshotFiles(self._folder.snapshots), self._settings.snapshots
@@ -306,7 +312,7 @@ class MemberNode:
             )
         )
 
-    def _assemble_training(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
+    def _assemble_work(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         key = split_key(self._folder.split_key, entropy)
         self._cluster = cluster_of(self._settings, self._folder.root)
         learner = learner_of(self._folder, self._settings, key, self._cluster, self._participants_of)
@@ -344,6 +350,20 @@ class MemberNode:
         )
         self.reception = JoinRequestHandler(Applicants(self._folder.applicants), self.store.state, self._publish_card)
         self._assemble_tasks(clock, rows)
+        approvals = Approvals(
+            self.org,
+            self._folder,
+            self.store.state,
+            learner,
+            rows,
+            self._vault,
+            entropy,
+            egress,
+            trains_on_dask=self._settings.learning.engine == "dask",
+        )
+        self._assemble_backend(clock, members, approvals)
+
+    def _assemble_backend(self, clock: Clock, members: LedgerMembers, approvals: Approvals) -> None:
         job_files = JobFiles(self.org, self._folder, self.store.state, self.fetcher)
         router = Router(read_proxy(self._folder.root, self._settings.network))
         self.capabilities = [
@@ -377,17 +397,7 @@ class MemberNode:
             engine=self.engine,
             store=self.store,
             submitter=self.submitter,
-            approvals=Approvals(
-                self.org,
-                self._folder,
-                self.store.state,
-                learner,
-                rows,
-                self._vault,
-                entropy,
-                egress,
-                trains_on_dask=self._settings.learning.engine == "dask",
-            ),
+            approvals=approvals,
             job_files=job_files,
             training=self.training,
             transfers=self.transfers,
