@@ -15,7 +15,7 @@ from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.files import make_private_folder
 
 OWNER = "owner"
-"""The name under which the log records whoever uses a link without a name."""
+"""The user name that is logged for links without a name."""
 DAY_S = 24 * 3_600
 _NAME = re.compile(r"[a-z0-9][a-z0-9._@-]{0,62}")
 

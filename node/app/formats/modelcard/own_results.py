@@ -1,6 +1,6 @@
 """A card's optional section with one member's results on its own rows, which nothing proves.
 
-Whoever has a card can replace these results. They hold only numbers, so they cannot add a claim or markup to the page.
+Anyone with a card can replace these results. They hold only numbers, so they cannot add a claim or markup to the page.
 """
 
 from collections.abc import Mapping

@@ -118,7 +118,7 @@ def _verification(certified: CertifiedHeader, *, has_own_results: bool) -> Html:
         "proven",
         tag("p", "This file contains Merkle proofs of the job's records. To check it and the model file offline, run:"),
         tag("p", tag("code", _COMMAND), class_="command"),
-        tag("p", "Get the genesis file from a source that you trust, not from whoever gave you this card."),
+        tag("p", "Get the genesis file from a source that you trust, not from the sender of this card."),
         facts([*meanings, *block]),
         note(
             "Verification shows that a quorum of the round's participants confirmed this exact file under these terms. "
