@@ -45,7 +45,10 @@ def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> t
 
 
 def held_out_mask(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> Mask:
-    """Return a mask of the rows that the job holds out. Raises `LearnerError`."""
+    """Return a mask of the rows that the job holds out. Raises `LearnerError`.
+
+    `split_key` is a secret of at most 64 bytes that keeps others from predicting the split.
+    """
     setting = recipe.held_out
     if not setting:
         return np.zeros(rows.count, np.bool_)
@@ -90,16 +93,8 @@ def group_hashes(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> Ha
     return _hashed_rows(data, split_key, recipe.held_out if isinstance(recipe.held_out, str) else None)
 
 
-def held_out_rows(path: Path, key: bytes, group: str | None = None) -> Mask:
-    """Return the held-out mask in file order, from a keyed hash of each row. Duplicate rows land on the same side.
-
-    With `group`, only that column is hashed, unless its cell is empty. `key` is a secret of at most 64 bytes that keeps
-    others from predicting the split. If every row would be held out, none is. Raises `LearnerError`.
-    """
-    return _clear_if_all(_hashed_rows(path, key, group) % HOLDOUT_DIVISOR == 0)
-
-
 def _hashed_rows(path: Path, key: bytes, group: str | None) -> Hashes:
+    """Hash each row's cells in file order. With `group`, only that column is hashed, unless its cell is empty."""
     hashes = array("Q")
     try:
         source = file_source(path)

@@ -1,5 +1,6 @@
 """Which rows a member holds out: a fifth, by their cells and its own key alone."""
 
+import json
 from pathlib import Path
 
 import numpy as np
@@ -8,9 +9,27 @@ import pyarrow.parquet as pq
 import pytest
 
 from node.base.ports import LearnerError
-from node.learning.data.holdout import held_out_rows, latest_rows
+from node.learning.data.holdout import held_out_mask, latest_rows
+from node.learning.data.table import read_rows
+from node.learning.spec.recipe import parse_recipe
 
 KEY = bytes(32)
+RECIPE = {
+    "label": "ill",
+    "columns": [{"kind": "numeric", "name": "age"}],
+    "model": {"kind": "logistic"},
+    "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
+    "seed": 0,
+}
+
+
+def recipe_with(held_out):
+    return parse_recipe(json.dumps({**RECIPE, "held_out": held_out}).encode())
+
+
+def held_out_rows(path, key, held_out=True):
+    recipe = recipe_with(held_out)
+    return held_out_mask(recipe, read_rows(recipe, path, labelled=True), path, key)
 
 
 def write(path: Path, rows: list[tuple[object, ...]], names: str = "age,ill,seen") -> Path:
@@ -68,8 +87,11 @@ def test_a_single_row_is_trained_on_whatever_its_hash(tmp_path):
 
 
 def test_a_file_that_is_no_table_is_refused(tmp_path):
+    recipe = recipe_with(True)
+    rows = read_rows(recipe, write(tmp_path / "other.csv", [(1, 1, "x")]), labelled=True)
+
     with pytest.raises(LearnerError, match="rows"):
-        held_out_rows(tmp_path / "rows.csv", KEY)
+        held_out_mask(recipe, rows, tmp_path / "rows.csv", KEY)
 
 
 def test_the_rows_of_one_patient_stay_together(tmp_path):
