@@ -38,7 +38,7 @@ class ExtraFiles:
     def find(self, name: str, digest: str) -> Path:
         """The path of a verified copy. Raises `ExtraFileError`."""
         paths = [folder / name for folder in self.folders]
-        # A proposer could share the same bytes under a harmless name, beside this one.
+        # A proposer could share the same bytes under a second, harmless name.
         is_code = name.lower().endswith(CODE_SUFFIXES)
         if self.store is not None and not is_code:
             paths += sorted(self.store.glob(f"{self.job or '*'}/{digest}"))

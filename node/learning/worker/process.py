@@ -275,6 +275,7 @@ def assist() -> None:
             reply(header, parts)
         if header["kind"] == "error":
             # Rank 0 may be waiting in an all-reduce, which only this process's exit interrupts.
+            # A normal exit would first wait for the program's threads.
             os._exit(1)
 
     _serve(lambda reply: Worker(partial(forward, reply), rank=rank))

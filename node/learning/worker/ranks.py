@@ -112,7 +112,7 @@ class Ranks:
 
     def _send(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
         for process in self._processes:
-            # A rank that has exited is noticed by whoever waits for it next.
+            # If the rank has exited, the next read or all-reduce fails and reports it.
             with suppress(OSError):
                 stream = cast("BinaryIO", process.stdin)
                 stream.writelines([frame_head(header, parts), *parts])

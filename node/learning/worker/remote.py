@@ -23,6 +23,7 @@ from node.programs.output import printable
 
 HOST_MODULE: Final = "node.learning.worker.host"
 PIECE_BYTES: Final = 4 << 20
+_SHUT_DOWN: Final = "The job's training process was shut down."
 
 
 class Link(Protocol):
@@ -128,7 +129,7 @@ class RemoteWorker:
             await asyncio.wait([task])
         finally:
             call.abandoned.set()
-        result = "The job's training process was shut down." if task.cancelled() else task.result()
+        result = _SHUT_DOWN if task.cancelled() else task.result()
         if isinstance(result, str):
             raise LearnerError(result)
         return result
@@ -144,7 +145,7 @@ class RemoteWorker:
     async def _run(self, call: _Call) -> tuple[Any, list[bytes]] | str:
         """Return the reply and its parts, or the reason why there is none."""
         async with self._lock:
-            reason = "The job's training process was shut down."
+            reason = _SHUT_DOWN
             for is_retry in (False, True):
                 if self._is_closed or call.abandoned.is_set():
                     break
