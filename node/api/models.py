@@ -21,9 +21,9 @@ from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
 from node.learning.spec.recipe import custom_program_in, start_in
+from node.ledger.contracts.training import ROUNDS_MAX
 
 FLOAT32_BYTES = 4
-ROUNDS_MAX = 100_000
 LEARNING_RATE_MAX = 100
 STATE_DICT_SUFFIXES = (".pt", ".pth", ".safetensors")
 
