@@ -71,7 +71,7 @@ def evaluate(
     rows = [(_title(name), _with_error(report.metrics.get(name))) for name in _metric_names(report)]
     print_table(counted(report.rows, "row" if data else "validation row"), ["metric", "value ± standard error"], rows)
     if not report.has_enough_rows:
-        print_text(f"There are too few rows to judge the model. {_TOO_FEW_ROWS}")
+        print_text(f"There are too few rows to evaluate the model reliably. {_TOO_FEW_ROWS}")
 
 
 def finetune(
