@@ -146,10 +146,10 @@ class RangeRunner:
         await asyncio.to_thread(shutil.rmtree, out, ignore_errors=True)
         work = WorkRange(inputs.program, [None], inputs.config, "combine", data=values, files=files, out=out)
         # The items may have needed a larger machine than their owner has.
-        needs = Amount(1, min(task.terms.needs.memory_mb, pool.amount.memory_mb))
-        fitted = replace(task, terms=replace(task.terms, needs=needs))
-        is_too_large = pool.amount.lacking(task.terms.needs) and needs.memory_mb > 0
-        (result,) = await self._work(work, fitted if is_too_large else task, pool)
+        memory_mb = min(task.terms.needs.memory_mb, pool.amount.memory_mb)
+        if pool.amount.lacking(task.terms.needs) and memory_mb > 0:
+            task = replace(task, terms=replace(task.terms, needs=Amount(1, memory_mb)))
+        (result,) = await self._work(work, task, pool)
         return result
 
     async def _work(
