@@ -38,11 +38,7 @@ from node.core.averaging import Effect as RoundEffect
 from node.core.averaging import Input as RoundInput
 from node.core.averaging.types import Corrupt
 from node.core.scheduling import Input as ScheduleInput
-from node.core.scheduling import (
-    JobFailed,
-    JobSucceeded,
-    ModelHeld,
-)
+from node.core.scheduling import JobFailed, JobSucceeded, ModelHeld
 from node.engine.exchange import Watch
 from node.engine.training.files import DISK_ATTEMPTS, disk_pause_s
 from node.engine.training.isolation import JobTasks

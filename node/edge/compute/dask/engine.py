@@ -64,7 +64,7 @@ class DaskEngine:
 
     @property
     def pid(self) -> int | None:
-        """The pid of the client process, for tests."""
+        """The pid of the client process; None if there is none."""
         return None if self._process is None else self._process.pid
 
     async def capacity(self) -> Resources:
