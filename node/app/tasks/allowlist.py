@@ -131,7 +131,6 @@ def learner_of(
         split_key=split_key,
         workers=learning.workers,
         remote=remote,
-        isolates_jobs=True,
         participants_of=participants_of,
         allows=programs.is_allowed,
         output=lambda job, lines: logs.append(job.hex(), lines),
@@ -163,7 +162,8 @@ def local_learner(root: Path, extra_files_dir: Path | None = None, *, show_outpu
     if not folder.settings.exists():
         return ProcessLearner(OrgId("here"), files=ExtraFiles([extra_files_dir or Path.cwd()]), output=output)
     settings = read_settings(root)
-    return _learner(folder, settings, extra_files_of(folder, settings, extra_files_dir), output=output)
+    files = extra_files_of(folder, settings, extra_files_dir)
+    return _learner(folder, settings, files, isolates_jobs=False, output=output)
 
 
 def _print_output(_job: Digest, lines: list[str]) -> None:

@@ -99,7 +99,7 @@ class ProcessLearner:
         split_key: bytes = b"",
         memory_mb: int | None = None,
         files: ExtraFiles | None = None,
-        isolates_jobs: bool = False,
+        isolates_jobs: bool = True,
         unconfined: bool = False,
         allows: Callable[[Program], bool] = lambda _program: True,
         source_of: Callable[[str], str | None] = lambda _digest: None,
