@@ -42,7 +42,8 @@ async def test_a_program_knows_its_partition_and_keeps_its_split(tmp_path):
 
         for member in members:
             await member.programs.allow(proposed.id)
-            await member.jobs.approve(proposed.id, tmp_path / "data.bin")
+            outcome = await member.jobs.approve(proposed.id, tmp_path / "data.bin")
+            assert any("rely on the counts that it reports" in note for note in outcome.notes)
         await cluster.until(lambda: cluster["m2"].up.backend.jobs(proposed.transaction)[0]["state"] == "done", 90)
 
         job = await members[1].jobs.get(proposed.id)

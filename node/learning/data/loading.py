@@ -74,6 +74,11 @@ def _usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[st
             "load_data returns an IterableDataset, which is read into memory once, so any augmentation is the same in "
             "every epoch: define __len__ and __getitem__ in a Dataset to read it batch by batch"
         )
+    if isinstance(loaded, Placeholders):
+        yield (
+            "the program reads and splits the data itself, so the minimum row counts for training and for publishing "
+            "metrics rely on the counts that it reports: check them when you review the program"
+        )
     for name, parameters in HOOK_PARAMETERS.items():
         function = variables_of(recipe).get(name)
         if callable(function) and function is not examples.collate and program_function(recipe, name) is None:
