@@ -170,14 +170,15 @@ class ChunkStorage:
                 remote.read(_name(control), 1)
                 return True
         # All chunks may be lost, so try an object that certainly exists.
+        probe = f"{PROBE}-{secrets.token_hex(8)}"
         try:
-            remote.write(PROBE, b"\0")
-            remote.read(PROBE, 1)
+            remote.write(probe, b"\0")
+            remote.read(probe, 1)
         except PermissionError:
             return False
         finally:
             with suppress(PermissionError):
-                remote.delete(PROBE)
+                remote.delete(probe)
         return True
 
     @contextmanager
