@@ -47,9 +47,13 @@ async def start(name: str, module: str, threads: int, dask_worker: object) -> No
     """Run a module's `main`, with a private folder and the worker's thread count as its arguments."""
     folder = tempfile.mkdtemp(prefix="lepton-", dir=getattr(dask_worker, "local_directory", None))
     pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(
-        *command(module, folder, str(threads)), stdin=pipe, stdout=pipe, env=child_environment(), limit=CHUNK_BYTES
-    )
+    try:
+        process = await asyncio.create_subprocess_exec(
+            *command(module, folder, str(threads)), stdin=pipe, stdout=pipe, env=child_environment(), limit=CHUNK_BYTES
+        )
+    except OSError:
+        await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
+        raise
     lease = asyncio.timeout(LEASE_S)
     _hosted[name] = _Hosted(process, lease, asyncio.create_task(_supervise(name, process, lease, folder)))
 
