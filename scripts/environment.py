@@ -81,7 +81,7 @@ def _prepare(home: Path) -> None:
             venv.EnvBuilder(with_pip=True, clear=True).create(home)
         except subprocess.CalledProcessError:
             sys.exit("Python's venv module cannot install pip here; on Debian: apt-get install python3-venv")
-        _install_torch(home)
+        install_torch(home)
         _pip(home, "install", "--no-compile", "-r", str(LOCK))
         _pip(home, "install", "--no-deps", "--no-build-isolation", "--editable", str(ROOT))
         # pip would compile on one core. Some packages ship files for other versions of Python, so failures don't count.
@@ -91,7 +91,8 @@ def _prepare(home: Path) -> None:
         _say("the environment is ready")
 
 
-def _install_torch(home: Path) -> None:
+def install_torch(home: Path) -> None:
+    """Install the locked version of torch into an environment, from TORCH_INDEX if that is set."""
     torch = next(line for line in LOCK.read_text().splitlines() if line.startswith("torch=="))
     if index := os.environ.get("TORCH_INDEX"):
         _say("taking torch from TORCH_INDEX")

@@ -51,7 +51,7 @@ def install_torch(tmp_path, monkeypatch):
     (tmp_path / "bin" / "python").chmod(0o700)
     monkeypatch.delenv("PIP_INDEX_URL", raising=False)
     monkeypatch.delenv("TORCH_INDEX", raising=False)
-    return lambda: runpy.run_path(str(SCRIPTS / "environment.py"))["_install_torch"](tmp_path)
+    return lambda: runpy.run_path(str(SCRIPTS / "environment.py"))["install_torch"](tmp_path)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux gets the CUDA build")
