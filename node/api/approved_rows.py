@@ -8,6 +8,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
 from node.app.folder.settings import Folder
+from node.app.jobs.partitions import proposed_participants
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit
 
@@ -40,7 +41,8 @@ async def approved_rows(session: Session, job: Job, version: ModelVersion) -> As
         raise InvalidArgument(f"{folder.approvals} has no record of this job's data; restore it from a backup")
     key = await run_in_thread(lambda: folder.split_key.read_bytes()[: approved_data.SPLIT_KEY_BYTES])
     validation_rows = None if version["here"] is None else version["here"]["rows"]
-    partition = f"{job['participants'].index(org)}/{len(job['participants'])}"
+    proposed = proposed_participants(job["participants"], job["left_out"])
+    partition = f"{proposed.index(org)}/{len(proposed)}"
     split = JobSplit(key.hex(), job["rows"][org], validation_rows, partition)
     with ExitStack() as stack:
         if isinstance(selection, approved_data.SelectedDataSet):

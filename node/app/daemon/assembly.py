@@ -30,6 +30,7 @@ from node.app.folder.halt import read_halt
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.vaults import vault_of, write_private
+from node.app.jobs.partitions import proposed_participants
 from node.app.tasks.allowlist import learner_of
 from node.app.tasks.engines import cluster_of, engine_of
 from node.app.tasks.policy import OwnDataSets, program_rule
@@ -406,7 +407,7 @@ class MemberNode:
 
     def _participants_of(self, id_: Digest) -> tuple[OrgId, ...]:
         job = training_job(view(self.store.state, TRAINING.name), id_)
-        return () if job is None else job.terms.participants
+        return () if job is None else proposed_participants(job.terms.participants, (left.org for left in job.left_out))
 
     def _assemble_tasks(self, clock: Clock, rows: ApprovedRows) -> None:
         work, limits = engine_of(self._settings, self._cluster), self._settings.tasks
