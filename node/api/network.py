@@ -150,6 +150,19 @@ class Network:
             )
         return await self._vote(membership.Adopt(cel_version, Height(from_height)))
 
+    async def upgrade_target(self) -> int:
+        """The protocol version that `lepton network upgrade` votes for.
+
+        It is the latest one, unless a motion for an earlier one is open. Members with an older Lepton can only vote for
+        that, and split votes would pass neither.
+        """
+        current = (await self._session.client.status())["protocol"]
+        motions = (await self.members())["motions"]
+        proposed = [
+            motion["about"]["protocol"] for motion in motions if motion["kind"] == "upgrade" and not motion["run_out"]
+        ]
+        return min([protocol.LATEST, *(version for version in proposed if version > current)])
+
     async def upgrade(self, version: int = protocol.LATEST) -> Vote:
         """Vote to use a newer protocol version of the ledger, by default the latest that this Lepton supports.
 

@@ -169,22 +169,29 @@ def adopt(
     )
 
 
-def upgrade(context: typer.Context, json: Json = False) -> None:
-    """Vote to upgrade to the latest ledger protocol version.
+def upgrade(
+    context: typer.Context,
+    to: Annotated[int | None, typer.Option(min=1, max=INTEGER_MAX, help="The protocol version to vote for.")] = None,
+    json: Json = False,
+) -> None:
+    """Vote to upgrade the ledger's protocol version.
 
-    Proposes the latest version that this Lepton supports. Its contract rules apply once more than two thirds of the
-    members have voted. An upgrade cannot be undone.
+    Votes for the latest version that this Lepton supports, unless other members are already voting for an earlier one.
+    Its contract rules apply once more than two thirds of the members have voted, and members whose Lepton doesn't
+    support it then stop. An upgrade cannot be undone.
 
     Example: lepton network upgrade
     """
-    result = call_member(context.obj, _vote_to_upgrade, json=json)
-    if isinstance(result, Vote):
-        passed = f"The motion passed: the network now uses protocol version {protocol.LATEST}."
-        _print_vote(result, as_json=json, passed=passed)
+    version, vote = call_member(context.obj, lambda member: _vote_to_upgrade(member, to), json=json)
+    if vote is not None:
+        passed = f"The motion passed: the network now uses protocol version {version}."
+        if version < protocol.LATEST:
+            passed += f" Once all members support version {protocol.LATEST}, vote again."
+        _print_vote(vote, as_json=json, passed=passed)
     elif json:
-        print_json({"protocol": result, "accepted": False, "code": "not-newer"})
+        print_json({"protocol": version, "accepted": False, "code": "not-newer"})
     else:
-        print_text(f"The network already uses protocol version {result}. No vote is needed.")
+        print_text(f"The network already uses protocol version {version}. No vote is needed.")
 
 
 def support(context: typer.Context, motion: MotionId, json: Json = False) -> None:
@@ -315,14 +322,15 @@ def _tally(motion: Motion) -> str:
     )
 
 
-async def _vote_to_upgrade(member: Member) -> Vote | int:
-    """Vote for the latest protocol version. Returns the network's version instead if no upgrade is needed."""
-    if (current := (await member.status())["protocol"]) >= protocol.LATEST:
-        return current
+async def _vote_to_upgrade(member: Member, version: int | None) -> tuple[int, Vote | None]:
+    """Vote for a protocol version, and return it. If no upgrade is needed, return the network's version and no vote."""
+    version = version or await member.network.upgrade_target()
+    if (current := (await member.status())["protocol"]) >= version:
+        return current, None
     try:
-        return await member.network.upgrade()
+        return version, await member.network.upgrade(version)
     except NotAccepted as error:
         # Another member cast the deciding vote in the meantime.
         if error.outcome.code == "not-newer":
-            return protocol.LATEST
+            return max(version, (await member.status())["protocol"]), None
         raise

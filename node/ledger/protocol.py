@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 FIRST = 1
 LATEST = PROTOCOL_VERSION
 """The highest version that this software can execute."""
+SUPPORTED_BY_PEERS = 2
+"""The highest version of the oldest release that this software connects to."""
 KEY = b"sys/protocol"
 """Absent at the first version, which predates this key."""
 

@@ -42,7 +42,7 @@ def rejecting_member(version, code):
     async def status():
         return {"protocol": version}
 
-    async def upgrade():
+    async def upgrade(version):
         raise NotAccepted(Outcome(bytes(32), final=True, height=7, accepted=False, code=code, reason="No."))
 
     return SimpleNamespace(status=status, network=SimpleNamespace(upgrade=upgrade))
@@ -52,7 +52,7 @@ def test_an_upgrade_that_has_already_passed_is_not_an_error():
     upgraded = rejecting_member(protocol.LATEST, "must-not-vote")
     overtaken = rejecting_member(protocol.FIRST, "not-newer")
 
-    assert asyncio.run(_vote_to_upgrade(upgraded)) == protocol.LATEST
-    assert asyncio.run(_vote_to_upgrade(overtaken)) == protocol.LATEST
+    assert asyncio.run(_vote_to_upgrade(upgraded, protocol.LATEST)) == (protocol.LATEST, None)
+    assert asyncio.run(_vote_to_upgrade(overtaken, protocol.LATEST)) == (protocol.LATEST, None)
     with pytest.raises(NotAccepted):
-        asyncio.run(_vote_to_upgrade(rejecting_member(protocol.FIRST, "already-supported")))
+        asyncio.run(_vote_to_upgrade(rejecting_member(protocol.FIRST, "already-supported"), protocol.LATEST))
