@@ -3,6 +3,9 @@
 The ledger compares integer steps, and more steps are always better. A metric with a known range is published in
 `STEPS` equal steps. Any other, such as a loss, is published on a logarithmic scale with steps of 2%, so that its
 resolution does not depend on its magnitude.
+
+The proposer chooses the range, and a narrow one has steps that are fine enough to count correct rows. So a member first
+rounds its score to the metric's default grid, and the steps reveal nothing beyond that rounded score.
 """
 
 import math
@@ -15,6 +18,8 @@ from node.base.metrics import C_INDEX, STEPS, Evaluation
 
 METRIC_NAME: Final = r"^[A-Za-z0-9_][A-Za-z0-9_ .@/%+()-]{0,63}$"
 LOSS: Final = "loss"
+_PROPORTIONS: Final = ("auc", "accuracy", "f1", "calibration_error", "r_squared", C_INDEX)
+_UNBOUNDED: Final = (LOSS, "log_loss", "mean_error")
 _RATIO: Final = 1.02
 _MAGNITUDE_MIN: Final = 1e-30
 _LOG_STEPS_MAX: Final = 7000
@@ -33,8 +38,24 @@ class Selection:
     bounds: tuple[float, float] | None = None
     """The metric's range, to which published values are clipped. None selects the logarithmic scale."""
 
+    @property
+    def is_proportion(self) -> bool:
+        """Whether the default grid has steps of 1 / `STEPS`. A program's own metric declares that with its range."""
+        if self.name in (*_PROPORTIONS, *_UNBOUNDED):
+            return self.name in _PROPORTIONS
+        return self.bounds is not None and 0 <= self.bounds[0] < self.bounds[1] <= 1
+
+    def rounded(self, value: float) -> float:
+        """Round a finite value to the default grid: steps of 0.02 from 0 for a proportion, and otherwise of 2%."""
+        # A program can exceed 1 under a built-in name, such as with an accuracy in percent.
+        if self.is_proportion and value <= 1:
+            return round(STEPS * max(0.0, value)) / STEPS
+        scale = Selection(self.name, self.maximize)
+        nearest = scale.value_of(scale.steps_of(value))
+        return max(1.0, nearest) if self.is_proportion else nearest
+
     def steps_of(self, value: float) -> int:
-        """Quantize a finite value."""
+        """Encode a finite value as steps. Pass only `rounded` values if the result leaves this member."""
         if self.bounds is not None:
             low, high = self.bounds
             steps = round(STEPS * (min(high, max(low, value)) - low) / (high - low))
@@ -79,6 +100,24 @@ def metric_title(recipe: Any) -> str:
     return {"auc": "AUC", "r_squared": "R²", C_INDEX: "C-index"}.get(name, name)
 
 
+def resolution_notes(recipe: Any) -> list[str]:
+    """Warn if the recipe's `metric.range` asks for finer steps than members publish."""
+    selection = selection_of(recipe)
+    if selection.bounds is None:
+        return []
+    low, high = selection.bounds
+    if selection.is_proportion and high <= 1:
+        is_too_fine, grid = low != 0 or high != 1, f"steps of {1 / STEPS:g} between 0 and 1"
+    else:
+        is_too_fine, grid = low > 0 or high < 0, "steps of 2% of its value"
+    if not is_too_fine:
+        return []
+    return [
+        f"metric.range = [{low:g}, {high:g}] does not make model selection finer: members round {selection.name} to "
+        f"{grid} before they publish it. Models that round to the same score tie, and the later one is selected."
+    ]
+
+
 def published_steps(evaluation: Evaluation | None, recipe: bytes, protocol: int) -> int | None:
     """What a member publishes about a model on the ledger, or None if it publishes nothing.
 
@@ -95,6 +134,6 @@ def published_steps(evaluation: Evaluation | None, recipe: bytes, protocol: int)
         return None
     selection = selection_of(fields)
     value = evaluation.value_of(selection.name)
-    if value is None or (selection.bounds is None and protocol < 2):
+    if value is None or not math.isfinite(value) or (selection.bounds is None and protocol < 2):
         return None
-    return selection.steps_of(value)
+    return selection.steps_of(selection.rounded(value))

@@ -15,6 +15,7 @@ from node.app.common.units import counted
 from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
 from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE
 from node.base.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
+from node.base.selection import resolution_notes
 from node.cli.common import CommandError, Json, call_member, console, print_json, print_note, print_table, write_out
 from node.cli.progress import byte_bar
 from node.cli.table import ReadAs, print_notes
@@ -144,7 +145,7 @@ def check(
     with trial_progress(quiet=json) as show:
         tried = call_member(context.obj, lambda member: member.jobs.try_out(file, data, rounds=rounds, progress=show))
     terms, trial = tried.terms, tried.trial
-    print_notes(trial.notes)
+    print_notes([*trial.notes, *resolution_notes(jsonlib.loads(terms.recipe))])
     if json:
         print_json(trial_as_json(terms.recipe, terms.rounds, trial))
         return

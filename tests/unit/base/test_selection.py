@@ -1,11 +1,13 @@
 """How the selection metric is quantized, and when a member publishes it."""
 
 import json
+import math
+import random
 
 import pytest
 
-from node.base.metrics import STEPS, Evaluation
-from node.base.selection import LOG_STEPS, Selection, metric_title, published_steps, selection_of
+from node.base.metrics import BUILT_IN_METRICS, STEPS, Evaluation
+from node.base.selection import LOG_STEPS, Selection, metric_title, published_steps, resolution_notes, selection_of
 
 DICE = {"metric": {"name": "dice", "direction": "maximize", "range": [0, 1]}}
 UNLABELLED = {"columns": []}
@@ -56,3 +58,85 @@ def test_protocol_version_1_gets_only_steps_that_it_accepts():
 @pytest.mark.parametrize("metric", [7, {"name": "\x1b[2J", "direction": "maximize"}, {"name": ["a"], "direction": 1}])
 def test_an_invalid_proposal_can_still_be_displayed(metric):
     assert metric_title({"label": "y", "metric": metric}) == "AUC"
+
+
+def published_value(value, name, direction="maximize", bounds=None, **fields):
+    recipe = {"label": "y", "metric": {"name": name, "direction": direction, "range": bounds}}
+    return published(recipe, **{"metrics": {name: value}, **fields})
+
+
+def random_range(rng, around):
+    """Mostly narrow ranges, whose ends cut inside the steps next to a value."""
+    low = around - 10 ** rng.uniform(-6, 0.5) * rng.random()
+    return rng.choice([None, [0, 1], *[[low, low + 10 ** rng.uniform(-6, 1)]] * 6])
+
+
+@pytest.mark.parametrize("direction", ["maximize", "minimize"])
+@pytest.mark.parametrize("name", [*BUILT_IN_METRICS, "c_index", "loss", "dice"])
+def test_the_published_score_is_a_monotonic_function_of_the_default_grid(name, direction):
+    rng = random.Random(f"{name} {direction}")
+    for _ in range(100):
+        centre = rng.choice([rng.random(), rng.random() / 20, rng.uniform(-3, 3), 0.0, 1.0])
+        bounds = random_range(rng, centre)
+        is_declared_proportion = name == "dice" and bounds is not None and 0 <= bounds[0] < bounds[1] <= 1
+        is_proportion = is_declared_proportion or name not in ("loss", "log_loss", "mean_error", "dice")
+        values = sorted(centre + rng.uniform(-1, 1) * 10 ** rng.uniform(-6, -1) for _ in range(20))
+
+        steps = [published_value(value, name, direction, bounds) for value in values]
+
+        by_cell = {}
+        for value, step in zip(values, steps, strict=True):
+            is_linear = is_proportion and value <= 1
+            cell = round(50 * max(0, value)) if is_linear else Selection(name, True).steps_of(value)
+            assert by_cell.setdefault(cell, step) == step, (bounds, value)
+        assert steps == sorted(steps, reverse=direction == "minimize"), bounds
+        assert all(step in (LOG_STEPS if bounds is None else range(STEPS + 1)) for step in steps)
+
+
+def test_a_narrow_range_does_not_reveal_the_number_of_correct_rows():
+    steps = {published_value(correct / 1000, "accuracy", bounds=[0.8, 0.85]) for correct in range(811, 830)}
+
+    assert [Selection("accuracy", True, (0.8, 0.85)).value_of(step) for step in steps] == [pytest.approx(0.82)]
+
+
+@pytest.mark.parametrize(("name", "bounds"), [("auc", (0, 1)), ("dice", (0, 1)), ("loss", None), ("dice", None)])
+def test_a_metric_on_its_default_grid_is_rounded_only_once(name, bounds):
+    rng = random.Random(0)
+    for value in (rng.uniform(-0.5, 1.5) for _ in range(500)):
+        assert published_value(value, name, bounds=bounds) == Selection(name, True, bounds).steps_of(value)
+
+
+def test_a_program_can_report_its_accuracy_in_percent():
+    assert [published_value(percent, "accuracy", bounds=[0, 100]) for percent in (20, 40)] == [10, 20]
+
+
+@pytest.mark.parametrize("bounds", [None, [0.8, 0.85], [-5, 5]])
+@pytest.mark.parametrize("name", ["accuracy", "loss", "dice"])
+def test_no_metric_or_range_waives_the_row_minimums(name, bounds):
+    assert published_value(0.82, name, bounds=bounds, rows=50, fewest=10) is not None
+    assert published_value(0.82, name, bounds=bounds, rows=49) is None
+    assert published_value(0.82, name, bounds=bounds, fewest=9) is None
+
+
+@pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf])
+def test_a_non_finite_metric_is_not_published(value):
+    assert published_value(value, "loss") is None
+
+
+@pytest.mark.parametrize(
+    ("name", "bounds", "grid"),
+    [
+        ("accuracy", [0.8, 0.85], "steps of 0.02"),
+        ("dice", [0, 0.1], "steps of 0.02"),
+        ("r_squared", [-1, 1], "between 0 and 1"),
+        ("loss", [2, 3], "steps of 2%"),
+        ("dice", [0, 1], None),
+        ("loss", [0, 0.1], None),
+        ("accuracy", [0, 100], None),
+        ("accuracy", None, None),
+    ],
+)
+def test_a_range_that_is_finer_than_the_default_grid_gets_a_warning(name, bounds, grid):
+    notes = resolution_notes({"metric": {"name": name, "direction": "maximize", "range": bounds}})
+
+    assert [grid in note for note in notes] == ([] if grid is None else [True])

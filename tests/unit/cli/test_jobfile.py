@@ -27,8 +27,8 @@ def check(tmp_path, monkeypatch):
     job, data = tmp_path / "job.toml", tmp_path / "rows.csv"
     data.write_text("age,ill\n" + "".join(f"{age},{age % 2}\n" for age in range(40)))
 
-    def run(settings):
-        job.write_text(JOB.format(settings=settings))
+    def run(settings, recipe=""):
+        job.write_text(JOB.format(settings=settings) + recipe)
         return CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "check", str(job), "--data", str(data)])
 
     return run
@@ -57,3 +57,9 @@ def test_it_rejects_a_secure_job_with_a_minimum_of_two(check):
 
     assert result.exit_code == 1
     assert "minimum of at least 3" in f"{result.output}{result.exception}"
+
+
+def test_a_narrow_metric_range_gets_a_warning(check):
+    result = check("", 'held_out = true\nmetric = { name = "accuracy", direction = "maximize", range = [0.8, 0.85] }')
+
+    assert "members round accuracy to steps of 0.02" in result.stderr
