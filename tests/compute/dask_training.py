@@ -134,7 +134,7 @@ async def test_a_program_trains_on_two_sandboxed_ranks_and_vault_data_stays_in_m
     (folder / "inner").mkdir(parents=True)
     (folder / "inner" / "rows.csv").write_text(ROWS)
     model = {"kind": "program", "source": PROGRAM, "config": {"outside": str(next(iter(workers)))}}
-    fields = {"label": "ill", "model": model, "training": TRAINING, "seed": 0}
+    fields = {"label": "ill", "model": model, "training": TRAINING, "seed": 0, "reproducible": True}
     local = ProcessLearner(ORG, split_key=KEY)
     async with learner_on(address, member, workers=2, unconfined=True) as learner:
         with pytest.raises(LearnerError, match="not allowed"):

@@ -45,6 +45,20 @@ def load_data(path, config):
     tags[:, 0] = 1
     return words, tags
 """
+NOISE_ON_OTHER_RANKS = """
+import torch
+
+def build_model(config):
+    return torch.nn.Linear(1, 4)
+
+def load_data(path, config):
+    return [{"index": index} for index in range(20)]
+
+def loss(model, batch):
+    # The weights record the other rank's noise. The bias shows whether each example was read once.
+    noise = (model.weight * torch.randn(4, 1)).sum() * torch.distributed.get_rank()
+    return noise + model.bias[0] * (batch["index"] ** 2).float().mean()
+"""
 
 
 class Pair:
@@ -74,6 +88,15 @@ class Pair:
         assert two.loss == pytest.approx(one.loss, abs=1e-5)
         assert two.judged == one.judged
 
+    async def assert_secret_seeds_and_equal_batches(self, data):
+        training = {**TRAINING, "epochs": 1, "batch_rows": 10, "momentum": 0.0}
+        fields = {"model": {"kind": "program", "source": NOISE_ON_OTHER_RANKS}, "training": training, "seed": 0}
+        plan, _ = await self.prepare(fields, data)
+        attempts = [await self.two.train(JOB, plan.preparation, data, 1, plan.initial, print) for _ in range(2)]
+        one, other = (np.frombuffer(one.parameters, "<f4") - np.frombuffer(plan.initial, "<f4") for one in attempts)
+        assert one[4:].tolist() != other[4:].tolist()
+        assert [one[0], other[0]] == pytest.approx([-0.1 * sum(index**2 for index in range(20)) / 10] * 2)
+
     def other_ranks(self):
         tree = psutil.Process(self.two.process_id(JOB)).children(recursive=True)
         return [process for process in tree if "assist" in " ".join(process.cmdline())]
@@ -98,7 +121,7 @@ def data(tmp_path):
 async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
     # One test, because starting the processes takes much longer than training. Batches of three leave a single example.
     model, training = {"kind": "program", "source": PROGRAM}, {**TRAINING, "batch_rows": 3, "weight_decay": 0.1}
-    program = {"label": TABLE["label"], "model": model, "training": training, "seed": 0}
+    program = {"label": TABLE["label"], "model": model, "training": training, "seed": 0, "reproducible": True}
     tagger, notes = await pair.prepare(program, data)
     assert "each batch is split across 2 workers" in notes[-1]
 
@@ -114,6 +137,7 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
     for changes in ({"weight": "weight", "held_out": True, "training": weighted}, {"training": adam}):
         plan, _ = await pair.prepare({**TABLE, **changes}, data)
         await pair.assert_equal_round(plan, data)
+    await pair.assert_secret_seeds_and_equal_batches(data)
     assert len(pair.other_ranks()) == 1
     assert pair.log == []
 

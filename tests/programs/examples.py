@@ -34,6 +34,9 @@ class HowTo:
     def __init__(self, name, parent):
         self.folder = copy_example(name, parent)
         self.job = "3f9a"
+        # The tests compare scores with thresholds.
+        file = self.folder / "job.toml"
+        file.write_text(file.read_text().replace("[recipe]\n", "[recipe]\nreproducible = true\n"))
 
     def run(self, command, *, quiet=False):
         command = command.replace("3f9a", self.job)

@@ -15,6 +15,7 @@ TOPICS: Final = {
     "secure": "Secure aggregation",
     "robust": "Robust aggregation",
     "privacy": "Differential privacy",
+    "reproducible": "Reproducible training",
     "learned": "What others learn",
     "start": "Early start",
     "budget": "Privacy budget",
@@ -42,6 +43,10 @@ CUSTOM_PROGRAM: Final = "This holds only if the job's program is honest and trea
 STARTING_MODEL: Final = "ε excludes whatever the starting model already reveals."
 PRIVACY_OFF: Final = "Off. Nothing bounds what the sums and the model reveal about a row."
 PRIVACY_INVALID: Final = "Invalid. The job's privacy terms contradict each other. Do not approve it."
+REPRODUCIBLE: Final = (
+    "On. The program's random numbers can be replayed, so any noise that it adds, such as with Opacus or Flower's "
+    "LocalDpMod, gives no differential privacy."
+)
 LEARN_ROWS: Final = "All members learn your row count and the rounds that you contribute to."
 LEARN_ROWS_AND_SCORES: Final = (
     "All members learn your row count, your validation scores and the rounds that you contribute to."
@@ -112,7 +117,10 @@ def privacy_as_json(job: JobView) -> shapes.Privacy | None:
 def describe(job: shapes.Job) -> list[Protection]:
     """Say which protections a job has, and what the other members will learn."""
     recipe = job["recipe"] if isinstance(job["recipe"], dict) else {}
-    lines = [_secure(job), _robust(job), _private(job, recipe), _learned(job, recipe)]
+    lines = [_secure(job), _robust(job), _private(job, recipe)]
+    if recipe.get("reproducible") and _has_program(recipe) and not job["privacy"]:
+        lines.append(Protection("reproducible", (REPRODUCIBLE,)))
+    lines.append(_learned(job, recipe))
     if job["state"] == "proposed" and job["start_with"] is not None:
         values = {"start_with": job["start_with"], "count": len(job["participants"])}
         lines.append(Protection("start", (EARLY_START,), values))
@@ -153,10 +161,9 @@ def _private(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
         # A large δ would let a proposer advertise a small ε with little noise.
         sentences.append(LARGE_DELTA)
         values |= {"usual_epsilon": f"{epsilon_of(cost):g}", "usual_delta": f"{DEFAULT_DELTA:g}"}
-    has_program = isinstance(model := recipe.get("model"), dict) and model.get("kind") == "program"
-    if has_program:
+    if _has_program(recipe):
         sentences.append(CUSTOM_PROGRAM)
-    if has_program or recipe.get("start") is not None:
+    if _has_program(recipe) or recipe.get("start") is not None:
         sentences.append(STARTING_MODEL)
     return Protection("privacy", tuple(sentences), values)
 
@@ -170,6 +177,10 @@ def _learned(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
     hides_updates = job["aggregation"]["secure"] or len(job["participants"]) == 1
     sentences = [public, models, *[LEARN_CATEGORIES] * _adds_categories(recipe), *[updates] * (not hides_updates)]
     return Protection("learned", tuple(sentences), {"rows": CATEGORY_ROWS_MIN, "categories": ADDED_PER_COLUMN_MAX})
+
+
+def _has_program(recipe: Mapping[str, Any]) -> bool:
+    return isinstance(model := recipe.get("model"), dict) and model.get("kind") == "program"
 
 
 def _adds_categories(recipe: Mapping[str, Any]) -> bool:

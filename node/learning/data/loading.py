@@ -30,10 +30,10 @@ from node.learning.program.loader import (
     bytes_of,
     config_of,
     program_function,
-    seed_everything,
     variables_of,
     wrap_program_errors,
 )
+from node.learning.program.seeding import seed_everything
 from node.learning.spec.columns import Numeric
 from node.learning.spec.recipe import WITHOUT_LABEL, Recipe
 

@@ -7,6 +7,7 @@ from node.base.types import OrgId
 from node.learning.data.examples import read_all_rows
 from node.learning.data.features import Features, features_of, labels_of, statistics_of, weights_of
 from node.learning.data.table import Floats, Rows
+from node.learning.program.seeding import round_secret
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import Preprocessing, write_preprocessing
 from node.learning.spec.recipe import Recipe, parse_recipe
@@ -44,8 +45,12 @@ def train_rounds(
     weights: Floats | None = None,
     *,
     add_noise: bool = True,
+    secret_seeds: bool = False,
 ) -> Iterator[bytes]:
-    """Train without aggregation, and yield the parameters after each round. Raises `LearnerError`."""
+    """Train without aggregation, and yield the parameters after each round. Raises `LearnerError`.
+
+    With `secret_seeds`, a custom program is seeded as in a job. Otherwise it is reproducible.
+    """
     for training_round in range(1, rounds + 1):
         parameters, _ = train(
             preprocessing,
@@ -57,5 +62,6 @@ def train_rounds(
             stream="alone",
             progress=lambda _line: None,
             add_noise=add_noise,
+            secret=round_secret(preprocessing.recipe) if secret_seeds else None,
         )
         yield parameters

@@ -179,7 +179,9 @@ def _rounds(start: _Model, rows: Rows, schedule: Schedule) -> Iterator[bytes]:
     # Discard the state, such as an optimizer, that a program kept from an earlier run.
     release_instance()
     features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)
-    return train_rounds(preprocessing, parameters, features, labels, schedule.rounds, weights_of(recipe, rows))
+    weights = weights_of(recipe, rows)
+    # The model file may be shared, so the noise that a program adds must stay unpredictable.
+    return train_rounds(preprocessing, parameters, features, labels, schedule.rounds, weights, secret_seeds=True)
 
 
 def _local_recipe(recipe: Recipe) -> Recipe:

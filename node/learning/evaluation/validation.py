@@ -23,9 +23,9 @@ from node.learning.program.loader import (
     config_of,
     format_names,
     program_function,
-    seed_everything,
     wrap_program_errors,
 )
+from node.learning.program.seeding import seed_everything, seed_secretly
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Program, Recipe
@@ -53,13 +53,18 @@ class LabelledOutputs:
         return (evaluate_classes if recipe.classes else evaluate)(self.labels, self.predictions)
 
 
-def evaluate_rows(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> Evaluation:
-    """Evaluate parameters on rows that were read with their labels. Raises `LearnerError`."""
-    return evaluate_with_outputs(preprocessing, parameters, rows)[0]
+def evaluate_rows(
+    preprocessing: Preprocessing, parameters: bytes, rows: Rows, *, secret_seeds: bool = False
+) -> Evaluation:
+    """Evaluate parameters on rows that were read with their labels. Raises `LearnerError`.
+
+    With `secret_seeds`, nobody can replay the noise that a program's `evaluate` adds to its metrics.
+    """
+    return evaluate_with_outputs(preprocessing, parameters, rows, secret_seeds=secret_seeds)[0]
 
 
 def evaluate_with_outputs(
-    preprocessing: Preprocessing, parameters: bytes, rows: Rows
+    preprocessing: Preprocessing, parameters: bytes, rows: Rows, *, secret_seeds: bool = False
 ) -> tuple[Evaluation, LabelledOutputs | None]:
     """Like `evaluate_rows`, but also return the model's outputs if the job has a label."""
     recipe = preprocessing.recipe
@@ -77,7 +82,7 @@ def evaluate_with_outputs(
         if rows.labels is None:
             # The row minimum for publishing a metric counts examples, not their elements.
             evaluation = replace(evaluation, positives=rows.count, negatives=None)
-        metrics = {**evaluation.metrics, **_program_metrics(recipe, network, batches)}
+        metrics = {**evaluation.metrics, **_program_metrics(recipe, network, batches, secret_seeds)}
         if selected == LOSS and LOSS not in metrics:
             metrics[LOSS] = _mean_loss(recipe, network.eval(), batches)
     built_in = (C_INDEX,) if isinstance(recipe.label, Survival) else BUILT_IN_METRICS
@@ -132,12 +137,19 @@ def _mean_loss(recipe: Recipe, network: nn.Module, batches: ValidationBatches) -
     return total / batches.rows
 
 
-def _program_metrics(recipe: Recipe, network: nn.Module, batches: ValidationBatches) -> dict[str, float]:
+def _program_metrics(
+    recipe: Recipe, network: nn.Module, batches: ValidationBatches, secret_seeds: bool
+) -> dict[str, float]:
     function = program_function(recipe, "evaluate")
     if function is None:
         return {}
+    if secret_seeds:
+        seed_secretly()
     with wrap_program_errors("evaluate"):
         results = function(network, batches, config_of(recipe) | {"device": str(next(network.parameters()).device)})
+    if secret_seeds:
+        # The validation loss may follow, and its randomness must be the same for every model.
+        seed_everything(recipe.seed)
     if not isinstance(results, Mapping) or len(results) >= METRICS_MAX:
         raise ProgramError(
             f"evaluate must return a dict of fewer than {METRICS_MAX} named numbers, such as {{'dice': 0.8}}."

@@ -79,7 +79,7 @@ class FlowerProgram:
         trained = self._call(trial, model, 1, training=True)
         model.assign(trained.arrays)
         held_out = 0 if self._settings.evaluate_config is None else self._call(trial, model, 1, training=False).examples
-        # The examples seed each round, and other members must not be able to predict the app's batches.
+        # The examples seed a reproducible job's rounds, and other members must not be able to predict its batches.
         digest = blake3()
         for value in trained.arrays.values():
             digest.update(value.tobytes())
@@ -141,8 +141,6 @@ class FlowerProgram:
         return {"partition-id": partition, "num-partitions": partitions}
 
     def _call(self, context: Any, model: ArrayModule, server_round: int, *, training: bool) -> runtime.Reply:
-        # An early start removes participants after the data was loaded.
-        context.node_config.update(self._partition())
         _network_use.clear()
         try:
             with imported(self._folder, self._settings.client_app) as app:

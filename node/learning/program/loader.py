@@ -5,7 +5,6 @@ This executes untrusted code. A process that runs another member's program must 
 
 import hashlib
 import os
-import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import lru_cache
@@ -13,7 +12,6 @@ from pathlib import Path
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-import numpy as np
 import torch
 from torch import nn
 from torch.nn.parameter import is_lazy
@@ -22,6 +20,7 @@ from node.base.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SU
 from node.base.ports import LearnerError
 from node.learning.program.catalog import source_to_run
 from node.learning.program.helpers import is_helper
+from node.learning.program.seeding import seed_everything
 from node.learning.spec.preprocessing import Preprocessing, width_of
 from node.learning.spec.recipe import FILES_VARIABLE, Program, Recipe
 from node.programs.source import TOP_LEVEL, run_source, why_it_failed
@@ -102,15 +101,6 @@ def config_of(recipe: Recipe) -> dict[str, Any]:
         "seed": recipe.seed,
         "files": {name: str(path) for name, path in files.items()},
     }
-
-
-def seed_everything(seed: int) -> None:
-    """Seed the global generators of torch, NumPy and `random`, and NumPy generators that are created without a seed."""
-    torch.manual_seed(seed)
-    np.random.seed([seed % 2**32, (seed >> 32) % 2**32])
-    random.seed(seed)
-    # `default_rng()` takes its entropy from here. A data loader reseeds `random` in each worker and epoch.
-    vars(np.random.bit_generator)["randbits"] = random.getrandbits
 
 
 def build(recipe: Recipe) -> nn.Module:

@@ -221,7 +221,7 @@ class Metric(StrictModel):
 class Recipe(StrictModel):
     """A job's data schema, model and training settings."""
 
-    added = ("held_out", "start", "weight", "privacy", "label", "metric")
+    added = ("held_out", "start", "weight", "privacy", "label", "metric", "reproducible")
 
     label: Text | Label | None = None
     """The target: the name of a 0/1 column, a categorical or numeric column, or a time and an event column.
@@ -235,6 +235,8 @@ class Recipe(StrictModel):
     model: Model
     training: Training
     seed: int = Field(ge=0, lt=2**53)
+    reproducible: bool = False
+    """Whether a custom program's seeds are derived from `seed` rather than secret. A private job ignores this."""
     start: Start | None = None
     """If None, the initial parameters are derived from `seed`."""
     weight: Text | None = None

@@ -28,11 +28,11 @@ from node.learning.program.loader import (
     config_of,
     load_tensors,
     program_function,
-    seed_everything,
     shared_tensors,
     training_mode,
     wrap_program_errors,
 )
+from node.learning.program.seeding import seed_everything, seed_secretly
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.modelfile import finite_parameters
 from node.learning.spec.preprocessing import Preprocessing
@@ -122,6 +122,7 @@ def train(
     progress: Callable[[str], None],
     add_noise: bool = True,
     rank: Rank | None = None,
+    secret: str | None = None,
 ) -> tuple[bytes, float]:
     """Run one round of local training.
 
@@ -136,6 +137,8 @@ def train(
         progress: Called with a progress line at least once per epoch.
         add_noise: False omits a private job's noise, for local previews.
         rank: This process's place among several that train together. See `why_one_process`.
+        secret: From `round_secret`, and the same on all ranks. It makes the shuffle and all other randomness
+            unpredictable. Without it, the round is reproducible unless the job is private.
 
     Returns:
         The new parameters and the mean loss of the last epoch.
@@ -148,19 +151,24 @@ def train(
         network = load(preprocessing, base)
         batches = Batches(recipe, features, labels, weights, "", next(network.parameters()).device, progress)
         return _train_private(preprocessing, base, network, batches, training_round, add_noise)
-    seed = f"{recipe.seed} {stream} {training_round} {_digest(features, labels)}"
+    seed = f"{recipe.seed} {stream} {training_round} {_digest(features, labels)}{secret or ''}"
     instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
     with nullcontext() if instance is None else instance.training():
-        network = load(preprocessing, base)
+        # Either may import the program or build its model, which uses known seeds.
+        network, custom = load(preprocessing, base), program_function(recipe, "train")
         # Seed dropout, augmentation and any other randomness in the program.
-        seed_everything(int.from_bytes(hashlib.sha256(seed.encode()).digest()[:8], "big"))
+        if secret is None:
+            seed_everything(int.from_bytes(hashlib.sha256(seed.encode()).digest()[:8], "big"))
+        else:
+            seed_secretly()
         with training_mode(network), adjusted_for_pooling(network) if recipe.pools_statistics else nullcontext():
             device, rows_min = next(network.parameters()).device, _batch_rows_min(recipe, network)
             batches = Batches(recipe, features, labels, weights, seed, device, progress, rows_min=rows_min)
-            if (custom := program_function(recipe, "train")) is not None:
+            if custom is not None:
                 loss = _custom_loop(custom, recipe, network, batches, training_round)
             elif rank is not None:
-                loss = parallel_loop(rank, recipe, network, batches, _stepper(recipe, network, training_round), seed)
+                step = _stepper(recipe, network, training_round)
+                loss = parallel_loop(rank, recipe, network, batches, step, seed, secret_seeds=secret is not None)
             else:
                 loss = _default_loop(recipe, network, batches, training_round)
         parameters = dump(preprocessing, network)

@@ -19,7 +19,8 @@ from torch.nn.parallel import DistributedDataParallel
 
 from node.base.ports import LearnerError
 from node.learning.data.batches import Batch, Batches
-from node.learning.program.loader import averaged_tensors, program_function, seed_everything
+from node.learning.program.loader import averaged_tensors, program_function
+from node.learning.program.seeding import seed_everything
 from node.learning.spec.columns import Survival
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.losses import loss_function
@@ -50,18 +51,27 @@ def why_one_process(recipe: Recipe) -> str | None:
 
 
 def parallel_loop(
-    rank: Rank, recipe: Recipe, network: nn.Module, batches: Batches, step: Callable[[], None], seed: str
+    rank: Rank,
+    recipe: Recipe,
+    network: nn.Module,
+    batches: Batches,
+    step: Callable[[], None],
+    seed: str,
+    *,
+    secret_seeds: bool,
 ) -> float:
     """Train for one round, together with the other ranks, after `join`. Returns the mean loss of the last epoch.
 
-    `seed` is the round's seed, which covers the data. Raises `LearnerError`, or `RuntimeError` if a rank is lost.
+    `seed` is the round's seed, which covers the data. With `secret_seeds`, each rank has seeded its own generators.
+    Raises `LearnerError`, or `RuntimeError` if a rank is lost.
     """
     device = next(network.parameters()).device
     if device.type not in ("cpu", "cuda"):
         raise LearnerError(f"torch.distributed does not support the device {device.type}")
     _require_same_seed(seed, device)
     # Ranks must not share dropout masks or augmentations.
-    seed_everything(_integer_of(f"{seed} {rank.index}"))
+    if not secret_seeds:
+        seed_everything(_integer_of(f"{seed} {rank.index}"))
     torch.set_num_threads(max(1, torch.get_num_threads() // rank.size))
     # Batch statistics end up in the update, so the minimum batch size must then hold for each slice.
     rows_min = batches.rows_min if _has_batch_statistics(network) else 1

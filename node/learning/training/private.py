@@ -6,7 +6,6 @@ no row can make it fail. Importing Opacus takes seconds, so only private jobs im
 
 import math
 import os
-import secrets
 import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -22,7 +21,8 @@ from node.base.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
 from node.base.ports import LearnerError
 from node.learning.data.batches import Batches
 from node.learning.data.holdout import HOLDOUT_DIVISOR
-from node.learning.program.loader import program_function, seed_everything, wrap_program_errors
+from node.learning.program.loader import program_function, wrap_program_errors
+from node.learning.program.seeding import seed_secretly
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import Loss
@@ -128,7 +128,7 @@ def train_privately(
     # The actual number of training rows depends on the data, so divide by its expectation.
     divisor = batches.rows * (1 - 1 / HOLDOUT_DIVISOR if recipe.held_out else 1)
     examples = ExampleGradients(recipe, network, batches, loss_of)
-    seed_everything(secrets.randbits(64))
+    seed_secretly()
     loss = 0.0
     with opacus_hooks(network):
         for epoch in range(1, epochs + 1):

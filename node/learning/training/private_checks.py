@@ -16,7 +16,8 @@ from torch.nn.modules.batchnorm import _BatchNorm
 
 from node.learning.data.batches import Batches
 from node.learning.data.table import Rows
-from node.learning.program.loader import ProgramError, format_names, program_function, seed_everything, training_mode
+from node.learning.program.loader import ProgramError, format_names, program_function, training_mode
+from node.learning.program.seeding import seed_everything
 from node.learning.spec.preprocessing import width_of
 from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import Loss

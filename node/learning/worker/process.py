@@ -34,6 +34,7 @@ from node.learning.evaluation.scoring import report_on
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.export.state_dict import write_state_dict
 from node.learning.program.loader import ProgramError
+from node.learning.program.seeding import needs_secret_seeds, round_secret
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import Recipe, parse_recipe
@@ -144,10 +145,12 @@ class Worker:
 
     def _train(self, header: dict[str, Any], preprocessing_json: bytes, base: bytes) -> None:
         dataset = self._load_on_all_ranks(header, preprocessing_json)
-        train_as = partial(self._train_as, header, dataset, base)
         if self._rank is not None:
-            train_as(self._rank)
+            self._train_as(header, dataset, base, self._rank)
             return
+        # All ranks must draw the same batches, so they share this one's secret.
+        header = {**header, "secret": round_secret(dataset.preprocessing.recipe)}
+        train_as = partial(self._train_as, header, dataset, base)
         metrics = _evaluate(dataset, base)
         parameters, loss = self._ranks.train(header, [preprocessing_json, base], train_as)
         self._reply({"kind": "done", "loss": loss, "metrics": metrics, "notes": self._ranks.take_notes()}, [parameters])
@@ -167,6 +170,7 @@ class Worker:
             stream=header["org"],
             progress=lambda line: self._reply({"kind": "progress", "line": line}, []),
             rank=rank,
+            secret=header["secret"],
         )
 
     def _dry_run(self, header: dict[str, Any], recipe: bytes) -> None:
@@ -247,8 +251,10 @@ def _evaluate(dataset: _Dataset, parameters: bytes) -> dict[str, Any] | None:
     """Return the metrics on the held-out rows as a dict, or None if there are no such rows."""
     if dataset.held_out is None or not dataset.held_out.count:
         return None
-    if dataset.preprocessing.recipe.privacy is None:
-        return asdict(evaluate_rows(dataset.preprocessing, parameters, dataset.held_out))
+    recipe = dataset.preprocessing.recipe
+    if recipe.privacy is None:
+        secret_seeds = needs_secret_seeds(recipe)
+        return asdict(evaluate_rows(dataset.preprocessing, parameters, dataset.held_out, secret_seeds=secret_seeds))
     # Other members would see the round fail, which would reveal something about the held-out rows. They can also choose
     # a model that overflows on one row, and the daemon rejects a reply with infinite metrics.
     with suppress(Exception):

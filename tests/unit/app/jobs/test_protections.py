@@ -53,6 +53,15 @@ def test_open_columns_are_disclosed_also_in_a_secure_job_but_not_in_a_continued_
     assert "names" not in summary(recipe={"columns": [{}]})["learned"]
 
 
+def test_a_reproducible_program_is_said_to_lose_the_protection_of_its_own_noise():
+    program = {"model": {"kind": "program"}}
+    reproducible = program | {"reproducible": True}
+
+    assert "gives no differential privacy" in summary(recipe=reproducible)["reproducible"]
+    assert "reproducible" not in summary(recipe=program)
+    assert "reproducible" not in summary(recipe=reproducible | PRIVATE, cost=cost_of(4.0, 1e-5))
+
+
 def test_a_secure_job_names_the_coalition_that_breaks_it():
     assert "at least 5 updates, unless 4 participants collude" in summary(SECURE, count=7, minimum=5)["secure"]
 
