@@ -7,6 +7,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from node.core.averaging.integers import (
+    NOT_FINITE,
     VALUE_BITS,
     VALUE_MAX,
     VALUE_MIN,
@@ -127,7 +128,7 @@ class _Quantizer:
         # NaN propagates to both the minimum and the maximum.
         lowest, highest = float(steps.min()), float(steps.max())
         if not math.isfinite(highest - lowest):
-            raise RuleError("training produced values that are not finite: lower the learning rate or check the data")
+            raise RuleError(NOT_FINITE)
         self.peak = max(self.peak, -lowest, highest)
         with np.errstate(over="ignore"):
             steps *= self._scale

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from numpy.typing import NDArray
 
 from node.base.types import OrgId
-from node.core.averaging.integers import VALUE_BITS, Float32s, Int32s, RuleError
+from node.core.averaging.integers import NOT_FINITE, VALUE_BITS, Float32s, Int32s, RuleError
 from node.core.averaging.moments import Moments
 from node.core.averaging.shares import SecureRound, Seeds, UnmaskError
 
@@ -66,7 +66,7 @@ class Masker:
         # NaN propagates to both the minimum and the maximum.
         peak = max(-float(change.min()), float(change.max()))
         if not math.isfinite(peak):
-            raise RuleError("training produced values that are not finite: lower the learning rate or check the data")
+            raise RuleError(NOT_FINITE)
         width = _spacing(new)
         np.maximum(width, np.float32(self._step), out=width)
         width *= change != 0
