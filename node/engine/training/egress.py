@@ -17,9 +17,11 @@ from node.core.averaging import flat, limit_norm
 from node.engine.exchange import Served
 from node.engine.training.requests import ModelRequest
 from node.learning.spec.open_categories import has_open_columns
+from node.learning.spec.preprocessing import declared_length
+from node.learning.spec.recipe import parse_recipe
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import View, view
-from node.ledger.contracts.training import JobView
+from node.ledger.contracts.training import JobState, JobView
 
 NOT_SERVED = "this member's egress policy does not allow this job"
 
@@ -45,6 +47,8 @@ class EgressPolicy:
     def violations(self, job: JobView) -> list[str]:
         """Describe each requirement that the job's terms don't meet."""
         violations = []
+        if self.values_max is not None and (values := _update_values(job)) > self.values_max:
+            violations.append(f"egress.values_max is {self.values_max:,}, but the job's updates have {values:,} values")
         if self.require_secure and not job.aggregation.secure:
             violations.append("egress.require_secure is set, but the job does not use secure aggregation")
         if self.epsilon_max is not None:
@@ -87,20 +91,15 @@ class EgressPolicy:
                 return NOT_SERVED
             return handler.why_not(peer, request)
 
-        if replace(self, norm_max=None, values_max=None) == NO_LIMITS:
+        if replace(self, norm_max=None) == NO_LIMITS:
             return list(served)
         return [replace(handler, why_not=partial(why_not, handler)) for handler in served]
 
-    def check_size(self, length: int) -> None:
-        """Raise `LearnerError` if the model exceeds `values_max`."""
-        if self.values_max is not None and length > self.values_max:
-            raise LearnerError(
-                f"the model has {length} values, but this member's egress policy allows {self.values_max}: "
-                "refuse such jobs, or raise egress.values_max in node.toml"
-            )
-
     def apply(self, base: bytes, new: bytes, log: Callable[[str], None]) -> bytes:
-        """Return `new` with its distance from `base` clipped. All three are flat little-endian float32."""
+        """Return `new` with its distance from `base` clipped. All three are flat little-endian float32.
+
+        Raises `RuleError` if that distance is limited and is not finite.
+        """
         if self.norm_max is None:
             return new
         limited, norm = limit_norm(flat(base), flat(new), self.norm_max)
@@ -111,6 +110,20 @@ class EgressPolicy:
 
 
 NO_LIMITS = EgressPolicy()
+
+
+def _update_values(job: JobView) -> int:
+    """The size of a job's updates: as its recipe declares it while it is proposed, and the real one after round 0.
+
+    Round 0 may drop unused categories, add those of open columns, and add BatchNorm moments. It sends no update.
+    """
+    if job.state is not JobState.PROPOSED:
+        return job.length
+    try:
+        return declared_length(parse_recipe(job.terms.recipe))
+    except LearnerError:
+        # The approval rejects an invalid recipe with a better message.
+        return 0
 
 
 def _is_for_start(jobs: View, request: object) -> bool:

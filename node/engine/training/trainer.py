@@ -126,7 +126,6 @@ class Trainer:
 
     async def _train(self, task: Task, previous: RunningRound | None) -> OwnUpdate:
         job, number, learner = task.job, task.record.training_round, self._member.learner
-        self._member.egress.check_size(job.length)
         base, layout = await self._models.base(task, previous)
         data, _ = await self._load(task, partial(learner.load, job.id, base.preparation))
         async with self._member.heartbeat("training", task) as beat:

@@ -132,6 +132,24 @@ def _check_tensors(recipe: Recipe, tensors: Shapes) -> None:
 
 def layout_of(recipe: Recipe, width: int) -> tuple[Tensor, ...]:
     """Return a logistic or MLP model's tensors, sorted by name. Raises `ValueError` if the model is too large."""
+    tensors = _layers_of(recipe, width)
+    length = sum(tensor.length for tensor in tensors)
+    if length > PARAMETERS_MAX:
+        raise ValueError(f"model: has {length} parameters, at most {PARAMETERS_MAX} are allowed")
+    return tuple(sorted(tensors, key=lambda tensor: tensor.name))
+
+
+def declared_length(recipe: Recipe) -> int:
+    """Return the model's number of values if every declared category gets a feature and members add none."""
+    if recipe.start is not None:
+        return recipe.start.values
+    if isinstance(recipe.model, Program):
+        # Without a start file, such a job cannot be prepared.
+        return 0
+    return sum(tensor.length for tensor in _layers_of(recipe, width_of(recipe)))
+
+
+def _layers_of(recipe: Recipe, width: int) -> list[Tensor]:
     assert not isinstance(recipe.model, Program), "a program defines its own layout"
     hidden = () if isinstance(recipe.model, Logistic) else recipe.model.hidden
     encoded = recipe.bins * sum(isinstance(column, Numeric) for column in recipe.columns)
@@ -140,10 +158,7 @@ def layout_of(recipe: Recipe, width: int) -> tuple[Tensor, ...]:
     for index, (inputs, outputs) in enumerate(itertools.pairwise(widths)):
         tensors.append(Tensor(f"layers.{index}.bias", (outputs,)))
         tensors.append(Tensor(f"layers.{index}.weight", (outputs, inputs)))
-    length = sum(tensor.length for tensor in tensors)
-    if length > PARAMETERS_MAX:
-        raise ValueError(f"model: has {length} parameters, at most {PARAMETERS_MAX} are allowed")
-    return tuple(sorted(tensors, key=lambda tensor: tensor.name))
+    return tensors
 
 
 def prepare(recipe: Recipe, scaling: Scaling, tensors: Shapes | None = None) -> Preprocessing:

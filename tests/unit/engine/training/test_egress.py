@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 from node.base.accounting import cost_of
-from node.base.ports import LearnerError
+from node.core.averaging import RuleError, flat
 from node.engine.training import EgressPolicy
-from node.ledger.contracts.training import Aggregation
+from node.ledger.contracts.training import Aggregation, JobState
 
 BASE = np.array([1.0, -2.0, 0.5], dtype="<f4")
 
@@ -39,12 +39,68 @@ def test_a_short_update_leaves_as_it_is():
     assert told == []
 
 
-def test_no_larger_model_leaves():
-    policy = EgressPolicy(values_max=100)
+@pytest.mark.parametrize("value", [-np.inf, np.inf, np.nan])
+def test_a_non_finite_norm_is_rejected(value):
+    with pytest.raises(RuleError, match="not finite"):
+        EgressPolicy(norm_max=0.01).apply(BASE.tobytes(), vector(9.0, 9.0, value).tobytes(), print)
 
-    policy.check_size(100)
-    with pytest.raises(LearnerError, match=r"egress\.values_max"):
-        policy.check_size(101)
+
+def test_a_change_that_overflows_float32_is_clipped():
+    base, new = vector(0.0, -3e38), vector(3e38, 3e38)
+
+    left = flat(EgressPolicy(norm_max=1.0).apply(base.tobytes(), new.tobytes(), print))
+
+    assert 0 < np.linalg.norm(left.astype(float) - base) <= 1.0
+
+
+def test_rounding_to_float32_does_not_lengthen_a_clipped_update():
+    # At this magnitude, float32 has a spacing of 1, and each clipped change is 0.6.
+    base = np.full(100, 2.0**23, "<f4")
+
+    left = flat(EgressPolicy(norm_max=6.0).apply(base.tobytes(), (base + 50).tobytes(), print))
+
+    assert np.linalg.norm(left.astype(float) - base) <= 6.0
+
+
+def recipe_with(**changes):
+    recipe = {
+        "label": "ill",
+        "columns": [{"kind": "categorical", "name": "town", "categories": ["York", "Hull"]}],
+        "model": {"kind": "mlp", "hidden": [4]},
+        "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
+        "seed": 0,
+    }
+    return json.dumps(recipe | changes).encode()
+
+
+@pytest.mark.parametrize(
+    ("changes", "values"),
+    [
+        ({}, 3 * 4 + 4 + 4 + 1),
+        ({"columns": [{"kind": "categorical", "name": "town", "categories": [], "open": True}]}, 4 + 4 + 4 + 1),
+        ({"model": {"kind": "mlp", "hidden": [16_384] * 2}}, 16_384 * (3 + 1 + 16_384 + 1 + 1) + 1),
+        ({"model": {"kind": "program", "source": "pass"}, "start": {"sha256": "0" * 64, "values": 77}}, 77),
+    ],
+    ids=["built-in", "open column", "too large to build", "program"],
+)
+def test_values_max_applies_to_a_proposal(changes, values):
+    job = SimpleNamespace(
+        state=JobState.PROPOSED, length=0, terms=SimpleNamespace(minimum=2, recipe=recipe_with(**changes))
+    )
+
+    assert EgressPolicy(values_max=values).violations(job) == []
+    assert EgressPolicy(values_max=values - 1).violations(job) == [
+        f"egress.values_max is {values - 1:,}, but the job's updates have {values:,} values"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("state", "length", "count"), [(JobState.PREPARING, 0, 0), (JobState.TRAINING, 10, 0), (JobState.TRAINING, 11, 1)]
+)
+def test_values_max_applies_to_the_real_size_once_a_job_has_started(state, length, count):
+    job = SimpleNamespace(state=state, length=length, terms=SimpleNamespace(minimum=2, recipe=recipe_with()))
+
+    assert len(EgressPolicy(values_max=10).violations(job)) == count
 
 
 @pytest.mark.parametrize(

@@ -73,6 +73,38 @@ async def test_what_was_committed_before_the_restart_is_not_served(tmp_path, num
         assert world.record(2).candidates == tuple(world.orgs[1:])
 
 
+@pytest.mark.parametrize("aggregation", [None, SECURE], ids=["plain", "secure"])
+async def test_a_lower_values_max_stops_a_committed_update(tmp_path, aggregation):
+    async with TrainingWorld(tmp_path, 4, length=100, rounds=2, minimum=3, aggregation=aggregation) as world:
+        member = world.members[STRICT]
+        killed = world.kill_at(STRICT, 1, Phase.REDUCING)
+        world.approve()
+        await world.until(lambda _job: bool(killed))
+        await asyncio.gather(*killed)
+        sent = world.sent[STRICT]
+
+        member.egress = EgressPolicy(values_max=99)
+        member.start()
+        await world.until_done()
+
+        assert world.sent[STRICT] == sent
+        assert [world.record(number).candidates for number in (1, 2)] == [tuple(world.orgs[1:])] * 2
+
+
+async def test_a_job_that_turns_out_too_large_pauses_without_blocks(tmp_path):
+    world = TrainingWorld(tmp_path, 3, length=100, minimum=3, aggregation=SECURE)
+    world.members[STRICT].egress = EgressPolicy(values_max=99)
+    async with world:
+        world.approve()
+        await world.until(lambda job: job.shortfall == 1)
+        await asyncio.sleep(10)
+        height = len(world.blocks)
+        await asyncio.sleep(300)
+
+        assert len(world.blocks) == height
+        assert "egress.values_max is 99" in world.members[STRICT].engine.status()["failing_jobs"][world.id.hex()]
+
+
 async def test_a_compliant_job_runs(tmp_path):
     world = TrainingWorld(tmp_path, 4, rounds=1, minimum=3, aggregation=SECURE)
     world.members[STRICT].egress = EgressPolicy(require_secure=True, contributors_min=3)
