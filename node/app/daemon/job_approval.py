@@ -18,6 +18,7 @@ from node.base.ports import Entropy, Learner, LearnerError, StateReader, Statist
 from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault, VaultError, Version
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
+from node.engine.training.short_ids import SHORT_ID_DIGITS, twin_of
 from node.learning.data.range_errors import require_ranges
 from node.learning.spec.privacy import delta_warnings
 from node.ledger.contracts import sharing
@@ -159,7 +160,12 @@ class Approvals:
             raise OperatorRefusal("you have approved this job already; it starts when all participants approve it")
 
     def _require_acceptable(self, job: JobView) -> None:
-        """Reject a job that misstates its privacy or violates the egress policy."""
+        """Reject a job that shares its short id, misstates its privacy or violates the egress policy."""
+        if (twin := twin_of(self._state, job.id)) is not None:
+            raise OperatorRefusal(
+                f"the id of job {twin} begins with the same {SHORT_ID_DIGITS} digits, so the two jobs would share "
+                "files. That does not happen by chance: refuse both, and ask their proposer for an explanation"
+            )
         if (why := why_inconsistent(job) or self._egress.why_not(job)) is not None:
             raise OperatorRefusal(why)
 

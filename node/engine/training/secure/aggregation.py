@@ -15,6 +15,7 @@ from node.engine.training.secure.holding import Holdings, secure_round
 from node.engine.training.secure.keys import JobKeyStore
 from node.engine.training.secure.pieces import RevealPiece, RevealRequest, SharesPiece, SharesRequest
 from node.engine.training.secure.serving import ShareServer
+from node.engine.training.short_ids import owns_files
 from node.engine.training.task import REFUSED_MS, Member, Task
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView
@@ -58,9 +59,11 @@ class SecureAggregation:
 
     async def forget(self, job: Digest) -> None:
         """Delete the key, and the stored updates and shares, of a job that has ended."""
+        ended = read_job(view(self._member.state, CONTRACT), job)
         try:
             await asyncio.to_thread(self._keys.delete, job)
-            await asyncio.to_thread(self._member.store.forget_inputs, job)
+            if ended is not None and owns_files(self._member.org, ended):
+                await asyncio.to_thread(self._member.store.forget_inputs, job)
         except OSError as error:
             self._member.log(f"cannot delete the secrets of job {job.hex()[:16]}, which has ended: {error}")
 

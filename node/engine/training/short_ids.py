@@ -1,0 +1,23 @@
+"""Keeps jobs apart although file names have only the first 16 hex digits of their ids.
+
+A proposer can make two of its own jobs share those digits with about 2^32 hashes. So a member approves no job that has
+such a twin, and only a job that it has approved may change files.
+"""
+
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import CONTRACT, JobView
+
+SHORT_ID_DIGITS = 16
+
+
+def twin_of(state: StateReader, job: Digest) -> str | None:
+    """The id of another job on the ledger that begins with the same digits, in hex; None if there is none."""
+    entries = view(state, CONTRACT).scan(f"job/{job.hex()[:SHORT_ID_DIGITS]}")
+    return next((id_ for key, _ in entries if (id_ := key.removeprefix("job/")) != job.hex()), None)
+
+
+def owns_files(org: OrgId, job: JobView) -> bool:
+    """Whether the files that the member `org` stores under this job's short id belong to it."""
+    return any(approval.org == org for approval in job.approvals)
