@@ -11,6 +11,7 @@ from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.app.admin import backup
 from node.app.admin.audit import gather
 from node.app.common.versions import installed_cel_version
+from node.app.folder.formats import require_supported_formats
 from node.app.folder.settings import Folder
 from node.app.formats.prooffile import key_bytes, proof_text
 from node.base.types import CertifiedBlock, Genesis, Height, OrgId, Receipt, data_owner, final_votes
@@ -112,6 +113,7 @@ class Ledger:
 
     async def verify(self, *, progress: Progress = no_progress) -> Verified:
         """Replay the chain from genesis and verify every signature. Raises `ChainBroken`."""
+        await run_in_thread(lambda: require_supported_formats(self._folder))
         genesis = read_genesis(self._folder.genesis)
 
         def run_verification(reader: SqliteReader) -> Verified:

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from node.app.common.versions import installed_cel_version
+from node.app.folder.formats import require_supported_formats
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, SettingsError
 from node.base.codec import DecodeError
@@ -82,6 +83,7 @@ def import_chain(folder: Folder, genesis: Genesis, file: Path, progress: Progres
     The database is renamed into place at the end, so that a crash leaves no incomplete one.
     """
     with exclusive_lock(folder):
+        require_supported_formats(folder)
         if folder.ledger.exists():
             raise SettingsError(f"{folder.root} already has a chain; import into a folder that has none")
         draft = folder.ledger.with_name("importing.sqlite")
@@ -116,6 +118,7 @@ def prune_chain(folder: Folder, genesis: Genesis, keep: int) -> tuple[Height, He
     if not folder.ledger.exists():
         raise SettingsError(f"{folder.root} has no chain yet")
     with exclusive_lock(folder):
+        require_supported_formats(folder)
         pruned = asyncio.run(prune())
         try:
             shrink(folder.ledger)
@@ -129,8 +132,9 @@ def prune_chain(folder: Folder, genesis: Genesis, keep: int) -> tuple[Height, He
 def find_damage(folder: Folder, genesis: Genesis, progress: Progress) -> ChainBroken | None:
     """The first damage in the member's chain, at height 0 if it cannot be read at all; None if the chain is valid.
 
-    Raises `OSError`, and `OtherCel` if the installed version of CEL cannot verify it, which is not damage.
+    Raises `OSError`. Raises `NewerFormat` or `OtherCel` if this installation cannot verify it, which is not damage.
     """
+    require_supported_formats(folder)
     try:
         reader = SqliteReader(folder.ledger, frozen=True)
     except (StoreForeign, StoreDamaged) as error:
@@ -152,9 +156,11 @@ def find_damage(folder: Folder, genesis: Genesis, progress: Progress) -> ChainBr
 def set_aside(folder: Folder) -> Path:
     """Move the damaged database to a new folder and return that folder. The vote log stays in place.
 
-    The daemon will fetch the chain from its peers. Raises `SettingsError` while the daemon runs, `OSError`.
+    The daemon will fetch the chain from its peers. Raises `SettingsError` while the daemon runs, `NewerFormat`,
+    `OSError`.
     """
     with exclusive_lock(folder):
+        require_supported_formats(folder)
         number = 1
         while (destination := folder.root / f"damaged-{number}").exists():
             number += 1

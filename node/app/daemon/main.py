@@ -18,6 +18,7 @@ from node.app.daemon.file_limits import raise_descriptor_limit
 from node.app.daemon.join_port import join_port
 from node.app.daemon.metrics import Metrics
 from node.app.daemon.transaction_log import Journal, with_transaction_logging
+from node.app.folder.formats import record_folder_format, require_supported_formats
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings, SettingsError
@@ -61,9 +62,11 @@ def run_daemon(
             f"or install its genesis file (lepton --dir {root} network install GENESIS)."
         )
     with exclusive_lock(folder):
+        require_supported_formats(folder)
         keys = MemberKeys(load_member_keys(root, ask_passphrase()))
         genesis = read_genesis(folder.genesis)
         verify_genesis(genesis)
+        record_folder_format(folder)
         uvloop.run(_run(folder, settings, keys, genesis, dashboard))
 
 

@@ -3,6 +3,7 @@
 ::
 
     DIR/node.toml        these settings
+    DIR/format           the format of the files that have no format number of their own; 1 if missing
     DIR/keys/            key files, encrypted          DIR/ledger.sqlite   chain and state
     DIR/card.json        this organisation's card      DIR/votes.log       what this member signed for blocks that are
                                                                            not final; empty until it joins a network
@@ -30,6 +31,7 @@ import os
 import re
 import stat
 import tomllib
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Literal, Self
@@ -40,11 +42,14 @@ from node.base.accounting import DEFAULT_DELTA
 from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId, is_org_id
 from node.edge.compute.settings import Compute
-from node.edge.storage import is_address
+from node.edge.storage import NewerFormat, is_address
+from node.edge.storage.formats import check_tag
 from node.ledger.contracts.training import PARTICIPANTS_MAX
 from node.operator import whose
 
 MODELS_KEPT_MIN = 4
+FOLDER_TAG = b"lepton folder 1\n"
+"""The content of `DIR/format`. Raise its number when the previous release would misread the folder."""
 
 
 class SettingsError(ExplainedError):
@@ -278,6 +283,7 @@ class Folder:
     root: Path
 
     settings = _FolderPath("node.toml")
+    format = _FolderPath("format")
     card = _FolderPath("card.json")
     genesis = _FolderPath("genesis.json")
     ledger = _FolderPath("ledger.sqlite")
@@ -305,7 +311,10 @@ def read_settings(root: Path) -> Settings:
     path = Folder(root).settings
     try:
         _check_owner(root)
+        check_folder_format(Folder(root))
         return Settings.model_validate(tomllib.loads(path.read_text("utf-8").removeprefix("\N{BYTE ORDER MARK}")))
+    except NewerFormat as error:
+        raise SettingsError(str(error)) from error
     except FileNotFoundError as error:
         if Folder(root).card.exists():
             raise SettingsError(
@@ -319,7 +328,16 @@ def read_settings(root: Path) -> Settings:
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise SettingsError(f"{path} is not valid TOML in UTF-8: {error}") from error
     except ValidationError as error:
-        raise SettingsError(f"{path} is invalid: {describe_errors(error)}") from error
+        message = f"{path} is invalid: {describe_errors(error)}"
+        if any(fault["type"] == "extra_forbidden" for fault in error.errors()):
+            message += "; check the spelling, or upgrade Lepton if the setting is from a newer release"
+        raise SettingsError(message) from error
+
+
+def check_folder_format(folder: Folder) -> None:
+    """Raise `NewerFormat` if a newer release has changed the folder's format. Raises `OSError`."""
+    with suppress(FileNotFoundError):
+        check_tag(folder.root, folder.format.read_bytes(), FOLDER_TAG)
 
 
 def _check_owner(root: Path) -> None:

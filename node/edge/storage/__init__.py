@@ -5,7 +5,15 @@ member's keys and card.
 """
 
 from node.edge.storage.backup import FrameKind, backup_block, read_backup, write_backup
-from node.edge.storage.errors import FileDamaged, FileError, FileMissing, StoreDamaged, StoreError, StoreForeign
+from node.edge.storage.errors import (
+    FileDamaged,
+    FileError,
+    FileMissing,
+    NewerFormat,
+    StoreDamaged,
+    StoreError,
+    StoreForeign,
+)
 from node.edge.storage.files import PRIVATE_MODE, PUBLIC_MODE, make_private_folder, write_atomically
 from node.edge.storage.genesis import (
     GenesisDraft,
@@ -57,6 +65,7 @@ __all__ = [
     "KeyName",
     "LastNonce",
     "MemberKeys",
+    "NewerFormat",
     "SnapshotFiles",
     "SqliteReader",
     "SqliteStore",

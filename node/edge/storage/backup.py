@@ -17,6 +17,7 @@ from node.base.machine import sync_file
 from node.base.types import CertifiedBlock, Digest, Height
 from node.edge.storage.errors import FileDamaged, FileMissing, NotGenuine
 from node.edge.storage.files import PUBLIC_MODE, sync_folder
+from node.edge.storage.formats import check_tag
 from node.edge.storage.reader import SqliteReader
 from node.edge.storage.snapshots import state_chunks
 from node.ledger import system
@@ -72,6 +73,7 @@ def read_backup(path: Path, chain: Digest) -> Iterator[tuple[FrameKind, bytes]]:
         raise FileMissing(f"cannot read {path} ({error.strerror}): check that it exists and is readable") from error
     with file:
         head = file.read(len(_TAG) + 32)
+        check_tag(path, head, _TAG)
         if not head.startswith(_TAG) or len(head) < len(_TAG) + 32:
             raise FileDamaged(f"{path} is not a chain export")
         if head[len(_TAG) :] != chain:

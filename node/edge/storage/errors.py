@@ -11,8 +11,10 @@ FileError
 StoreError (an OSError)
 ├── StoreMissing        the database or the vote log is missing
 ├── StoreBusy           another process of this member uses it
-├── StoreForeign        from another chain or version, or not from Lepton
+├── StoreForeign        from another chain or an older schema, or not from Lepton
 └── StoreDamaged        the contents are not what was written
+
+NewerFormat (both)      written by a newer release; not damage, so the file must be kept
 
 Every message is one sentence that says what to do, so commands print it unchanged.
 """
@@ -68,7 +70,7 @@ class StoreDamaged(StoreError):
 
 
 class StoreForeign(StoreError):
-    """The file is from another chain or version, or not from Lepton."""
+    """The file is from another chain or an older schema, or not from Lepton."""
 
 
 class StoreBusy(StoreError):
@@ -77,6 +79,10 @@ class StoreBusy(StoreError):
 
 class StoreMissing(StoreError):
     """The file is missing."""
+
+
+class NewerFormat(FileError, StoreError):
+    """A newer release wrote the file."""
 
 
 def cannot_write(path: Path, error: OSError) -> StoreError:

@@ -27,6 +27,7 @@ from node.base.types import (
 )
 from node.edge.storage.errors import FileDamaged, NotGenuine
 from node.edge.storage.files import PUBLIC_MODE, write_atomically
+from node.edge.storage.formats import check_protocol
 from node.edge.storage.identity import check_card, decode_part, from_json, readable_card, to_json
 
 _GENESIS_FORMAT = "lepton genesis 1"
@@ -95,7 +96,8 @@ def sign_genesis(path: Path, org: OrgId, organisation: Signer) -> GenesisDraft:
 
 def read_genesis_draft(path: Path) -> GenesisDraft:
     """Read a genesis file and verify its signatures. Raises `FileMissing`, `FileDamaged`, `NotGenuine`."""
-    content = from_json(path, _GENESIS_FILE_BYTES_MAX)
+    content = from_json(path, _GENESIS_FORMAT, _GENESIS_FILE_BYTES_MAX)
+    check_protocol(path, content.get("protocol"))
     body = decode_part(path, content, "genesis", GenesisBody)
     given = content.pop("signatures", None)
     if content != _readable(body):

@@ -29,6 +29,7 @@ from node.base.ports import Signer
 from node.base.types import TLS_DOMAIN, Card, CardBody, OrgId, PublicKey, Signature, card_signing_bytes, is_org_id
 from node.edge.storage.errors import FileDamaged, NotGenuine
 from node.edge.storage.files import PUBLIC_MODE, make_private_folder, read_bounded, write_atomically
+from node.edge.storage.formats import check_tag
 from node.edge.storage.keyring import HeldKey, held_key, open_key
 from node.edge.storage.keys import KeyName, TlsSecret, generations, key_path, write_key
 from node.ledger.cards import ADDRESSES_MAX
@@ -250,7 +251,7 @@ def write_card(path: Path, card: Card) -> None:
 
 def read_card(path: Path) -> Card:
     """Read and verify a card file. Raises `FileMissing`, `FileDamaged`, `NotGenuine`."""
-    content = from_json(path, _CARD_FILE_BYTES_MAX)
+    content = from_json(path, _CARD_FORMAT, _CARD_FILE_BYTES_MAX)
     card = decode_part(path, content, "card", Card)
     if content != readable_card(card):
         raise NotGenuine(f"the readable part of {path} is not what was signed: ask for the card again")
@@ -287,13 +288,15 @@ def to_json(content: dict[str, Any]) -> bytes:
     return (json.dumps(content, indent=2, ensure_ascii=False) + "\n").encode()
 
 
-def from_json(path: Path, bytes_max: int) -> dict[str, Any]:
-    """Read a file with a JSON object. Raises `FileMissing`, `FileDamaged`."""
+def from_json(path: Path, own_format: str, bytes_max: int) -> dict[str, Any]:
+    """Read a JSON object with a `format` field. Raises `FileMissing`, `FileDamaged`, `NewerFormat`."""
     raw = read_bounded(path, bytes_max)
     try:
-        return read_object(raw)
+        content = read_object(raw)
     except ValueError as error:
         raise FileDamaged(f"{path} is not a valid JSON object with unique keys: ask for the file again") from error
+    check_tag(path, str(content.get("format")).encode(errors="replace"), own_format.encode())
+    return content
 
 
 def decode_part(path: Path, content: dict[str, Any], name: str, kind: type[T]) -> T:

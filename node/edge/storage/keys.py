@@ -25,6 +25,7 @@ from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 from node.edge.storage.errors import FileDamaged, FileExposed, NoPassphrase, WrongPassphrase
 from node.edge.storage.files import PRIVATE_MODE, make_private_folder, read_bounded, write_atomically, write_once
+from node.edge.storage.formats import check_format
 
 KEYS_FOLDER = "keys"
 CREDENTIAL = "lepton-passphrase"
@@ -148,14 +149,11 @@ def _encrypt_key(name: KeyName, secret: bytes, passphrase: str) -> bytes:
 def read_key(directory: Path, name: KeyName, passphrase: str, generation: int = 1) -> bytes:
     """Decrypt a key file. Raises `FileMissing`, `FileExposed`, `FileDamaged`, `WrongPassphrase`, `NoPassphrase`."""
     path = key_path(directory, name, generation)
-    content = read_bounded(path, _FILE_BYTES_MAX)
+    ciphertext = read_encrypted_key(path)
     if path.stat().st_mode & 0o077:
         raise FileExposed(
             f"other users can access {path}: run chmod 600 on it, and renew the key if it may have leaked"
         )
-    ciphertext, checksum = content[:-_CHECKSUM_BYTES], content[-_CHECKSUM_BYTES:]
-    if len(ciphertext) < _HEADER.size or hashlib.sha256(ciphertext).digest() != checksum:
-        raise FileDamaged(f"{path} is damaged: restore it from a backup")
     header = ciphertext[: _HEADER.size]
     _check_header(path, header, name)
     key, nonce = _derive(header, passphrase)
@@ -166,6 +164,19 @@ def read_key(directory: Path, name: KeyName, passphrase: str, generation: int = 
             f"wrong passphrase for {path}: use the one that it was created with "
             "(if the passphrase is correct, the file was tampered with: restore it from a backup)"
         ) from error
+
+
+def read_encrypted_key(path: Path) -> bytes:
+    """A key file's header and ciphertext. Raises `FileMissing`, `FileDamaged`, `NewerFormat`."""
+    content = read_bounded(path, _FILE_BYTES_MAX)
+    ciphertext, checksum = content[:-_CHECKSUM_BYTES], content[-_CHECKSUM_BYTES:]
+    is_intact = hashlib.sha256(ciphertext).digest() == checksum
+    # Every format begins with the magic and its version, and ends with the checksum.
+    if is_intact and ciphertext.startswith(_MAGIC) and len(ciphertext) > len(_MAGIC):
+        check_format(path, ciphertext[len(_MAGIC)], _VERSION)
+    if not is_intact or len(ciphertext) < _HEADER.size:
+        raise FileDamaged(f"{path} is damaged: restore it from a backup")
+    return ciphertext
 
 
 def read_passphrase(file: Path | None, prompt: Callable[[], str] | None) -> str:
@@ -230,10 +241,8 @@ def _require_nonempty(passphrase: str, source: str) -> str:
 
 def _check_header(path: Path, header: bytes, name: KeyName) -> None:
     magic, version, number, memory_kib, passes, lanes, _, _ = _HEADER.unpack(header)
-    if magic != _MAGIC:
+    if magic != _MAGIC or version != _VERSION:
         raise FileDamaged(f"{path} is not a key file: restore it from a backup")
-    if version != _VERSION:
-        raise FileDamaged(f"{path} has version {version} and this lepton reads version {_VERSION}: upgrade lepton")
     if number != _NUMBERS[name]:
         raise FileDamaged(f"{path} holds a different key than its name indicates: restore it from a backup")
     # The header is not authenticated yet, so bound the memory and time that it can demand.

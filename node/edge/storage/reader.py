@@ -15,6 +15,7 @@ from node.base.ports import TransactionRecord
 from node.base.top_levels import TopLevels
 from node.base.types import Block, Certificate, CertifiedBlock, CertifiedHeader, Digest, Header, Height, Receipt
 from node.edge.storage.errors import StoreDamaged, StoreForeign, StoreMissing, database_error
+from node.edge.storage.formats import check_format
 from node.ledger.stored import StoredBlock
 from node.ledger.tree import is_page, top_levels_over, tree_rows
 
@@ -33,7 +34,7 @@ class SqliteReader:
     """Implements `StateReader`, `ChainReader` and `StoredChain`. Every method raises `StoreDamaged`."""
 
     def __init__(self, path: Path, *, frozen: bool = False) -> None:
-        """Open the database at `path`. Raises `StoreMissing`, `StoreForeign`, `StoreError`.
+        """Open the database at `path`. Raises `StoreMissing`, `StoreForeign`, `NewerFormat`, `StoreError`.
 
         A `frozen` reader always sees the database as it is now, even if the member continues to write. It may be used
         on another thread.
@@ -46,6 +47,7 @@ class SqliteReader:
             raise StoreMissing(f"there is no database at {path}: start the member once, or check the folder")
         with ExitStack() as opened:
             meta = self._open(path, frozen, opened)
+            check_format(path, meta.get("schema"), SCHEMA)
             if meta.get("schema") != SCHEMA:
                 raise StoreForeign(
                     f"{path} has schema version {meta.get('schema')}, but this release reads {SCHEMA}: "

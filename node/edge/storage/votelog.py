@@ -30,6 +30,7 @@ from node.base.ports import Silence
 from node.base.types import GENESIS_HEIGHT, Digest, Height
 from node.edge.storage.errors import StoreBusy, StoreDamaged, StoreError, StoreForeign, cannot_write
 from node.edge.storage.files import OS_FILES, PRIVATE_MODE, Files, replace_atomically
+from node.edge.storage.formats import check_tag
 
 _TAG = b"lepton votes 3\n"
 _HEAD_BYTES = len(_TAG) + 32
@@ -101,7 +102,7 @@ class FileVoteLog:
     def open(cls, path: Path, chain: Digest, files: Files = OS_FILES) -> Self:
         """Read and lock the log. If it is missing, `silence` is None.
 
-        Raises `StoreBusy`, `StoreForeign` for another chain's log, and `StoreDamaged`.
+        Raises `StoreBusy`, `StoreForeign` for another chain's log, `NewerFormat` and `StoreDamaged`.
         """
         try:
             descriptor = files.open(path)
@@ -213,6 +214,12 @@ class FileVoteLog:
             os.close(self._descriptor)
 
 
+def check_vote_log_format(path: Path) -> None:
+    """Raise `NewerFormat` if a newer release wrote the log, which may be in use. Raises `OSError`."""
+    with path.open("rb") as file:
+        check_tag(path, file.read(_HEAD_BYTES), _TAG)
+
+
 def _lock(path: Path, descriptor: int) -> None:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -224,6 +231,7 @@ def _read(path: Path, descriptor: int, chain: Digest) -> bytes:
     """Read the file. Raises `StoreDamaged` or `StoreForeign` if its head is wrong."""
     with open(descriptor, "rb", closefd=False) as file:
         content = file.read()
+    check_tag(path, content, _TAG)
     if not content.startswith(_TAG) or len(content) < _HEAD_BYTES:
         raise StoreDamaged(f"{path} is not a vote log: {_ADVICE}")
     if content[len(_TAG) : _HEAD_BYTES] != chain:

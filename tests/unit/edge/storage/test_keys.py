@@ -8,7 +8,7 @@ import pytest
 
 from node.base.crypto import Ed25519Signer
 from node.base.types import OrgId
-from node.edge.storage.errors import FileDamaged, FileExposed, FileMissing, NoPassphrase, WrongPassphrase
+from node.edge.storage.errors import FileDamaged, FileExposed, FileMissing, NewerFormat, NoPassphrase, WrongPassphrase
 from node.edge.storage.files import write_atomically
 from node.edge.storage.identity import create_keys
 from node.edge.storage.keyring import MemberKeys, load_member_keys, load_organisation_key
@@ -122,7 +122,7 @@ def test_a_change_on_purpose_does_not_open(tmp_path, written, at):
     ("at", "value", "words"),
     [
         (0, b"X", "not a key file"),
-        (10, b"\x02", "upgrade lepton"),
+        (10, b"\x00", "not a key file"),
         (11, b"\x01", "a different key"),
         (12, b"\xff\xff\xff\xff", "out-of-range"),
         (12, b"\x00\x00\x00\x00", "out-of-range"),
@@ -135,6 +135,13 @@ def test_a_hostile_header_is_refused_before_any_work(tmp_path, written, at, valu
     place(tmp_path, rechecked(sealed[:at] + value + sealed[at + len(value) :]))
 
     with pytest.raises(FileDamaged, match=words):
+        read_key(tmp_path, KeyName.NODE, PASSPHRASE)
+
+
+def test_an_intact_file_with_a_later_version_asks_for_a_newer_release(tmp_path, written):
+    place(tmp_path, rechecked(written[:10] + b"\x02" + written[11:-32]))
+
+    with pytest.raises(NewerFormat, match="install a newer Lepton"):
         read_key(tmp_path, KeyName.NODE, PASSPHRASE)
 
 

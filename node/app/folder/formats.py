@@ -1,0 +1,58 @@
+"""Checks that this release can read a member's folder, before anything in it is changed or called damaged."""
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+from node.app.folder.settings import FOLDER_TAG, Folder, check_folder_format
+from node.base.codec import DecodeError
+from node.edge.storage import (
+    PRIVATE_MODE,
+    FileError,
+    NewerFormat,
+    SqliteReader,
+    read_card,
+    read_genesis_draft,
+    write_atomically,
+)
+from node.edge.storage.formats import check_protocol
+from node.edge.storage.keys import KEYS_FOLDER, read_encrypted_key
+from node.edge.storage.votelog import check_vote_log_format
+from node.ledger import protocol
+
+
+def newer_files(folder: Folder) -> Iterator[NewerFormat]:
+    """Yield an error for each file that needs a newer release. Reads only, and ignores missing and damaged files."""
+    checks: list[Callable[[], object]] = [
+        partial(check_folder_format, folder),
+        partial(read_genesis_draft, folder.genesis),
+        partial(read_card, folder.card),
+        *(partial(read_encrypted_key, path) for path in sorted((folder.root / KEYS_FOLDER).glob("*.key"))),
+        partial(check_vote_log_format, folder.votes),
+        partial(_check_ledger, folder.ledger),
+    ]
+    for check in checks:
+        try:
+            check()
+        except NewerFormat as error:
+            yield error
+        except (FileError, OSError, DecodeError):
+            continue
+
+
+def require_supported_formats(folder: Folder) -> None:
+    """Raise `NewerFormat` if any file needs a newer release."""
+    for error in newer_files(folder):
+        raise error
+
+
+def record_folder_format(folder: Folder) -> None:
+    """Mark a supported folder with this release's format, which older releases check. Raises `OSError`."""
+    if not folder.format.exists() or folder.format.read_bytes() != FOLDER_TAG:
+        write_atomically(folder.format, FOLDER_TAG, mode=PRIVATE_MODE)
+
+
+def _check_ledger(path: Path) -> None:
+    with closing(SqliteReader(path, frozen=True)) as reader:
+        check_protocol(path, protocol.in_force(reader))
