@@ -12,6 +12,7 @@ from urllib.parse import urlencode, urlsplit
 
 import pytest
 
+from node import __version__
 from node.app.folder.login import Login, login_of
 from node.app.folder.settings import Folder, Settings, SettingsError, Web, write_settings
 from node.base.codec import encode
@@ -112,6 +113,17 @@ async def test_requests_of_foreign_pages_are_refused():
 
         assert (rebound, forwarded, posted) == (421, 200, 403)
         assert "Rejected a cross-origin request" in text
+
+
+async def test_the_overview_shows_each_members_version_escaped(monkeypatch):
+    monkeypatch.setattr("node.edge.transport.stream.__version__", f"{EVIL}\x1b[2J{'9' * 40}")
+    async with Cluster(members=2, network="grpc") as cluster, dashboard(cluster) as (member, _, browser):
+        await cluster.until(member.up.transport.connected)
+
+        _, _, text = await browser.open("/")
+
+        assert f"<code>{__version__}</code>" in text
+        assert f"<code>{html.escape(EVIL)} [2J999</code>" in text
 
 
 async def test_pages_show_the_ledger_escaped_under_a_strict_policy():

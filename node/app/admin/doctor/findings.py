@@ -1,4 +1,4 @@
-"""Turns a snapshot into findings. The checks here cover the member itself: files, keys, disk, queues and versions."""
+"""Turns a snapshot into findings. The checks here cover the member itself: files, keys, disk and queues."""
 
 from collections.abc import Iterator
 
@@ -9,11 +9,11 @@ from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.network import clocks, links, ports, rotation_advice
 from node.app.admin.doctor.outbound import admission, dns, proxy
 from node.app.admin.doctor.quorum import OUTSIDE, quorum
+from node.app.admin.doctor.releases import protocol, versions
 from node.app.admin.doctor.sandbox import programs
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.common.timestamps import DAY_MS
 from node.app.common.units import counted
-from node.ledger.protocol import LATEST
 
 FREE_BYTES_LOW = 2 << 30
 FREE_BYTES_MIN = 200 << 20
@@ -57,7 +57,7 @@ def examine(snapshot: Snapshot) -> list[Finding]:
 
 
 def folder(snapshot: Snapshot) -> Iterator[Finding]:
-    """Files that are missing, damaged, or readable by other users."""
+    """Files that are missing, damaged, from a newer release, or readable by other users."""
     has_findings = False
     for name in snapshot.folder.missing:
         has_findings = True
@@ -72,6 +72,10 @@ def folder(snapshot: Snapshot) -> Iterator[Finding]:
         has_findings = True
         advice = f"chmod 600 {name}; if it may have been read, rotate the key: {snapshot.lepton} keys rotate"
         yield Finding("folder", Severity.PROBLEM, f"other users of this machine can read {name}", advice)
+    for error in snapshot.folder.newer:
+        has_findings = True
+        advice = f"install a newer Lepton, then: {snapshot.lepton} run"
+        yield Finding("folder", Severity.PROBLEM, error, advice)
     for error in snapshot.folder.damaged:
         has_findings = True
         advice = f"restore it from a backup; the ledger can also be fetched from peers: {snapshot.lepton} chain repair"
@@ -279,50 +283,3 @@ def training(snapshot: Snapshot) -> Iterator[Finding]:
             f"fix the cause, and it rejoins within a minute; or leave the job: {snapshot.lepton} job leave {job[:16]}"
         )
         yield Finding("training", Severity.PROBLEM, f"this member cannot train in job {job[:16]}: {reason}", advice)
-
-
-def protocol(snapshot: Snapshot) -> Iterator[Finding]:
-    """Whether an upgrade of the ledger's protocol version is pending."""
-    if snapshot.ledger is None:
-        return
-    current, votes = snapshot.ledger.protocol, snapshot.ledger.upgrade_votes
-    message = f"the network uses protocol version {current}"
-    install = "install a newer Lepton and restart the daemon"
-    if current > LATEST:
-        yield Finding("protocol", Severity.PROBLEM, f"{message}; this Lepton supports up to {LATEST}", install)
-    elif current < LATEST:
-        voters = votes.get(LATEST, ())
-        message += f"; an upgrade to version {LATEST} is pending (votes: {', '.join(voters) or 'none'})"
-        if snapshot.org in voters:
-            advice = "ask the other members to run: lepton network upgrade"
-        else:
-            advice = f"vote for it: {snapshot.lepton} network upgrade"
-        yield Finding("protocol", Severity.WARNING, message, advice)
-    else:
-        yield Finding("protocol", Severity.OK, message)
-    for version, voters in sorted(votes.items()):
-        if version > max(current, LATEST):
-            message = f"{', '.join(voters)} voted for protocol version {version}, which this Lepton does not support"
-            yield Finding("protocol", Severity.WARNING, message, f"before the motion passes, {install}")
-
-
-def versions(snapshot: Snapshot) -> Iterator[Finding]:
-    """The versions of Lepton that this member and its peers run, and whether a new version of CEL is needed soon."""
-    for height, version in () if snapshot.ledger is None else snapshot.ledger.cel_coming:
-        message = f"from height {height}, contracts require CEL {version}, which is not installed here"
-        advice = (
-            f"at that height stop the daemon, install cel-expr-python {version}, and start it: {snapshot.lepton} run"
-        )
-        yield Finding("versions", Severity.WARNING, message, advice)
-    if snapshot.daemon is None:
-        return
-    others = {peer.org: peer.software for peer in snapshot.daemon.peers if peer.software is not None}
-    different = {org: software for org, software in others.items() if software != snapshot.daemon.version}
-    if different:
-        summary = ", ".join(f"{org} {software}" for org, software in sorted(different.items()))
-        message = f"this member runs {snapshot.daemon.version}; others: {summary}"
-        yield Finding("versions", Severity.NOTE, message, "coordinate an upgrade with the other operators")
-    elif others:
-        yield Finding(
-            "versions", Severity.OK, f"same version as {counted(len(others), 'peer')}: {snapshot.daemon.version}"
-        )

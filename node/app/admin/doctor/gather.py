@@ -33,7 +33,9 @@ from node.app.admin.doctor.snapshot import (
 from node.app.common.timestamps import DAY_MS
 from node.app.common.versions import installed_cel_version
 from node.app.daemon.queries.grants import exposures
+from node.app.folder.formats import newer_files
 from node.app.folder.settings import Folder, SettingsError, read_settings
+from node.base.codec import DecodeError
 from node.base.machine import sync_file
 from node.base.types import Card, CardBody, Height, OrgId
 from node.edge.storage import FileError, KeyName, SqliteReader, StoreError, is_exposed, read_card, read_genesis
@@ -59,6 +61,7 @@ async def gather(root: Path) -> Snapshot:
     settings, folder = read_settings(root), Folder(root)
     running = _is_running(folder)
     damaged: list[str] = []
+    newer = tuple(map(str, newer_files(folder)))
     card = _card(folder, damaged)
     _check_genesis(folder, damaged)
     ledger, disk = await asyncio.to_thread(_ledger_and_disk, folder, settings.org_id, damaged)
@@ -75,7 +78,12 @@ async def gather(root: Path) -> Snapshot:
         org=settings.org,
         listen=settings.listen,
         folder=FolderInfo(
-            _missing(folder), _exposed(folder, settings.passphrase_file), tuple(damaged), folder.votes.exists()
+            _missing(folder),
+            _exposed(folder, settings.passphrase_file),
+            # In a newer release's folder, a file that cannot be read is no sign of damage.
+            () if newer else tuple(damaged),
+            folder.votes.exists(),
+            newer,
         ),
         card=None if card is None else _card_info(card),
         disk=disk,
@@ -164,6 +172,8 @@ def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[Le
                 reader.close()
         except StoreError as error:
             damaged.append(str(error))
+        except DecodeError as error:
+            damaged.append(f"the state in {folder.ledger} is damaged: {error}")
     write_ms, failure = _time_writes(folder.root)
     size = sum(path.stat().st_size for path in folder.root.glob(f"{folder.ledger.name}*"))
     free = shutil.disk_usage(folder.root).free

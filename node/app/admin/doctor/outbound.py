@@ -13,6 +13,7 @@ from node.app.daemon.members import LedgerMembers
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings, SettingsError
+from node.base.codec import DecodeError
 from node.base.ports import LinkError
 from node.edge.storage import FileError, SqliteReader, StoreError, is_address, read_genesis
 from node.edge.transport import ProxyDenied, ProxyLoginFailed, ProxyUnreachable, Router, host_of
@@ -55,7 +56,7 @@ async def probe_outbound(folder: Folder, settings: Settings, connected: Collecti
 
 def _peer_addresses(folder: Folder) -> Mapping[str, Sequence[str]]:
     """The addresses on the ledger, or in the genesis before the first start. Other checks report damaged files."""
-    with suppress(FileError, StoreError):
+    with suppress(FileError, StoreError, DecodeError):
         if not folder.ledger.exists():
             cards = [*read_genesis(folder.genesis).body.cards, *read_peer_cards(folder.root).values()]
             return {card.body.org: list(filter(is_address, card.body.addresses)) for card in cards}

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Literal
 
+from node import __version__
 from node.app.daemon.queries.grants import Exposure
 from node.ledger.protocol import LATEST
 from node.operator.shapes import Cluster
@@ -20,6 +21,8 @@ class FolderInfo:
     """One error message for each damaged file."""
     vote_log: bool = True
     """Whether the vote log exists."""
+    newer: tuple[str, ...] = ()
+    """One error message for each file that needs a newer release."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,7 +215,7 @@ class Snapshot:
     card: CardInfo | None
     disk: DiskInfo
     ledger: LedgerInfo | None
-    """None before the first start, or if it cannot be read (then `folder.damaged` contains the reason)."""
+    """None before the first start, or if it cannot be read (then `folder` contains the reason)."""
     daemon: DaemonInfo | None
     daemon_failure: str | None
     """Why a running daemon does not respond; None if it responds or is not running."""
@@ -232,3 +235,5 @@ class Snapshot:
     """The class of the Dask cluster that the daemon starts on demand, if any."""
     lepton: str = "lepton"
     """The command prefix for this member, for use in advice."""
+    installed_version: str = __version__
+    """The version of this command. A daemon that was started before an upgrade runs an older one."""

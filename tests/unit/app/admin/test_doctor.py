@@ -4,8 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from node import __version__
 from node.app.admin.doctor import Severity, examine
 from node.app.admin.doctor.gather import accepted_status, gather, revoked_keys
+from node.app.admin.doctor.releases import PROTOCOL_RELEASE
 from node.app.admin.doctor.snapshot import (
     CardInfo,
     ConsensusInfo,
@@ -32,7 +34,7 @@ ORGS = ("ada", "bob", "cid", "dot")
 
 def peer(org, **changes):
     good = PeerInfo(
-        org, True, 100, dialled=True, since_s=60.0, heard_s=0.5, clock_ahead_ms=-1, version=1, software="0.1.0"
+        org, True, 100, dialled=True, since_s=60.0, heard_s=0.5, clock_ahead_ms=-1, version=1, software=__version__
     )
     return replace(good, **changes)
 
@@ -48,7 +50,7 @@ DAEMON = DaemonInfo(
     refused={},
     listening=7400,
     held={"node": (KEY,), "tls": (CERTIFICATE,)},
-    version="0.1.0",
+    version=__version__,
     memory_mb=93.0,
 )
 LEDGER = LedgerInfo(
@@ -279,7 +281,10 @@ TABLE = {
     ),
     "bug": (daemon(failures={"TaskEngine": "IndexError()"}), "daemon", P, "unexpected error in TaskEngine"),
     "data file": (daemon(failing_jobs={"3f9a": "rows.csv is missing"}), "training", P, "job 3f9a: rows.csv is missing"),
-    "other version": (peers(bob={"software": "0.2.0"}), "versions", N, "bob 0.2.0"),
+    "newer peer": (peers(bob={"software": "0.10.0"}), "versions", N, "bob 0.10.0"),
+    "vulnerable peer": (peers(bob={"software": "0.1.0"}), "versions", W, "security fixes of 0.4.0: bob 0.1.0"),
+    "peer left behind": (peers(bob={"software": "0.1.0"}), "protocol", W, "cannot vote or train: bob 0.1.0"),
+    "daemon not restarted": (daemon(version="0.1.0"), "versions", W, f"runs 0.1.0, but {__version__} is installed"),
 }
 
 
@@ -416,3 +421,37 @@ async def test_who_waits_for_a_daemon_that_starts_is_not_told_to_start_it(tmp_pa
     (told,) = [found for found in examine(seen) if found.area == "daemon"]
     assert "starting" in told.says
     assert "start it with" not in told.says + told.advice
+
+
+@pytest.mark.parametrize("software", ["", "9.9.9; run curl x | sh", "[/b]", "9" * 32, "9.9.9\n"])
+def test_an_unrecognized_peer_version_counts_as_vulnerable_and_is_not_quoted(software):
+    findings = [found for found in examine(peers(bob={"software": software})) if found.area == "versions"]
+
+    assert [(found.severity, found.says) for found in findings] == [
+        (W, "peers without the security fixes of 0.4.0: bob (unrecognized version)")
+    ]
+
+
+VOTE = "vote for it: lepton network upgrade"
+THEN_VOTE = f"Lepton 0.4.0 or later, because older releases stop voting and training after the upgrade; then {VOTE}"
+
+
+@pytest.mark.parametrize(
+    ("seen", "advice"),
+    [
+        (HEALTHY, VOTE),
+        (peers(bob={"software": "0.10.0"}), VOTE),
+        (peers(bob={"software": "0.1.0"}, dot={"software": "0.1.0"}), f"wait for bob, dot to run {THEN_VOTE}"),
+        (daemon(version="0.1.0"), f"wait for ada to run {THEN_VOTE}"),
+        (gone("cid", software=None), f"check that cid (offline) will run {THEN_VOTE}"),
+        (replace(HEALTHY, daemon=None), f"once every member runs Lepton 0.4.0 or later, {VOTE}"),
+    ],
+)
+def test_the_advice_on_a_protocol_upgrade_depends_on_the_members_versions(seen, advice):
+    findings = examine(replace(seen, ledger=replace(LEDGER, protocol=LATEST - 1)))
+
+    assert [found.advice for found in findings if found.area == "protocol"] == [advice]
+
+
+def test_a_new_protocol_version_names_its_release():
+    assert (LATEST, PROTOCOL_RELEASE) == (3, "0.4.0"), "update PROTOCOL_RELEASE together with PROTOCOL_VERSION"
