@@ -14,6 +14,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
 from node.app.folder.settings import Folder
+from node.app.jobs.stored_model import require_job_model
 from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.table_formats import TABLE_KINDS
@@ -317,7 +318,9 @@ class Models:
             raise InvalidArgument(
                 f"the model is not in the member's folder; restore it with: lepton model restore {model}"
             )
-        return Path(version["path"]), version
+        path = Path(version["path"])
+        await run_in_thread(partial(require_job_model, await self._job_of(model), path))
+        return path, version
 
     async def _find(self, model: str) -> tuple[Digest, ModelVersion]:
         job, _, round_ = model.partition("/")

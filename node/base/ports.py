@@ -423,6 +423,10 @@ class Learner(Protocol):
         """Parse a model file into (preprocessing, parameters). Rejects any other format."""
         ...
 
+    def require_approved(self, recipe: bytes, preparation: bytes) -> None:
+        """Reject a model's preprocessing unless it belongs to the approved recipe."""
+        ...
+
     def pooled_layers(self, preparation: bytes) -> tuple[NormLayer, ...]:
         """The model's BatchNorm layers, if the job pools their statistics."""
         ...

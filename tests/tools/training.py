@@ -163,6 +163,9 @@ class FakeLearner:
         end = 8 + int.from_bytes(file[:8], "big")
         return file[8:end], file[end:]
 
+    def require_approved(self, recipe: bytes, preparation: bytes) -> None:
+        """See `Learner`."""
+
     def buffers(self, preparation: bytes) -> tuple[Span, ...]:
         """See `Learner`."""
         return ()

@@ -316,7 +316,7 @@ class MemberNode:
     def _assemble_work(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         key = split_key(self._folder.split_key, entropy)
         self._cluster = cluster_of(self._settings, self._folder.root)
-        learner = learner_of(self._folder, self._settings, key, self._cluster, self._participants_of)
+        learner = learner_of(self._folder, self._settings, key, self._cluster, self._participants_of, self._recipe_of)
         sealer, egress = FileSealer(*self._keys.data), EgressPolicy(**self._settings.egress.model_dump())
         rows = ApprovedRows(self.org, self._folder, self.store.state, clock, self._vault)
         self._stack.push_async_callback(rows.close)
@@ -408,6 +408,11 @@ class MemberNode:
     def _participants_of(self, id_: Digest) -> tuple[OrgId, ...]:
         job = training_job(view(self.store.state, TRAINING.name), id_)
         return () if job is None else proposed_participants(job.terms.participants, (left.org for left in job.left_out))
+
+    def _recipe_of(self, id_: Digest) -> bytes:
+        job = training_job(view(self.store.state, TRAINING.name), id_)
+        assert job is not None, "only jobs on the ledger are approved or trained"
+        return job.terms.recipe
 
     def _assemble_tasks(self, clock: Clock, rows: ApprovedRows) -> None:
         work, limits = engine_of(self._settings, self._cluster), self._settings.tasks

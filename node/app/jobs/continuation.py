@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from node.app.folder.settings import Folder
+from node.app.jobs.stored_model import require_job_model
 from node.base.errors import ExplainedError
 from node.base.types import Digest, OrgId
 from node.edge.storage import PUBLIC_MODE, make_private_folder, write_atomically
@@ -29,6 +30,7 @@ def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> Job
         raise ContinuationError(
             f"this member does not have the job's model; to fetch it, run: lepton model restore {job['id'][:16]}"
         )
+    require_job_model(job, Path(job["model_path"]))
     file = Path(job["model_path"]).read_bytes()
     start = start_of(file)
     path = start_path(folder.models, Digest(bytes.fromhex(start.sha256)))

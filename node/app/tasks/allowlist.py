@@ -111,6 +111,7 @@ def learner_of(
     split_key: bytes,
     cluster: DaskEngine | None = None,
     participants_of: Callable[[Digest], Sequence[OrgId]] = lambda _job: (),
+    recipe_of: Callable[[Digest], bytes] | None = None,
 ) -> ProcessLearner:
     """The learner for a member's daemon, configured by its settings. It runs only allowed programs.
 
@@ -132,6 +133,7 @@ def learner_of(
         workers=learning.workers,
         remote=remote,
         participants_of=participants_of,
+        recipe_of=recipe_of,
         allows=programs.is_allowed,
         output=lambda job, lines: logs.append(job.hex(), lines),
     )

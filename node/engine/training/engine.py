@@ -128,7 +128,7 @@ class TrainingEngine(Capability):
         self._loader = Loader(learner.worked_s, self)
         self._egress = egress
         member = Member(org, state, learner, self._store, fetcher, clock, entropy, egress, log)
-        self._models = Models(member)
+        self._models = Models(member, self._stay_out)
         self.job_keys = JobKeyStore(inputs, sealer, entropy)
         self._secure = SecureAggregation(member, self.job_keys, self._running)
         self._worker = Worker(
@@ -154,7 +154,7 @@ class TrainingEngine(Capability):
         self._jobs: dict[Digest, JobView] = {}
         """This member's active and recently finished jobs, as of the last block that changed them."""
         self._abandoned: dict[Digest, str] = {}
-        """Jobs abandoned after an unexpected error or because of the egress policy, each with its message."""
+        """Jobs abandoned after an unexpected error, a rejected model or a violation of the egress policy, with the reason."""
         self._self_reports: dict[Digest, Late] = {}
         """The last `late` that this member submitted about itself, by abandoned job."""
         self._unread: set[Digest] | None = None
@@ -340,17 +340,21 @@ class TrainingEngine(Capability):
             was_running = self._jobs.pop(job_view.id, None) is not None
             if job_view.active or job_view.state is JobState.DONE:
                 self._jobs[job_view.id] = job_view
-            if job_view.active and job_view.id not in self._abandoned and (why := self._egress.why_not(job_view)):
-                # Stay out entirely: a member that only withheld its data would stall reducers and report them late.
-                self._abandoned[job_view.id] = why
-                self._log(f"{job_view.name}: {why}")
-                self._notify_scheduler(JobAbandoned(job_view.id))
+            if job_view.active and (why := self._egress.why_not(job_view)):
+                self._stay_out(job_view, why)
             if not job_view.active and (was_running or job_view.id in self._jobs or job_view.id in self._abandoned):
                 self._tasks.spawn(job_view.id, self._retire, job_view)
             has_ended = not job_view.active and job_view.state is not JobState.PROPOSED
             if unread is not None and has_ended and job_view.id != self._scheduler.current:
                 # The job may never have had its turn, but its learner process started when this member approved it.
                 self._tasks.spawn(job_view.id, self._release, job_view.id)
+
+    def _stay_out(self, job_view: JobView, why: str) -> None:
+        """Abandon a job entirely: a member that only withheld its data would stall reducers and report them late."""
+        if job_view.active and job_view.id not in self._abandoned:
+            self._abandoned[job_view.id] = why
+            self._log(f"{job_view.name}: {why}")
+            self._notify_scheduler(JobAbandoned(job_view.id))
 
     async def _retire(self, job_view: JobView) -> None:
         """Free all memory of a job that has ended."""
@@ -419,6 +423,7 @@ class TrainingEngine(Capability):
         match effect:
             case WorkOn(job_id):
                 self._report.begin(job_id)
+                self._models.latest = None
             case EndWork(job_id):
                 self._tasks.spawn(job_id, self._release, job_id)
                 job_view = job(view(self._state, CONTRACT), job_id)

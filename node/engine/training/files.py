@@ -9,7 +9,7 @@ import json
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 
@@ -17,7 +17,7 @@ from node.base.codec import DecodeError, decode, encode
 from node.base.documents import read_object
 from node.base.metrics import Evaluation
 from node.base.ports import Sealer
-from node.base.types import Digest
+from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics
 from node.core.averaging.integers import Buffer
 from node.edge.storage.errors import FileError
@@ -37,6 +37,7 @@ MODELS_KEPT = 20
 METRICS_KEPT = 1_000
 """The number of rounds whose local metrics are kept for each job."""
 _METRICS_FILE = "figures.json"
+_DERIVED_FILE = "derived"
 _LOSSES_FILE = "losses.csv"
 _SLICE_BYTES = 4 << 20
 """A model is hashed and written in slices, so that the disk works meanwhile."""
@@ -48,6 +49,15 @@ DISK_ATTEMPTS = 3
 DISK_PAUSE_S = 1.0
 DISK_DOUBLINGS_MAX = 8
 """After `DISK_ATTEMPTS`, the pause doubles up to about four minutes, since each attempt may download data again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Derived:
+    """The digests that this member derived in round 0 from the statistics of these candidates."""
+
+    candidates: tuple[OrgId, ...]
+    preparation: Digest
+    model: Digest
 
 
 class TrainingFiles:
@@ -136,6 +146,17 @@ class TrainingFiles:
             file.seek(start)
             if file.readinto(out) != len(out):
                 raise OSError(f"{path} is truncated")
+
+    def write_derived(self, job: Digest, derived: Derived) -> None:
+        """Store this member's result of round 0, to compare it with the agreed one. Raises `OSError`."""
+        write_atomically(self._folder(job) / _DERIVED_FILE, encode(derived), mode=PRIVATE_MODE)
+
+    def derived(self, job: Digest) -> Derived | None:
+        """This member's result of round 0; None if it has none."""
+        try:
+            return decode(Derived, (self._folder(job) / _DERIVED_FILE).read_bytes())
+        except (FileNotFoundError, DecodeError):
+            return None
 
     def write_metrics(self, job: Digest, training_round: int, evaluation: Evaluation) -> None:
         """Store a model's metrics on this member's held-out rows. Raises `OSError`."""

@@ -1,6 +1,12 @@
-"""Provides the models of closed rounds: from memory, from disk, or from other participants."""
+"""Provides the models of closed rounds: from memory, from disk, or from other participants.
+
+A quorum of the participants chooses each model file, so it is checked against the approved job before it is stored or
+used.
+"""
 
 import asyncio
+import hashlib
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,9 +22,8 @@ from node.engine.training.pieces import model_bytes_max
 from node.engine.training.requests import ModelRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.task import Member, Task
-from node.learning.spec.privacy import require_approved_recipe
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import CONTRACT, JobView
+from node.ledger.contracts.training import CONTRACT, JobView, TrainingRound
 from node.ledger.contracts.training import training_round as round_record
 
 POLL_S = 0.1
@@ -38,9 +43,12 @@ class Model:
 class Models:
     """Caches the latest model. All methods may raise `LearnerError` and `OSError`."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: Member, on_rejected: Callable[[JobView, str], None]) -> None:
+        """`on_rejected` receives the reason when a job's participants have agreed on a model that it cannot have."""
         self._member = member
+        self._on_rejected = on_rejected
         self.latest: Model | None = None
+        """A checked model of the current job. In another job, it would be lent to anyone who names its digest."""
 
     async def base(self, task: Task, previous: RunningRound | None) -> tuple[Model, Layout]:
         """The model that the task's round starts from, and the layout of its updates.
@@ -52,10 +60,7 @@ class Models:
             await self._wait_for_model(job, record.training_round - 1, previous, task.watch)
         if (model := self.latest) is None or model.digest != record.base:
             model = self.latest = None
-            file = await self.file(job, record.training_round - 1, record.base, task.watch)
-            preparation, parameters = await asyncio.to_thread(learner.open_model, file)
-            model = self.latest = Model(record.base, preparation, file[: len(file) - len(parameters)], parameters)
-        require_approved_recipe(job.terms.recipe, model.preparation)
+            model = self.latest = await self.load(job, record.training_round - 1, record.base, task.watch)
         layout = Layout.of(job, learner.pooled_layers(model.preparation), learner.buffers(model.preparation))
         if (extra := len(model.parameters) // 4 - layout.model_length) != 0:
             # Both numbers come from a quorum of the cohort, whose members may be malicious.
@@ -78,7 +83,7 @@ class Models:
         """Ensure that a closed round's model is on disk. `running` is that round, if it is still running here."""
         await self._wait_for_model(job, training_round, running, watch)
         if await asyncio.to_thread(self._member.store.find_model, job.id, training_round, model) is None:
-            await self.file(job, training_round, model, watch)
+            await self.load(job, training_round, model, watch)
 
     async def _wait_for_model(
         self, job: JobView, training_round: int, running: RunningRound | None, watch: Watch
@@ -91,12 +96,36 @@ class Models:
                 async with asyncio.timeout(POLL_S):
                     await running.applied.wait()
 
-    async def file(self, job: JobView, training_round: int, model: Digest, watch: Watch) -> bytes:
-        """Read a closed round's model file, fetching it from peers if necessary. Raises `OSError`."""
-        file = await asyncio.to_thread(self._member.store.model, job.id, training_round, model)
+    async def load(self, job: JobView, training_round: int, digest: Digest, watch: Watch) -> Model:
+        """Read and check a closed round's model, fetching it from peers if necessary."""
+        store = self._member.store
+        file = stored = await asyncio.to_thread(store.model, job.id, training_round, digest)
         if file is None:
-            piece = File(ModelRequest(job.id, training_round, model), model, model_bytes_max(job.length))
+            piece = File(ModelRequest(job.id, training_round, digest), digest, model_bytes_max(job.length))
             await self._member.fetch(job, piece, self._member.others(job.terms.participants), watch)
             file = piece.content
-            await asyncio.to_thread(self._member.store.write_model, job.id, training_round, file)
-        return file
+        first = round_record(view(self._member.state, CONTRACT), job.id, 0)
+        assert first is not None, "the ledger keeps every round"
+        try:
+            model = await asyncio.to_thread(self._open, job, first, digest, file)
+        except LearnerError as error:
+            why = (
+                f"Rejected the model that the participants agreed on in round {training_round}: "
+                f"{str(error).rstrip('.')}. Some of them may run modified software; do not trust this job's results."
+            )
+            self._on_rejected(job, why)
+            raise LearnerError(why) from error
+        if stored is None:
+            await asyncio.to_thread(store.write_model, job.id, training_round, file)
+        return model
+
+    def _open(self, job: JobView, first: TrainingRound, digest: Digest, file: bytes) -> Model:
+        """Parse and check a model file. `first` is the record of round 0. Blocking."""
+        preparation, parameters = self._member.learner.open_model(file)
+        self._member.learner.require_approved(job.terms.recipe, preparation)
+        if hashlib.sha256(preparation).digest() != job.preparation:
+            raise LearnerError("its preprocessing is not the one that the job started with")
+        own, agreed = self._member.store.derived(job.id), (job.preparation, first.model)
+        if own is not None and own.candidates == first.candidates and (own.preparation, own.model) != agreed:
+            raise LearnerError("this member derived another initial model from the same statistics")
+        return Model(digest, preparation, file[: len(file) - len(parameters)], parameters)

@@ -11,6 +11,7 @@ from node.core.averaging import (
 )
 from node.core.averaging.moments import added_values
 from node.engine.exchange import File
+from node.engine.training.files import Derived
 from node.engine.training.models import Model, Models
 from node.engine.training.pieces import StatisticsPiece, model_bytes_max
 from node.engine.training.requests import ModelRequest
@@ -53,6 +54,7 @@ class Preparation:
         header = file[: len(file) - len(prepared.initial)]
         self._models.latest = Model(model, prepared.preparation, header, prepared.initial)
         preparation = Digest(hashlib.sha256(prepared.preparation).digest())
+        await asyncio.to_thread(self._member.store.write_derived, job.id, Derived(candidates, preparation, model))
         moments = added_values(self._member.learner.pooled_layers(prepared.preparation))
         return PrepareOutcome(preparation, model, prepared.length + moments)
 

@@ -45,7 +45,7 @@ class ModelRetention:
                 failure.set_result(reason)
 
         watch = Watch(lambda peer: None, lambda detail: None, unobtainable)
-        fetching = asyncio.create_task(self._models.file(job, training_round, model, watch))
+        fetching = asyncio.create_task(self._models.load(job, training_round, model, watch))
         try:
             await asyncio.wait({fetching, failure}, return_when=asyncio.FIRST_COMPLETED)
             if not fetching.done():

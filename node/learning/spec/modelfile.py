@@ -7,6 +7,7 @@ start file holds a program's initial parameters. Neither format uses pickle.
 import hashlib
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
+from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
@@ -129,16 +130,26 @@ def open_model(file: bytes) -> tuple[bytes, bytes]:
     if len(file) > MODEL_FILE_BYTES_MAX:
         raise LearnerError(f"The model file has {len(file)} bytes; at most {MODEL_FILE_BYTES_MAX} are allowed.")
     start, header = _read_header(file)
-    metadata = header.pop("__metadata__", None)
-    if not isinstance(metadata, dict) or list(metadata) != [METADATA_KEY]:
-        raise LearnerError("The file is not a Lepton model: it has no preprocessing metadata.")
-    preprocessing_json = str(metadata[METADATA_KEY]).encode("utf-8", "replace")
+    preprocessing_json = _pop_preprocessing(header)
     preprocessing = read_preprocessing(preprocessing_json)
     if header != _header_entries(preprocessing.layout):
         raise LearnerError("The model file's tensors do not match the float32 layout in its metadata.")
     parameters = file[start:]
     finite_parameters(preprocessing, parameters, "The model file")
     return preprocessing_json, parameters
+
+
+def preprocessing_of(path: Path) -> bytes:
+    """Return a model file's encoded preprocessing from its header. Raises `LearnerError`, `OSError`."""
+    with path.open("rb") as file:
+        return _pop_preprocessing(_read_header(file.read(HEADER_BYTES_MAX))[1])
+
+
+def _pop_preprocessing(header: dict[str, Any]) -> bytes:
+    metadata = header.pop("__metadata__", None)
+    if not isinstance(metadata, dict) or list(metadata) != [METADATA_KEY]:
+        raise LearnerError("The file is not a Lepton model: it has no preprocessing metadata.")
+    return str(metadata[METADATA_KEY]).encode("utf-8", "replace")
 
 
 def _read_header(file: bytes) -> tuple[int, dict[str, Any]]:

@@ -1,11 +1,9 @@
 """The parts of differential privacy that need only the recipe: feature scaling, and the guarantee and its wording."""
 
-import json
 from decimal import Context, Decimal
 
-from node.base.ports import LearnerError
 from node.learning.spec.columns import Numeric
-from node.learning.spec.recipe import Program, Recipe, canonical_json, parse_recipe, privacy_in
+from node.learning.spec.recipe import Recipe, privacy_in
 
 
 def public_scale(column: Numeric) -> tuple[float, float]:
@@ -19,32 +17,6 @@ def _signed_log(value: float) -> float:
     # Every member must get the same bits, and the C library's logarithm rounds differently across machines.
     context = Context(prec=40)
     return float(context.ln(context.add(Decimal(abs(value)), 1))) * (-1 if value < 0 else 1)
-
-
-def require_approved_recipe(approved: bytes, preprocessing: bytes) -> None:
-    """Raise `LearnerError` if the job is private and the base model's preprocessing has a different recipe.
-
-    The worker trains with the recipe in the base model's file, and colluding participants can choose that file.
-    """
-    if privacy_in(approved) is not None and not has_recipe(preprocessing, approved):
-        raise LearnerError(
-            "Refusing to train: the model that the other participants agreed on has a different recipe than the "
-            "private job that this member approved."
-        )
-
-
-def has_recipe(preprocessing: bytes, approved: bytes) -> bool:
-    """Whether a model's preprocessing contains the recipe from the ledger. Raises `LearnerError` if one is invalid."""
-    actual = parse_recipe(canonical_json(json.loads(preprocessing)["recipe"]))
-    return _comparable(actual) == _comparable(parse_recipe(approved))
-
-
-def _comparable(recipe: Recipe) -> Recipe:
-    """The ledger may hold only the digest of a program's source."""
-    if not isinstance(recipe.model, Program):
-        return recipe
-    program = recipe.model.model_copy(update={"source": "", "sha256": recipe.model.digest})
-    return recipe.model_copy(update={"model": program})
 
 
 def describe_privacy(recipe: Recipe) -> str | None:

@@ -19,7 +19,7 @@ from node.base.normalization import NormLayer, Span
 from node.base.ports import LearnerError, PreparedModel, Statistics, Trained
 from node.base.types import Digest, OrgId
 from node.learning.program.catalog import is_builtin
-from node.learning.spec import modelfile
+from node.learning.spec import approval, modelfile
 from node.learning.spec.preprocessing import pooled_layers, read_preprocessing
 from node.learning.spec.recipe import (
     DEVICE_VARIABLE,
@@ -105,6 +105,7 @@ class ProcessLearner:
         source_of: Callable[[str], str | None] = lambda _digest: None,
         protected: Callable[[], Collection[Path]] = tuple,
         participants_of: Callable[[Digest], Sequence[OrgId]] = lambda _job: (),
+        recipe_of: Callable[[Digest], bytes] | None = None,
         output: Callable[[Digest, list[str]], None] | None = None,
         device: str = "auto",
         threads: int = 1,
@@ -125,6 +126,8 @@ class ProcessLearner:
             source_of: Returns an allowed program's source by its digest, for recipes that omit it.
             protected: Returns the paths that a data folder must not lead to.
             participants_of: Returns a job's participants, so that its program can know this member's position.
+            recipe_of: Returns a job's approved recipe, the only one that its worker gets. None if the operator supplies
+                the recipes, as in commands.
             output: Receives the lines that a job's program prints, in another thread.
             device: The device for large models.
             threads: The number of CPU threads for large models.
@@ -139,6 +142,7 @@ class ProcessLearner:
         self._source_of = source_of
         self._protected = protected
         self._participants_of = participants_of
+        self._recipe_of = recipe_of
         self._output = output
         self._unconfined = unconfined
         self._allows = allows
@@ -211,6 +215,9 @@ class ProcessLearner:
     def open_model(self, file: bytes) -> tuple[bytes, bytes]:
         return modelfile.open_model(file)
 
+    def require_approved(self, recipe: bytes, preprocessing: bytes) -> None:
+        approval.require_approved(recipe, preprocessing)
+
     def pooled_layers(self, preprocessing: bytes) -> tuple[NormLayer, ...]:
         return pooled_layers(preprocessing)
 
@@ -250,10 +257,14 @@ class ProcessLearner:
         data: Path | None = None,
     ) -> tuple[FinalReply, list[bytes]]:
         """Send a request to the job's worker, starting it if needed. `parts[0]` must be a recipe or preprocessing."""
+        approved = parts[0] if self._recipe_of is None else self._recipe_of(job)
+        if parts[0] != approved:
+            # A worker is set up for one program, and would run any other with that program's permissions.
+            await asyncio.to_thread(approval.require_approved, approved, parts[0])
         if job not in self._processes:
             await self._make_room()
         if job not in self._processes:
-            launch = await asyncio.to_thread(self._launch_for, job, parts[0])
+            launch = await asyncio.to_thread(self._launch_for, job, approved)
             # A concurrent request may have added the worker during the await.
             self._processes.setdefault(job, self._create(launch))
         # Reinsert to keep the dict in LRU order.

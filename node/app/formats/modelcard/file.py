@@ -18,8 +18,8 @@ from node.base.codec import decode, encode
 from node.base.errors import ExplainedError
 from node.base.ports import ChainReader, LearnerError, StateReader, Verifier
 from node.base.types import Digest, Genesis, chain_id
+from node.learning.spec.approval import has_recipe
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
-from node.learning.spec.privacy import has_recipe
 from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
 from node.ledger.audit.job_record import JobRecord, read_job
 from node.ledger.errors import Unprovable, Untrusted

@@ -16,8 +16,7 @@ from node.learning.data.features import training_data
 from node.learning.data.holdout import split_holdout
 from node.learning.data.summary import summarize
 from node.learning.evaluation.dry_run import try_job
-from node.learning.spec.preprocessing import write_preprocessing
-from node.learning.spec.privacy import describe_privacy, require_approved_recipe
+from node.learning.spec.privacy import describe_privacy
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.model import train
@@ -167,18 +166,6 @@ def test_rounds_that_were_not_paid_for_are_refused(tmp_path):
 
     with pytest.raises(LearnerError, match="covers rounds 1 to 3"):
         committed(path, training_round=4)
-
-
-@pytest.mark.parametrize(
-    "changes", [{"privacy": None}, {"privacy": RECIPE["privacy"] | {"epsilon": 99}}, {"held_out": True}]
-)
-def test_a_base_model_with_another_recipe_is_refused(changes):
-    approved, _ = prepared()
-    forged = approved.model_copy(update={"recipe": parse_recipe(recipe_json(**changes))})
-    require_approved_recipe(recipe_json(), write_preprocessing(approved))
-
-    with pytest.raises(LearnerError, match="different recipe"):
-        require_approved_recipe(recipe_json(), write_preprocessing(forged))
 
 
 def test_a_dry_run_compares_with_noiseless_training_and_reports_clipped_tensors(tmp_path):

@@ -1,0 +1,65 @@
+"""A job's worker gets only the approved recipe, and commands use only a model that has it."""
+
+import json
+
+import pytest
+
+from node.app.jobs.stored_model import require_job_model
+from node.base.ports import LearnerError
+from node.learning.program.catalog import builtin_programs
+from node.learning.spec.modelfile import write_model
+from node.learning.spec.preprocessing import prepare, write_preprocessing
+from node.learning.spec.recipe import canonical_json, parse_recipe
+from node.learning.spec.statistics import Scaling
+from node.learning.worker.learner import ProcessLearner
+
+JOB = bytes(32)
+PERCEPTRON = builtin_programs()["perceptron"]
+
+
+def recipe(source=PERCEPTRON, **program):
+    return {
+        "label": "ill",
+        "columns": [{"kind": "numeric", "name": "age"}],
+        "model": {"kind": "program", "source": source, **program},
+        "training": {"epochs": 1, "batch_rows": 8, "optimiser": "sgd", "learning_rate": 0.1},
+        "start": {"sha256": "a" * 64, "values": 1},
+        "seed": 0,
+    }
+
+
+def preprocessing(content):
+    scaling = Scaling({"age": (0.0, 1.0)}, {})
+    return write_preprocessing(prepare(parse_recipe(canonical_json(content)), scaling, (("weight", (1,)),)))
+
+
+class Launched(Exception):
+    """Stops a request at the point where a worker would start."""
+
+
+def launch_only(launch):
+    raise Launched(launch)
+
+
+async def test_a_worker_gets_no_other_program_than_the_approved_one(tmp_path):
+    learner = ProcessLearner("a", recipe_of=lambda job: json.dumps(recipe()).encode(), remote=launch_only)
+    forged = preprocessing(recipe(PERCEPTRON + "\nprint('not approved')"))
+
+    for request in (
+        learner.load(JOB, forged, tmp_path),
+        learner.train(JOB, forged, tmp_path, 1, bytes(4), print),
+        learner.judge(JOB, forged, tmp_path, bytes(4)),
+    ):
+        with pytest.raises(LearnerError, match="differs from the approved one in: model"):
+            await request
+    with pytest.raises(Launched):
+        await learner.load(JOB, preprocessing(recipe()), tmp_path)
+
+
+def test_a_stored_model_with_another_recipe_is_not_used(tmp_path):
+    path = tmp_path / "round-1.safetensors"
+    path.write_bytes(write_model(preprocessing(recipe() | {"label": "hiv"}), bytes(4)))
+
+    require_job_model({"recipe": recipe() | {"label": "hiv"}}, path)
+    with pytest.raises(LearnerError, match=r"not a model of the approved job: .* in: label"):
+        require_job_model({"recipe": recipe()}, path)
