@@ -154,7 +154,7 @@ class TrainingEngine(Capability):
         self._jobs: dict[Digest, JobView] = {}
         """This member's active and recently finished jobs, as of the last block that changed them."""
         self._abandoned: dict[Digest, str] = {}
-        """Jobs abandoned after an unexpected error, a rejected model or a violation of the egress policy, with the reason."""
+        """Why each job was abandoned: an unexpected error, a rejected model, or the egress policy."""
         self._self_reports: dict[Digest, Late] = {}
         """The last `late` that this member submitted about itself, by abandoned job."""
         self._unread: set[Digest] | None = None

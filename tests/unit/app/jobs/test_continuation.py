@@ -13,6 +13,7 @@ from node.learning.evaluation.baseline import train_baseline, train_rounds
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
+from node.learning.spec.statistics import combine
 from node.learning.training.start_model import prepare_from
 
 RECORDING = """
@@ -55,7 +56,9 @@ def terms_after(model, model_round, data, **fields):
 def test_a_continued_private_job_spreads_the_same_epsilon_over_its_own_rounds(data):
     private = json.loads(recipe({"kind": "logistic"})) | {"privacy": {"epsilon": 4.0, "rounds": 3}}
     private["columns"][0]["range"] = [0, 100]
-    model = train_baseline(json.dumps(private).encode(), [data], 1)
+    declared = parse_recipe(json.dumps(private).encode())
+    preprocessing, parameters = prepare_from(declared, combine(declared, {}), b"")
+    model = write_model(write_preprocessing(preprocessing), parameters)
 
     terms = terms_after(model, 1, data, recipe=private)
 
