@@ -16,7 +16,7 @@ from node.app.formats.jobfile import read_job_file, with_program
 from node.app.tasks.builtin import inputs
 from node.base.work import WorkProgram
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.recipe import FILES_VARIABLE, custom_program_in
+from node.learning.spec.recipe import FILES_VARIABLE, SECRET_SEEDS_VARIABLE, custom_program_in
 from node.programs.extra_files import CODE_SUFFIXES
 
 WRAPPED: Final = ("train", "search", "validate", "predict")
@@ -83,6 +83,7 @@ def functions_of(kind: str, source: str) -> dict[str, Callable[..., Any]]:
             raise inputs.InputError("The model's program is not the one that the task contains.")
         # All of a task's files are in one folder. This also enables the loader.
         os.environ[FILES_VARIABLE] = str(Path(next(iter(config["files"].values()), ".")).parent)
+        os.environ[SECRET_SEEDS_VARIABLE] = "" if data is None else "1"
         return module.run(item, data, config)
 
     return {**{name: getattr(module, name) for name in ("split", "combine") if hasattr(module, name)}, "run": run}

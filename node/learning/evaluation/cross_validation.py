@@ -1,5 +1,6 @@
 """K-fold cross-validation of a job on one member's data."""
 
+import os
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +14,9 @@ from node.learning.data.features import statistics_of, training_data
 from node.learning.data.table import Floats
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.validation import evaluate_rows
+from node.learning.program.seeding import needs_secret_seeds
 from node.learning.spec.columns import Numeric, Survival
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.recipe import SECRET_SEEDS_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.start_model import prepare_from, with_start_file
 
@@ -22,6 +24,8 @@ from node.learning.training.start_model import prepare_from, with_start_file
 def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds: int) -> Evaluation:
     """Train on all folds except `fold` (zero-based), and evaluate on that one. Raises `LearnerError`."""
     recipe, start = with_start_file(parse_recipe(recipe_json))
+    # The task's owner gets the score. It wrote the recipe, which the data's owner does not review.
+    recipe = recipe.model_copy(update={"reproducible": not os.environ.get(SECRET_SEEDS_VARIABLE)})
     rows = read_rows(recipe, data, labelled=True)
     # Examples with tensor targets, or without any, form one stratum.
     strata = np.zeros(rows.count) if rows.labels is None else rows.labels
@@ -36,8 +40,8 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
     preprocessing, parameters = prepare_from(recipe, scaling, start)
     features, labels, weights = training_data(preprocessing, train_rows)
-    *_, parameters = train_rounds(preprocessing, parameters, features, labels, rounds, weights)
-    return evaluate_rows(preprocessing, parameters, test_rows)
+    *_, parameters = train_rounds(preprocessing, parameters, features, labels, rounds, weights, secret_seeds=True)
+    return evaluate_rows(preprocessing, parameters, test_rows, secret_seeds=needs_secret_seeds(recipe))
 
 
 def _folds(labels: Floats, folds: int, *, is_number: bool) -> np.ndarray[Any, np.dtype[np.int64]]:

@@ -36,6 +36,8 @@ THREADS_VARIABLE: Final = "LEPTON_THREADS"
 """Environment variable for the worker's number of CPU threads."""
 FILES_VARIABLE: Final = "LEPTON_FILES"
 """Environment variable for the folder with a program's extra files. A process without it refuses to run programs."""
+SECRET_SEEDS_VARIABLE: Final = "LEPTON_SECRET_SEEDS"
+"""Environment variable that is not empty while a task runs a model's program on a member's data set."""
 SOURCE_CHARACTERS_MAX: Final = 24 * 1024
 """Limit on a source that is stored on the ledger, which accepts recipes of up to 32 KiB."""
 EXTRA_FILES_MAX: Final = 64

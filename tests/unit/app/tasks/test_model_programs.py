@@ -14,7 +14,7 @@ from node.app.tasks.policy import program_rule
 from node.app.tasks.taskfile import TaskFile, TaskFileError, prepare
 from node.base.metrics import Evaluation
 from node.learning.evaluation.predict import predict
-from node.learning.spec.recipe import FILES_VARIABLE, Program
+from node.learning.spec.recipe import FILES_VARIABLE, SECRET_SEEDS_VARIABLE, Program
 from node.ledger.contracts.tasks import Source
 from node.ledger.memory import MemoryState
 
@@ -30,6 +30,14 @@ def build_model(config):
 def loss(model, batch):
     return ((model(batch) - 10) ** 2).mean()
 """
+NOISY = f"""{SOURCE}
+def train(model, batches, config):
+    print(torch.rand(4).tolist())
+
+def evaluate(model, batches, config):
+    print(torch.rand(4).tolist())
+    return {{}}
+"""
 RECIPE = {
     "label": "ill",
     "columns": [{"kind": "numeric", "name": "age"}],
@@ -44,6 +52,7 @@ ON_DATA = (Source("bob/rows", None),)
 def _restore_process_state(monkeypatch):
     monkeypatch.setattr(inputs, "permitted_sources", set())
     monkeypatch.setenv(FILES_VARIABLE, "")
+    monkeypatch.setenv(SECRET_SEEDS_VARIABLE, "")
 
 
 def config_in(folder, model, **more):
@@ -122,6 +131,22 @@ def test_all_four_tasks_run_the_program(tmp_path):
     assert load("predict")["run"](0, None, config)["rows"] == 60
     with pytest.raises(inputs.InputError, match="not the one"):
         load("predict", SOURCE + "\n")["run"](0, None, config)
+
+
+@pytest.mark.parametrize("on_data", [False, True])
+def test_a_tasks_owner_can_replay_the_programs_noise_only_on_its_own_table(tmp_path, capsys, on_data):
+    config = config_in(tmp_path, {"file": "net.py"}, folds=2, rounds=1)
+    job = json.loads((tmp_path / "job.json").read_text())
+    job["recipe"]["reproducible"] = True
+    (tmp_path / "job.json").write_text(json.dumps(job))
+    run, draws = load("validate", NOISY)["run"], []
+
+    for _ in range(2):
+        run(0, config["files"]["rows.csv"] if on_data else None, config)
+        draws.append(set(capsys.readouterr().out.splitlines()))
+
+    assert draws[0]
+    assert draws[0].isdisjoint(draws[1]) if on_data else draws[0] == draws[1]
 
 
 def test_a_task_cannot_swap_the_approved_program(tmp_path):
