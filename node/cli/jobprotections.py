@@ -46,6 +46,8 @@ async def review_approval(member: Member, job: str, data_set: str, *, ask: bool)
     budget = NO_BUDGET if charge.startswith(NOT_CHARGED) else charge
     print_protections({**details["protections"], **({"budget": budget} if budget else {})})
     print_waived_protections(details["recipe"])
+    for note in details["notes"]:
+        print_note(note)
     # Without a terminal, running the command is the consent, as scripts expect.
     if ask and _is_interactive():
         with interruptible():

@@ -5,6 +5,10 @@ from contextlib import AsyncExitStack
 
 import pytest
 
+from node.app.jobs.partitions import partition_notes
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import TRAINING
+from node.ledger.contracts.training import job as read_job
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 
@@ -19,9 +23,10 @@ def build_model(config):
     return nn.Linear(1, 1)
 
 def load_data(path, config):
-    return Placeholders({"0/2": 10, "1/2": 20}[os.environ[PARTITION_VARIABLE]], 50, first=1000)
+    return Placeholders({"1/3": 10, "2/3": 20}[os.environ[PARTITION_VARIABLE]], 50, first=1000)
 
 def train(model, batches, config):
+    assert os.environ[PARTITION_VARIABLE] in ("1/3", "2/3")
     return 0.0
 
 def evaluate(model, batches, config):
@@ -29,27 +34,47 @@ def evaluate(model, batches, config):
 """
 
 
-async def test_a_program_knows_its_partition_and_keeps_its_split(tmp_path):
+async def test_a_program_keeps_its_partition_and_its_split_after_an_early_start(tmp_path):
     training = {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 1.0}
-    recipe = {"model": {"kind": "program", "source": PROGRAM}, "training": training, "seed": 0, "held_out": True}
+    model = {"kind": "program", "source": PROGRAM, "config": {"initial_arrays": "as in a Flower job"}}
+    recipe = {"model": model, "training": training, "seed": 0, "held_out": True}
     (tmp_path / "job.json").write_text(json.dumps({"name": "Own", "purpose": "tests", "rounds": 1, "recipe": recipe}))
     (tmp_path / "data.bin").write_text("unused")
-    cluster = Cluster(members=2, network="memory", settings={"learning": {"unconfined": True}})
+    cluster = Cluster(members=3, network="memory", settings={"learning": {"unconfined": True}})
     async with cluster, AsyncExitStack() as stack:
-        members = [await client_of(stack, member, []) for member in cluster.running]
-        proposed = await members[0].jobs.propose(tmp_path / "job.json")
+        m2, m3 = [await client_of(stack, cluster[org], []) for org in ("m2", "m3")]
+        proposed = await m2.jobs.propose(tmp_path / "job.json", start_with=2)
         await cluster.until_height(proposed.height)
 
-        for member in members:
+        for member in (m2, m3):
             await member.programs.allow(proposed.id)
             outcome = await member.jobs.approve(proposed.id, tmp_path / "data.bin")
             assert any("rely on the counts that it reports" in note for note in outcome.notes)
-        await cluster.until(lambda: cluster["m2"].up.backend.jobs(proposed.transaction)[0]["state"] == "done", 90)
+        await cluster.until_height(outcome.height)
+        await m2.jobs.start(proposed.id)
 
-        job = await members[1].jobs.get(proposed.id)
-        assert job["rows"] == {"m1": 10, "m2": 20}
-        assert job["figures"][-1]["members"].keys() == {"m1", "m2"}
+        def seen_by(org):
+            return cluster[org].up.backend.jobs(proposed.transaction)[0]
+
+        await cluster.until(lambda: all(seen_by(org)["state"] == "done" for org in ("m2", "m3")), 90)
+        await cluster.until(lambda: seen_by("m2")["model_path"])
+
+        job = await m3.jobs.get(proposed.id)
+        assert job["rows"] == {"m2": 10, "m3": 20}
+        assert job["figures"][-1]["members"].keys() == {"m2", "m3"}
         assert job["figures"][-1]["here"]["metrics"] == {"loss": 1, "first": 1020, "last": 1069}
 
-        report = await members[1].models.evaluate(proposed.id)
+        report = await m3.models.evaluate(proposed.id)
         assert (report.metrics["first"].value, report.metrics["last"].value) == (1020, 1069)
+
+        async def notes_on_continuing(**changes):
+            continued = await m2.jobs.continue_from(proposed.id, **changes)
+            await cluster.until_height(continued.height)
+            state = cluster["m3"].up.store.state
+            return partition_notes(state, read_job(view(state, TRAINING.name), continued.transaction), "m3")
+
+        (note,) = await notes_on_continuing()
+        assert "partition-id 2 of 3" in note
+        assert "partition-id 1 of 2" in note
+        assert "m1, m2, m3" in note
+        assert not await notes_on_continuing(participants=["m1"])

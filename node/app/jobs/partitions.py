@@ -2,7 +2,11 @@
 
 from collections.abc import Iterable
 
+from node.base.ports import StateReader
 from node.base.types import OrgId
+from node.learning.spec.recipe import custom_program_in, start_in
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import TRAINING, JobView, jobs_of
 
 
 def proposed_participants(participants: Iterable[str], left_out: Iterable[str]) -> tuple[OrgId, ...]:
@@ -11,3 +15,29 @@ def proposed_participants(participants: Iterable[str], left_out: Iterable[str]) 
     An early start moves members from `participants` to `left_out`. Whoever else is left out remains a participant.
     """
     return tuple(map(OrgId, sorted({*participants, *left_out})))
+
+
+def partition_notes(state: StateReader, job: JobView, org: OrgId) -> tuple[str, ...]:
+    """Warn a participant if a job continues a Flower app's model, and gives it another partition than before."""
+    program, start = custom_program_in(job.terms.recipe), start_in(job.terms.recipe)
+    # The ledger has only the digest of a Flower app's program, but the adapter requires this setting.
+    if program is None or start is None or "initial_arrays" not in program.config:
+        return ()
+    for earlier in jobs_of(view(state, TRAINING.name), org):
+        is_continued = earlier.result is not None and earlier.result.model.hex() == start.sha256
+        if is_continued and _partition(earlier, org) != _partition(job, org):
+            return (
+                f"your Flower app had {_partition(earlier, org)} in job {earlier.id.hex()[:16]}, and gets "
+                f"{_partition(job, org)} in this one. If it selects rows by partition, it may train on rows that were "
+                "held out, and validate on rows that the model has seen. To keep the partitions, the job must be "
+                f"proposed to {', '.join(_proposed(earlier))}",
+            )
+    return ()
+
+
+def _proposed(job: JobView) -> tuple[OrgId, ...]:
+    return proposed_participants(job.terms.participants, (left.org for left in job.left_out))
+
+
+def _partition(job: JobView, org: OrgId) -> str:
+    return f"partition-id {_proposed(job).index(org)} of {len(_proposed(job))}"
