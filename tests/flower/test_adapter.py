@@ -22,6 +22,7 @@ from node.learning.flower.app import FlowerError, imported
 from node.learning.flower.arrays import ArrayModule
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.batchnorm import adjusted_for_pooling
+from tests.unit.learning.worker.test_seeds import first_rounds
 
 # Flower uses deprecated functions of its dependencies.
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
@@ -183,6 +184,18 @@ def test_all_files_of_an_earlier_draft_are_named(tmp_path):
 
     with pytest.raises(FlowerError, match=r"job-program, .*job-initial.safetensors"):
         draft_flower(APPS / "pytorch", tmp_path / "job.toml")
+
+
+def test_the_noise_of_a_mod_and_of_the_evaluation_cannot_be_replayed(draft, data):
+    mod = "__import__('flwr.clientapp.mod').clientapp.mod.LocalDpMod(1.0, 1.0, 1.0, 1e-5)"
+    edits = [("client.py", "@app.train()", f"@app.train(mods=[{mod}])")]
+    edits += [("client.py", '"accuracy":', '"noise": np.random.normal(), "accuracy":')]
+    fields = json.loads(check_proposal(draft(edits=edits)).terms.recipe)
+
+    ((one, one_metrics),), ((other, other_metrics),) = first_rounds(fields, data), first_rounds(fields, data)
+
+    assert np.linalg.norm(one - other) > 1
+    assert one_metrics["noise"] != other_metrics["noise"]
 
 
 def test_a_private_job_is_rejected(draft, data):

@@ -26,6 +26,7 @@ DIFFERENCES: Final = (
     "Metric aggregation functions are not called. Members publish one rounded metric, given 50 validation examples.",
     "The job's result is its best model by that metric. Flower's is the last round's.",
     "context.state is kept in memory, so it starts empty again if a member's training process restarts.",
+    "Lepton gives each round secret seeds, but does not check or account for noise from mods such as LocalDpMod.",
 )
 _RULES: Final = {"FedMedian": "median", "FedTrimmedAvg": "trimmed_mean"}
 _ENTRY: Final = f'''"""Runs the ClientApp in {APP_FOLDER}/ with the settings in {SETTINGS_FILE}."""
