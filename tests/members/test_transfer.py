@@ -103,12 +103,12 @@ def received(member: ClusterMember) -> Version:
 
 
 def received_chunks(member: ClusterMember) -> list[Path]:
-    return [path for path in Path(vault(member).received_place).rglob("*") if path.is_file()]
+    return [path for path in Path(vault(member).received(M1).home).rglob("*") if path.is_file()]
 
 
 def sealed_keys(member: ClusterMember) -> list[Path]:
     """Those that others sealed to it."""
-    folder = Path(vault(member).received_place).parent / "envelopes"
+    folder = member.folder.vault / "received" / "envelopes"
     return list(folder.iterdir()) if folder.is_dir() else []
 
 
@@ -370,7 +370,7 @@ async def test_copies_bring_a_lost_vault_back_and_serve_and_a_holder_that_lies_i
         assert back.read_bytes() == (tmp_path / "rows.npz").read_bytes()
 
         # Every chunk at m3 is another one; m2 and the owner serve side by side.
-        for path in (cluster["m3"].folder.vault / "replicas" / "chunks").rglob("*/*"):
+        for path in (cluster["m3"].folder.vault / "replicas" / "sets" / DATA).glob("*/*/*"):
             path.write_bytes(path.read_bytes()[:-1] + b"?")
         await say(cluster, "m1", "sharing", "authorize", Authorize(DATA, OrgId("m4")))
         await cluster["m4"].up.backend.fetch_data(DATA, b"", 0)

@@ -79,6 +79,20 @@ class ChunkStorage:
             self.put(digest, sealed)
         return is_valid
 
+    def link_from(self, source: "ChunkStorage", digests: Iterable[Digest]) -> None:
+        """Store and sync those of these chunks that `source` has. Both must be local folders."""
+        present = [digest for digest in digests if os.path.exists(source._path(digest))]
+        for digest in present:
+            os.makedirs(os.path.dirname(self._path(digest)), mode=0o700, exist_ok=True)
+            try:
+                os.link(source._path(digest), self._path(digest))
+            except OSError:
+                # The file system has no hard links, or an interrupted call left this chunk.
+                self.put(digest, Path(source._path(digest)).read_bytes())
+        if present:
+            self.settle(present)
+            _sync(os.path.dirname(self.url))
+
     def settle(self, digests: Iterable[Digest]) -> None:
         """Sync these chunks to the disk."""
         if self._remote is not None:
@@ -156,7 +170,7 @@ class ChunkStorage:
         for folder, _, names in os.walk(self.url):
             for name in names:
                 if not _CHUNK_NAME.fullmatch(name) or Digest(bytes.fromhex(name)) not in wanted:
-                    os.unlink(os.path.join(folder, name))
+                    Path(folder, name).unlink(missing_ok=True)
 
     def cancel_retries(self) -> None:
         """Stop waiting for remote storage, on all threads."""

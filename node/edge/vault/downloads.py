@@ -4,7 +4,9 @@ An envelope holds a data set's key, encrypted for one recipient. Everything here
 atomically. The daemon uses this module on worker threads.
 """
 
-from collections.abc import Callable, Sequence
+import shutil
+from collections.abc import Container, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from threading import Lock
@@ -117,8 +119,11 @@ class Copy:
 class Copies:
     """The replicas that a member holds for others. Create only one instance per vault at a time.
 
-    The list is cached in memory because it is read after every block. Every method except `all`, `files_bytes` and
-    `all_incomplete` accesses the disk.
+    Each replica has its own chunk folder. Digests are not secret, so in a common folder, a member could claim another
+    owner's chunks by listing them in a data set of its own.
+
+    The list is cached in memory because it is read after every block. Every method except `place`, `all`, `files_bytes`
+    and `all_incomplete` accesses the disk.
     """
 
     def __init__(self, vault: Path, write: WriteFile) -> None:
@@ -127,20 +132,18 @@ class Copies:
         self._write = write
         self._by_fetch = {_replica_at(path): self._files_bytes(path) for path in self._folder.glob("sets/*/*/*.chunks")}
         self._incomplete = {_replica_at(path) for path in self._folder.glob("sets/*/*/*.part")}
-        self._chunk_lists_lock = Lock()
-        """Guards the chunk lists, because deleting one replica reads the lists of all the others."""
+        self.needs_migration = (self._folder / CHUNKS).exists()
+        """Whether the common chunk folder of releases before 0.4.0 still exists. Nothing is served from it."""
 
-    @property
-    def place(self) -> str:
-        """The folder with the chunks of all replicas."""
-        return str((self._folder / CHUNKS).absolute())
+    def place(self, data: str, version: int) -> ChunkStorage:
+        """The storage for this replica's chunks."""
+        return ChunkStorage(str(self._base(data, version).absolute()))
 
-    def begin(self, data: str, version: int, digests: Sequence[Digest]) -> None:
-        """Write the list of chunks before any is stored, so that all can be deleted later. Raises `OSError`."""
+    def begin(self, data: str, version: int) -> None:
+        """Record an incomplete replica before any chunk is stored, so that it is deleted later. Raises `OSError`."""
         base = self._base(data, version)
         base.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with self._chunk_lists_lock:
-            self._write(base.with_suffix(".part"), b"".join(digests))
+        self._write(base.with_suffix(".part"), b"")
         self._incomplete.add((data, version))
 
     def keep(self, copy: Copy) -> None:
@@ -148,10 +151,9 @@ class Copies:
         base = self._base(copy.data, copy.version)
         base.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._write(base.with_suffix(".record"), copy.record)
-        with self._chunk_lists_lock:
-            self._write(base.with_suffix(".chunks"), b"".join(copy.digests))
-            self._by_fetch[copy.data, copy.version] = self._files_bytes(base.with_suffix(".chunks"))
-            base.with_suffix(".part").unlink(missing_ok=True)
+        self._write(base.with_suffix(".chunks"), b"".join(copy.digests))
+        self._by_fetch[copy.data, copy.version] = self._files_bytes(base.with_suffix(".chunks"))
+        base.with_suffix(".part").unlink(missing_ok=True)
         self._incomplete.discard((copy.data, copy.version))
 
     def get(self, data: str, version: int) -> Copy | None:
@@ -178,36 +180,50 @@ class Copies:
         """All incomplete replicas as (data set, version), sorted."""
         return sorted(self._incomplete)
 
-    def delete_replica(self, data: str, version: int, sweep: Callable[[Digest], None]) -> None:
-        """Delete a replica. Calls `sweep` to delete each chunk that no other replica contains. Raises `OSError`."""
+    def delete(self, data: str, version: int) -> None:
+        """Delete a replica with its chunks. Raises `OSError`."""
         base = self._base(data, version)
-        with self._chunk_lists_lock:
-            if (data, version) in self._by_fetch:
-                # From now on this is an incomplete replica, until all its chunks are deleted.
-                base.with_suffix(".chunks").replace(base.with_suffix(".part"))
-                del self._by_fetch[data, version]
-                self._incomplete.add((data, version))
-            # Two data sets can have the same chunks, because a member can register data that it received as its own.
-            paths = [path for path in self._folder.glob("sets/*/*/*") if path.suffix in (".chunks", ".part")]
-            others = (path for path in paths if _replica_at(path) != (data, version))
-            for digest in _read_chunk_list(base.with_suffix(".part")).difference(*map(_read_chunk_list, others)):
-                sweep(digest)
-        self.forget(data, version)
-
-    def forget(self, data: str, version: int) -> None:
-        """Delete the files that describe a replica, after its chunks were deleted. Raises `OSError`."""
-        base = self._base(data, version)
-        for suffix in (".chunks", ".record", ".part"):
+        self._mark_incomplete(data, version)
+        with suppress(FileNotFoundError):
+            shutil.rmtree(base)
+        for suffix in (".record", ".part"):
             base.with_suffix(suffix).unlink(missing_ok=True)
-        self._by_fetch.pop((data, version), None)
         self._incomplete.discard((data, version))
+
+    def chunk_lists(self) -> dict[tuple[str, int], tuple[Digest, ...]]:
+        """The digests that each replica lists, including incomplete ones from before 0.4.0. Raises `OSError`."""
+        paths = (path for suffix in ("part", "chunks") for path in self._folder.glob(f"sets/*/*/*.{suffix}"))
+        return {_replica_at(path): _read_chunk_list(path) for path in paths}
+
+    def migrate(self, undisputed: Container[tuple[str, int]]) -> None:
+        """Give the `undisputed` replicas their chunks from the common folder, and delete that. Raises `OSError`.
+
+        All other replicas become incomplete. Their chunk lists remain, so an interrupted migration can be repeated.
+        """
+        common = ChunkStorage(str(self._folder / CHUNKS))
+        for key in self.all():
+            if key in undisputed:
+                chunk_list = self._base(*key).with_suffix(".chunks")
+                self.place(*key).link_from(common, _read_chunk_list(chunk_list))
+                self._by_fetch[key] = self._files_bytes(chunk_list)
+            else:
+                self._mark_incomplete(*key)
+        shutil.rmtree(common.url)
+        self.needs_migration = False
+
+    def _mark_incomplete(self, data: str, version: int) -> None:
+        if (data, version) in self._by_fetch:
+            base = self._base(data, version)
+            base.with_suffix(".chunks").replace(base.with_suffix(".part"))
+            del self._by_fetch[data, version]
+            self._incomplete.add((data, version))
 
     def _files_bytes(self, chunks: Path) -> int:
         """The size of the first chunk in the list; 0 if it is missing."""
         with chunks.open("rb") as file:
             first = file.read(32)
         try:
-            return ChunkStorage(self.place).size(split_digests(first))
+            return self.place(*_replica_at(chunks)).size(split_digests(first))
         except FileNotFoundError:
             return 0
 
@@ -221,10 +237,10 @@ def _replica_at(path: Path) -> tuple[str, int]:
     return f"{path.parent.parent.name}/{path.parent.name}", int(path.stem)
 
 
-def _read_chunk_list(path: Path) -> set[Digest]:
+def _read_chunk_list(path: Path) -> tuple[Digest, ...]:
     """Read the digests in a chunk list, ignoring a truncated last entry."""
     raw = path.read_bytes()
-    return set(split_digests(raw[: len(raw) // 32 * 32]))
+    return split_digests(raw[: len(raw) // 32 * 32])
 
 
 class Envelopes:

@@ -90,11 +90,12 @@ class Damage:
 class Records:
     """The versions of all data sets of one owner."""
 
-    def __init__(self, folder: Path, owner: OrgId, write: WriteFile, home: str) -> None:
-        """`home` is the vault's folder for the chunks of these versions, unless another location was chosen."""
+    def __init__(self, folder: Path, owner: OrgId, write: WriteFile, home: str, *former_homes: str) -> None:
+        """`home` is the vault's folder for the chunks of these versions. Earlier releases used `former_homes`."""
         self._folder = folder
         self._owner = owner
         self._write = write
+        self._homes = (home, *former_homes)
         self.home = home
         """The vault's folder for the chunks of these versions."""
 
@@ -187,11 +188,14 @@ class Records:
                 f"the chunk list of version {number} of {name} does not match its Merkle root: "
                 f"restore {base}.chunks from a backup"
             )
-        return replace(version, place=self.home) if self._was_home(version.place) else version
+        return replace(version, place=self._relocated(version.place))
 
-    def _was_home(self, place: str) -> bool:
-        """Whether `place` was the vault's own chunk folder before the member's folder was moved."""
-        return Path(place).parts[-2:] == Path(self.home).parts[-2:] and not Path(place).exists()
+    def _relocated(self, place: str) -> str:
+        """The current path of `place`, if it was a chunk folder of the vault before the member's folder was moved."""
+        for home in self._homes:
+            if Path(place).parts[-2:] == Path(home).parts[-2:] and not Path(place).exists():
+                return home
+        return place
 
 
 def to_bytes(version: Version) -> bytes:

@@ -35,6 +35,7 @@ KEY_BYTES = 32
 SECRET = "secret"
 CHUNKS = "chunks"
 RECEIVED = "received"
+BY_OWNER = "by-owner"
 JOURNALS = "adding"
 DOWNLOAD = "download"
 """Received data may only be extracted if it was granted for this operation."""
@@ -77,8 +78,8 @@ class Vault:
         return str((self._folder / CHUNKS).absolute())
 
     @property
-    def received_place(self) -> str:
-        """The folder for the chunks of others' data sets."""
+    def _common_received_place(self) -> str:
+        """The folder in which releases before 0.4.0 stored the chunks of all owners. Nothing new is fetched into it."""
         return str((self._folder / RECEIVED / CHUNKS).absolute())
 
     def storage(self, place: str, *, brief: bool = False) -> ChunkStorage:
@@ -86,8 +87,13 @@ class Vault:
         return ChunkStorage(self._credentials.complete(place), brief=brief)
 
     def received(self, owner: OrgId) -> Records:
-        """The records of data sets that were fetched from this owner."""
-        return Records(self._folder / RECEIVED / "sets" / owner, owner, self._write, self.received_place)
+        """The records of data sets that were fetched from this owner.
+
+        Each owner has its own chunk folder, so that it cannot claim or delete another's chunks by listing them.
+        """
+        folder = self._folder / RECEIVED
+        home = str((folder / BY_OWNER / owner).absolute())
+        return Records(folder / "sets" / owner, owner, self._write, home, self._common_received_place)
 
     def all_received(self) -> list[Version]:
         """All versions that were fetched from others. Raises `VersionDamaged`."""
@@ -101,12 +107,18 @@ class Vault:
         ]
         return [v for versions, _ in results for v in versions], [d for _, damages in results for d in damages]
 
-    def delete_received(self, digests: Iterable[Digest]) -> None:
+    def delete_received(self, owner: OrgId, digests: Iterable[Digest]) -> None:
         """Delete the chunks of a fetch that was stopped. Raises `OSError`, `VersionDamaged`."""
-        chunks, others = ChunkStorage(self.received_place), self._referenced()
+        records = self.received(owner)
+        chunks, wanted = ChunkStorage(records.home), _digests_in(records)
         for digest in digests:
-            if digest not in others:
+            if digest not in wanted:
                 chunks.delete(digest)
+
+    def sweep_common_received(self) -> None:
+        """Delete the chunks of unfinished fetches from before 0.4.0. Raises `OSError`, `VersionDamaged`."""
+        if Path(self._common_received_place).exists():
+            ChunkStorage(self._common_received_place).delete_all_except(_digests_in(*self._received_of_all()))
 
     def records_of(self, data: str) -> tuple[Records, str]:
         """Find the records for `name` (own) or `owner/name`. Also returns the bare name. Raises `VersionNotFound`."""
@@ -349,11 +361,16 @@ class Vault:
 
     def _referenced(self) -> set[Digest]:
         """The chunks of all versions. Not grouped by location, because one folder can have several names."""
-        own = [version for name in self.records.names() for version in self.records.versions(name)]
-        return {digest for version in (*own, *self.all_received()) for digest in version.digests}
+        return _digests_in(self.records, *self._received_of_all())
 
     def _reader(self, version: Version) -> VersionReader:
         return VersionReader(AESGCM(self.key_of(version)), version.data, version, self.storage(version.place))
+
+
+def _digests_in(*owners: Records) -> set[Digest]:
+    """The chunks of all versions in these records. Raises `VersionDamaged`."""
+    versions = (version for records in owners for name in records.names() for version in records.versions(name))
+    return {digest for version in versions for digest in version.digests}
 
 
 def _key_context(data: str, id_: bytes) -> bytes:

@@ -12,14 +12,15 @@ from dataclasses import replace
 from node.base.codec import encode
 from node.base.crypto import SealError, open_sealed_with_any
 from node.base.ports import StateReader
-from node.base.types import Digest, OrgId, data_owner
+from node.base.types import Digest, OrgId
 from node.edge.vault import ChunkStorage, Copies, Copy, Vault, Version, VersionDamaged
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.edge.vault.records import RECORD_BYTES_MAX, from_bytes
 from node.engine.exchange import RELAYS_MAX, CorruptSources, Fetcher
 from node.engine.transfer.failures import isolate_errors
-from node.engine.transfer.fetching import ask_digests, holders
+from node.engine.transfer.fetching import ask_digests, holders, owner_of
 from node.engine.transfer.library import Library
+from node.engine.transfer.migration import undisputed_copies
 from node.engine.transfer.requests import Keeping, RecordRequest
 from node.engine.transfer.sealing import Submit
 from node.engine.transfer.serving import record_info
@@ -69,6 +70,9 @@ class CopyKeeper:
 
         Returns the copies to fetch. Raises `OSError`.
         """
+        if self._copies.needs_migration:
+            chunk_lists = await asyncio.to_thread(self._copies.chunk_lists)
+            await run_to_completion(self._copies.migrate, undisputed_copies(self._state, self._org, chunk_lists))
         wanted, held = self.wanted(), set(self._copies.all())
         for key in {*held, *self._copies.all_incomplete()}.difference(wanted):
             if key not in in_progress and key not in self._undeletable:
@@ -82,7 +86,7 @@ class CopyKeeper:
             used_bytes[lease.holder] -= lease.amount.storage_mb * 1_000_000
         # Count existing copies first, so that none is deleted for a later request.
         for key in held.intersection(wanted):
-            used_bytes[_owner(key[0])] += self._bytes_held(*key)
+            used_bytes[owner_of(key[0])] += self._bytes_held(*key)
         missing = []
         for key in wanted:
             if key in held:
@@ -90,7 +94,7 @@ class CopyKeeper:
             elif why := self._why_declined(key, used_bytes):
                 await self.decline(*key, why)
             else:
-                used_bytes[_owner(key[0])] += self._bytes_of(*key)
+                used_bytes[owner_of(key[0])] += self._bytes_of(*key)
                 missing.append(key)
         return missing
 
@@ -103,7 +107,7 @@ class CopyKeeper:
 
         Half of the space is reserved in equal shares for the other members, so that no owner can take all of it.
         """
-        owner, size = _owner(key[0]), self._bytes_of(*key)
+        owner, size = owner_of(key[0]), self._bytes_of(*key)
         if not size:
             return "the version has no description on the ledger, so its size is unknown"
         others = {*members_at_head(self._state).orgs} - {self._org}
@@ -119,14 +123,14 @@ class CopyKeeper:
     async def get(self, data: str, number: int) -> DownloadTarget:
         """Fetch a whole copy. Raises `OSError`, `CorruptSources`."""
         registered = _registered(self._state, data, number)
-        claim, place = Keeping(data, number), ChunkStorage(self._copies.place)
+        claim, place = Keeping(data, number), self._copies.place(data, number)
         digests = await ask_digests(
             self._fetcher, lambda: self._holders(data, number), claim, registered.commitment, _chunks(registered)
         )
         record = await self._record(data, number)
         target = DownloadTarget(claim, digests, place, lambda: self._holders(data, number))
         # Uninterruptible, or a chunk list could outlive its chunks. A release is handled afterwards.
-        await run_to_completion(self._copies.begin, data, number, digests)
+        await run_to_completion(self._copies.begin, data, number)
         await target.find_missing()
         await self._fetcher.fetch(target.search)
         await asyncio.to_thread(place.settle, digests)
@@ -140,7 +144,7 @@ class CopyKeeper:
         Only the owner can verify it. It is accepted if it comes directly from the owner, or identically from enough
         relays: one more than may be malicious, up to `RELAYS_MAX`.
         """
-        owner = _owner(data)
+        owner = owner_of(data)
         threshold = min(members_at_head(self._state).faults_max + 1, RELAYS_MAX)
         votes = Counter[bytes]()
         request = RecordRequest(data, number)
@@ -161,7 +165,7 @@ class CopyKeeper:
 
     async def _forget(self, data: str, number: int) -> None:
         self._library.forget(data, number)
-        await asyncio.to_thread(self._copies.delete_replica, data, number, ChunkStorage(self._copies.place).sweep)
+        await asyncio.to_thread(self._copies.delete, data, number)
 
     def _bytes_held(self, data: str, number: int) -> int:
         """An upper bound on a stored copy's size, counting its actual manifest, which may exceed the other chunks."""
@@ -267,12 +271,6 @@ class Restorer:
         await target.find_missing()
         await self._fetcher.fetch(target.search)
         await asyncio.to_thread(self._vault().files, version)
-
-
-def _owner(data: str) -> OrgId:
-    owner = data_owner(data)
-    assert owner is not None, "dataset names on the ledger have an owner"
-    return owner
 
 
 def _registered(state: StateReader, data: str, number: int) -> DataSet:

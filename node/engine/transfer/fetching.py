@@ -119,12 +119,14 @@ class VersionFetcher:
         self._downloads.keep(replace(download, stopped=why, envelope=b""))
         # If another version's record is damaged, its chunks cannot be identified. `tidy` retries later.
         with suppress(VersionDamaged):
-            self._vault().delete_received(self._downloads.digests(download.fetch))
+            self._vault().delete_received(owner_of(download.data), self._downloads.digests(download.fetch))
             self._downloads.forget_digests(download.fetch)
         self._keys.forget(download.basis, download.version)
 
     def tidy(self) -> None:
         """Finish deletions that were interrupted. Blocking. Raises `OSError`."""
+        with isolate_errors("deleting the unfinished downloads of an earlier release"), suppress(VersionDamaged):
+            self._vault().sweep_common_received()
         for download in self._downloads.all():
             if download.stopped:
                 with isolate_errors(f"deleting version {download.version} of {download.data}"):
@@ -150,7 +152,7 @@ class VersionFetcher:
             progress.doing = "requesting the chunk list"
             digests = await self._digests(download, registered, version_key)
             await asyncio.to_thread(self._downloads.keep_digests, download.fetch, digests)
-        place = ChunkStorage(self._vault().received_place)
+        place = await asyncio.to_thread(self._place, download.data, registered)
         progress.doing = "checking for existing chunks"
         target = DownloadTarget(Fetching(download.fetch), digests, place, lambda: self._holders(download))
         await target.find_missing()
@@ -159,6 +161,12 @@ class VersionFetcher:
         progress.doing = "writing to disk"
         # Uninterruptible, or a record could outlive its chunks. A revocation is handled afterwards.
         await run_to_completion(self._keep, download, registered, version_key, digests, place)
+
+    def _place(self, data: str, registered: DataSet) -> ChunkStorage:
+        """The owner's chunk folder, or the one that has this version from an earlier fetch. Blocking."""
+        records = self._vault().received(registered.owner)
+        earlier = records.find(data.partition("/")[2], registered.commitment)
+        return ChunkStorage(records.home if earlier is None else earlier.place)
 
     def _holders(self, download: Download) -> list[OrgId]:
         return holders(self._state, download.data, download.version)
@@ -170,8 +178,7 @@ class VersionFetcher:
             basis = access.basis(self._state, download.basis)
             assert basis is not None, "every fetch has a basis"
             sealed = store.sealed(view(self._state, access.NAME), download.basis, download.version)
-            owner = data_owner(download.data)
-            assert owner is not None, "dataset names on the ledger have an owner"
+            owner = owner_of(download.data)
             if sealed is None:
                 progress.doing = f"waiting for {owner} to issue the key"
                 await self._changed()
@@ -249,12 +256,17 @@ class VersionFetcher:
         self._downloads.forget(download.fetch)
 
 
-def holders(state: StateReader, data: str, number: int) -> list[OrgId]:
-    """The owner and the members with a complete copy, as listed on the ledger."""
+def owner_of(data: str) -> OrgId:
+    """The owner of a dataset that is on the ledger."""
     owner = data_owner(data)
     assert owner is not None, "dataset names on the ledger have an owner"
+    return owner
+
+
+def holders(state: StateReader, data: str, number: int) -> list[OrgId]:
+    """The owner and the members with a complete copy, as listed on the ledger."""
     copies = replicas.copies(view(state, replicas.NAME), data, number)
-    return [owner, *(holder for holder, copy in copies if copy.held_ms is not None)]
+    return [owner_of(data), *(holder for holder, copy in copies if copy.held_ms is not None)]
 
 
 async def ask_digests(

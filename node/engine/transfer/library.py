@@ -71,4 +71,4 @@ class Library:
             copy = self._copies.get(data, registered.number)
         except VaultError:
             return None
-        return None if copy is None else StoredVersion(copy.digests, ChunkStorage(self._copies.place))
+        return None if copy is None else StoredVersion(copy.digests, self._copies.place(data, registered.number))

@@ -78,32 +78,31 @@ def test_copies_are_those_that_the_disk_has(tmp_path):
     copies = Copies(tmp_path, WRITE)
     for version in (2, 1, 3):
         copies.keep(Copy("bob/rows", version, (Digest(b"\x01" * 32),), b"sealed"))
-    copies.forget("bob/rows", 3)
+    copies.delete("bob/rows", 3)
 
     assert copies.all() == [("bob/rows", 1), ("bob/rows", 2)]
     assert Copies(tmp_path, WRITE).all() == copies.all()
 
 
 def test_copies_come_while_others_go(tmp_path):
-    copies, shared, swept = Copies(tmp_path, lambda path, content: path.write_bytes(content)), Digest(b"\x01" * 32), []
-    own = {version: Digest(version.to_bytes(32, "big")) for version in range(1, 20)}
-    for version, digest in own.items():
-        copies.keep(Copy("bob/old", version, (shared, digest), b"sealed"))
-    copies.keep(Copy("bob/new", 1, (shared,), b"sealed"))
+    copies, shared = Copies(tmp_path, lambda path, content: path.write_bytes(content)), Digest(b"\x01" * 32)
 
-    def come():
-        for version in range(2, 200):
-            copies.begin("bob/new", version, (shared,))
-            copies.keep(Copy("bob/new", version, (shared,), b"sealed"))
+    def store(data, versions):
+        for version in versions:
+            copies.begin(data, version)
+            copies.place(data, version).put(shared, b"chunk")
+            copies.keep(Copy(data, version, (shared,), b"sealed"))
 
+    store("bob/old", range(1, 20))
     with ThreadPoolExecutor(1) as pool:
-        coming = pool.submit(come)
-        for version in own:
-            copies.delete_replica("bob/old", version, swept.append)
+        coming = pool.submit(store, "bob/new", range(1, 200))
+        for version in range(1, 20):
+            copies.delete("bob/old", version)
         coming.result()
 
-    assert swept == list(own.values())
+    assert list((tmp_path / "replicas" / "sets" / "bob" / "old").iterdir()) == []
     assert copies.all() == [("bob/new", version) for version in range(1, 200)]
+    assert {copies.place(*key).get(shared, 5) for key in copies.all()} == {b"chunk"}
 
 
 def test_envelopes_do_not_grow_without_end_and_the_newest_stay(tmp_path):

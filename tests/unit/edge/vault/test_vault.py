@@ -572,7 +572,7 @@ def test_what_was_received_is_written_out_only_where_that_was_for_download(
 ) -> None:
     vault = make_vault(tmp_path)
     own = vault.add(open_source(rows(tmp_path, 10)), "rows", **WORDS)
-    place = vault.received_place
+    place = vault.received(OrgId("ada")).home
     shutil.copytree(vault.default_place, place)
     received = Received(Digest(bytes(32)), Digest(bytes(32)), operation)
     vault.received(OrgId("ada")).keep(dataclasses.replace(own, place=place, received=received))

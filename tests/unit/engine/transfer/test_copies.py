@@ -80,7 +80,7 @@ class Keeper:
 async def test_a_list_of_files_that_is_larger_than_a_chunk_counts_as_what_it_is(tmp_path):
     bench, copies = asked_for_copies("ada/first", "ada/second"), Copies(tmp_path, WRITE)
     files = bytes(3 * SEALED_BYTES_MAX)
-    ChunkStorage(copies.place).put(chunk_digest(files), files)
+    copies.place("ada/first", 1).put(chunk_digest(files), files)
     copies.keep(Copy("ada/first", 1, (chunk_digest(files),), b"sealed"))
 
     for member in (Keeper(copies, bench, 3), Keeper(Copies(tmp_path, WRITE), bench, 3)):
@@ -127,7 +127,7 @@ async def test_a_copy_that_is_released_and_asked_for_again_is_said_to_be_held_ag
     sealed = Copy("ada/rows", 1, (chunk_digest(CHUNK),), b"sealed")
 
     for _ in range(2):
-        ChunkStorage(copies.place).put(chunk_digest(CHUNK), CHUNK)
+        copies.place("ada/rows", 1).put(chunk_digest(CHUNK), CHUNK)
         copies.keep(sealed)
         await member.keeper.reconcile(())
         bench.call("bob", "hold", Hold("ada/rows", 1))

@@ -99,7 +99,7 @@ async def test_what_is_revoked_while_its_record_is_written_leaves_no_record_with
     digests = (chunk_digest(CHUNK),)
     granted = Granted(tmp_path, VersionKey(bytes(32), bytes(16), "csv", 1, digests), write, changed)
     vault, fetcher, arrival = granted.vault, granted.fetcher, granted.arrival
-    place = ChunkStorage(vault.received_place)
+    place = ChunkStorage(vault.received(OrgId("ada")).home)
     place.put(digests[0], CHUNK)
 
     fetching = asyncio.ensure_future(fetcher.run(FetchStatus(arrival)))
