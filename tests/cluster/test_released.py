@@ -17,6 +17,7 @@ from node.app.admin.doctor import examine, gather
 from node.app.folder.creation import keep_cards
 from node.app.folder.settings import read_settings
 from node.edge.transport import free_port
+from node.ledger.protocol import LATEST
 
 pytestmark = pytest.mark.slow
 
@@ -25,11 +26,20 @@ MEMBERS = ("budapest", "cleveland", "long_beach", "zurich_basel")
 HEADS = {
     "ca06ee8": "b83487d8434e7b8a33dc6264970258649b945d5402242988e7e935c1b803bee3",
     "88e1904": "5f5b0a5a3fc4cb697a510a8ef38dbe7fd97af3d5959a8f8f8d01c08ab7338e0d",
+    "cf12a14": "07c59a51a49a6f37f1fa43aa4d1fa918faeb33f4a8a7a69d253599d2face1ef8",
 }
-PROBABILITIES = [0.9617158521508721, 0.7904349184440436, 0.5112305204613151]
-"""What the released versions predicted for the first rows."""
-PROGRAM_PROBABILITIES = [0.9922637297193085, 0.9222179961121453, 0.28924662009105145]
-ONLY_88E1904 = pytest.mark.parametrize("release", ["88e1904"])
+PROTOCOLS = {"ca06ee8": 1, "88e1904": 1, "cf12a14": 2}
+PROBABILITIES = {
+    "ca06ee8": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
+    "88e1904": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
+    "cf12a14": [0.9617158609290787, 0.790434760470178, 0.5112306619509283],
+}
+"""What each release predicted for the first rows."""
+PROGRAM_PROBABILITIES = {
+    "88e1904": [0.9922637297193085, 0.9222179961121453, 0.28924662009105145],
+    "cf12a14": [0.9818775236388021, 0.8822639431459791, 0.36118371233299773],
+}
+SINCE_88E1904 = pytest.mark.parametrize("release", ["88e1904", "cf12a14"])
 
 
 def lepton(*words: object) -> str:
@@ -70,27 +80,34 @@ def test_data_sets_come_out_as_they_went_in(network: Path, tmp_path: Path) -> No
     assert (tmp_path / "fetched" / "train.csv").read_bytes() == rows
 
 
-def test_models_answer_as_they_did(network: Path, tmp_path: Path) -> None:
-    # The job of the first release had three rounds; the second release also has a longer one.
+def test_models_answer_as_they_did(network: Path, release: str, tmp_path: Path) -> None:
+    # The job of the first release had three rounds; later releases also have a longer one.
     folders = (network / "cleveland" / "models").iterdir()
     (model,) = (one / "round-3.safetensors" for one in folders if len(list(one.glob("round-*"))) == 4)
     held_out = network / "held_out" / "cleveland.csv"
 
     lepton("model", "predict", "--model", model, "--data", held_out, "--json", tmp_path / "out.json")
 
-    assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(PROBABILITIES, abs=1e-12)
+    assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(PROBABILITIES[release], abs=1e-12)
 
 
-@ONLY_88E1904
+@SINCE_88E1904
 @pytest.mark.parametrize(
     ("name", "expected", "tolerance"), [("model", PROBABILITIES, 1e-12), ("program-model", PROGRAM_PROBABILITIES, 1e-6)]
 )
-def test_exported_models_answer_as_they_did(network: Path, tmp_path: Path, name, expected, tolerance) -> None:
+def test_exported_models_answer_as_they_did(network: Path, release, tmp_path: Path, name, expected, tolerance) -> None:
     model, held_out = network / f"{name}.safetensors", network / "held_out" / "cleveland.csv"
 
     lepton("model", "predict", "--model", model, "--data", held_out, "--json", tmp_path / "out.json")
 
-    assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(expected, abs=tolerance)
+    assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(expected[release], abs=tolerance)
+
+
+@pytest.mark.parametrize("release", ["cf12a14"])
+def test_the_released_model_card_verifies(network: Path) -> None:
+    card, model, genesis = (network / name for name in ("card.html", "model.safetensors", "genesis.json"))
+
+    assert json.loads(lepton("verify", card, "--model", model, "--genesis", genesis, "--json"))["holds"]
 
 
 async def move_to_free_ports(network: Path) -> None:
@@ -104,8 +121,8 @@ async def move_to_free_ports(network: Path) -> None:
             keep_cards(network / other, [moved.card])
 
 
-async def finish_released_work(network: Path) -> None:
-    """Finish the job that 88e1904 left running, and run its task again."""
+async def finish_released_work(network: Path, release: str) -> None:
+    """Finish the job that the release left running, and run its task again."""
     job = (network / "running-job").read_text().strip()
     await asyncio.to_thread(lepton, "--dir", network / "cleveland", "job", "watch", job)
     async with Member(network / "cleveland") as member:
@@ -116,10 +133,18 @@ async def finish_released_work(network: Path) -> None:
 
     assert (finished["state"], finished["left_out"]) == ("done", {})
     assert finished["training_round"] >= finished["rounds"]
+    assert finished["aggregation"]["secure"] is (release == "cf12a14")
     assert json.loads(squares)["value"] == 2470
 
 
-async def upgrade(network: Path, site) -> None:
+async def assert_budget_is_kept(network: Path) -> None:
+    async with Member(network / "budapest") as member:
+        (budget,) = await member.privacy.show("budgeted")
+
+    assert (budget["epsilon"], budget["spent_epsilon"], budget["charges"]) == (8, 0, [])
+
+
+async def upgrade(network: Path, site, protocol: int) -> None:
     """Vote as operators do, by the command and by supporting its motion."""
 
     async def run(org: str, *words: str) -> str:
@@ -129,15 +154,15 @@ async def upgrade(network: Path, site) -> None:
         findings = examine(await gather(network / "cleveland"))
         return next(finding.says for finding in findings if finding.area == "protocol")
 
-    assert "an upgrade to version 2 is pending (votes: none)" in await doctor()
+    assert f"an upgrade to version {LATEST} is pending (votes: none)" in await doctor()
     assert "1 of 3 votes" in await run("budapest", "network", "upgrade")
     await site.same_head()
     (motion,) = json.loads(await run("long_beach", "network", "motions", "--json"))
     await run("long_beach", "network", "support", motion["id"])
-    assert {status["protocol"] for status in (await site.same_head()).values()} == {1}
-    assert "now uses protocol version 2" in await run("cleveland", "network", "upgrade")
-    assert {status["protocol"] for status in (await site.same_head()).values()} == {2}
-    assert await doctor() == "the network uses protocol version 2"
+    assert {status["protocol"] for status in (await site.same_head()).values()} == {protocol}
+    assert f"now uses protocol version {LATEST}" in await run("cleveland", "network", "upgrade")
+    assert {status["protocol"] for status in (await site.same_head()).values()} == {LATEST}
+    assert await doctor() == f"the network uses protocol version {LATEST}"
 
 
 async def test_the_members_go_on_together_and_upgrade(network: Path, release: str, tools) -> None:
@@ -149,9 +174,11 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
         settings.write("\n[learning]\nunconfined = true\n")
     try:
         await site.start()
-        if release == "88e1904":
-            await finish_released_work(network)
-        await upgrade(network, site)
+        if release != "ca06ee8":
+            await finish_released_work(network, release)
+        await upgrade(network, site, PROTOCOLS[release])
+        if release == "cf12a14":
+            await assert_budget_is_kept(network)
         found = await asyncio.to_thread(lepton, "--dir", network / "cleveland", "task", "run", task, "--json")
         statuses = await site.same_head()
     finally:
