@@ -1,0 +1,271 @@
+"""Daemons of the previous release and of this one work in one network and one job.
+
+The previous release is taken from git. The test lets the ledger advance one block at a time with `halt-at`, so the job
+is at the same point at each upgrade on any machine.
+"""
+
+import asyncio
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+
+import node
+from node.api import Member
+from node.app.admin.doctor import examine, gather
+from node.base.types import Digest
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import JobState, Phase, job
+from node.ledger.protocol import LATEST
+from tests.tools import ROOT
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+
+RELEASE, RELEASE_VERSION, RELEASE_PROTOCOL = "cf12a14", "0.1.0", 2
+ORGS = PROPOSER, _, _, LAGGARD = "east", "north", "south", "west"
+UPGRADES = (
+    ("north", 2, Phase.COMMITTING),
+    ("east", 4, Phase.REDUCING),
+    ("south", 6, Phase.CLOSING),
+    ("west", 8, Phase.REDUCING),
+)
+"""Who is upgraded, and at what point of the job. A default draft cannot stop early before round 10."""
+WAIT_S = 150
+DEADLINE_MS = 900_000
+FOUND = """
+import pathlib, sys
+from node.local.processes import ProcessCluster
+ProcessCluster(pathlib.Path(sys.argv[1]), sys.argv[2:]).found("rolling")
+"""
+
+
+@pytest.fixture
+def release(tmp_path_factory) -> Path:
+    """The folder with the previous release's `node` package."""
+    if shutil.which("git") is None:
+        pytest.skip(f"git is not installed, so release {RELEASE} is not available")
+    archive = subprocess.run(["git", "archive", RELEASE, "node"], cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode != 0:
+        pytest.skip(f"the git history of this copy does not contain release {RELEASE}")
+    folder = tmp_path_factory.mktemp("release")
+    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    return folder
+
+
+@pytest.fixture
+def network(release, tmp_path_factory, tools):
+    site = tools.Site(tmp_path_factory.mktemp("net"), ORGS)
+    try:
+        yield MixedNetwork(site, release, tools)
+    finally:
+        processes = site.daemons()
+        site.stop()
+        tools.wait_for(lambda: not tools.alive(processes), "the workers to exit with their daemons")
+    logs = site.logs()
+    # The only expected error is that of the member that missed the protocol upgrade.
+    tools.assert_clean(logs | {LAGGARD: re.sub(".*install a newer Lepton.*", "", logs.get(LAGGARD, ""))})
+
+
+class MixedNetwork:
+    """Four members, each of which runs either the previous release or this one."""
+
+    def __init__(self, site, release: Path, tools) -> None:
+        self.site = site
+        self.tools = tools
+        self.release = release
+        self.old = set(ORGS)
+
+    def code(self, org: str) -> Path:
+        return self.release if org in self.old else ROOT
+
+    async def old_python(self, *words: object) -> str:
+        command, environment = [sys.executable, "-P", *map(str, words)], {**os.environ, "PYTHONPATH": str(self.release)}
+        done = await asyncio.to_thread(
+            subprocess.run, command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True
+        )
+        assert done.returncode == 0, f"{words}: {done.stderr}{done.stdout}"
+        return done.stdout
+
+    async def lepton(self, org: str, *words: object) -> str:
+        """Run a command of the release that the member has installed."""
+        words = ("--dir", self.site.folder(org), *words)
+        if org in self.old:
+            return await self.old_python("-m", "node.cli", *words)
+        return (await asyncio.to_thread(self.tools.lepton, *words)).stdout
+
+    def rows(self, org: str) -> Path:
+        return self.site.folder(org) / "data" / "rows.csv"
+
+    async def start(self) -> None:
+        await self.old_python("-c", FOUND, self.site.root, *ORGS)
+        for at, org in enumerate(ORGS):
+            rows = (f"{30 + n % 60},{'ab'[n % 7 < 3]},{int(n % 60 + n % 11 > 35)}\n" for n in range(200 + 70 * at))
+            self.rows(org).parent.mkdir(exist_ok=True)
+            self.rows(org).write_text("age,ward,ill\n" + "".join(rows))
+            # For machines without bubblewrap.
+            with (self.site.folder(org) / "node.toml").open("a") as settings:
+                settings.write("\n[learning]\nunconfined = true\n")
+            self.site.launch(org, {"PYTHONPATH": str(self.release)})
+        await self.assert_versions()
+
+    async def install(self, org: str, *, old: bool = False) -> None:
+        """Stop the member's daemon, and start the other release on the same folder."""
+        assert await asyncio.to_thread(self.site.end, org) == 0
+        self.old = self.old | {org} if old else self.old - {org}
+        self.site.launch(org, {"PYTHONPATH": str(self.code(org))})
+        await self.assert_versions()
+
+    async def assert_versions(self) -> None:
+        """Wait until all members are connected, and each knows everyone's version."""
+        expected = {org: RELEASE_VERSION if org in self.old else node.__version__ for org in ORGS}
+
+        def versions(status):
+            return {status["org"]: status["version"]} | {peer["org"]: peer.get("software") for peer in status["peers"]}
+
+        await self.site.until(lambda now: all(versions(one) == expected for one in now.values()), str(expected), WAIT_S)
+
+    def assert_workers_run_their_daemons_release(self) -> None:
+        for org in ORGS:
+            children = psutil.Process(self.site.pid(org)).children()
+            workers = [child for child in children if "node.learning.worker.process" in child.cmdline()]
+            # Workers are started with -P, so the first entry of PYTHONPATH decides which package they import.
+            paths = {worker.environ()["PYTHONPATH"].split(os.pathsep)[0] for worker in workers}
+            assert paths == {str(self.code(org))}, org
+
+    def job(self, id_: str):
+        with self.site.reading(PROPOSER) as reader:
+            return job(view(reader, "training"), Digest(bytes.fromhex(id_)))
+
+    async def propose(self, *words: object) -> str:
+        id_ = json.loads(await self.lepton(PROPOSER, "job", *words, "--json"))["transaction"]
+        await self.site.same_head()
+        return id_
+
+    async def approve(self, id_: str, *orgs: str) -> None:
+        await asyncio.gather(*(self.lepton(org, "job", "approve", id_, "--data", self.rows(org)) for org in orgs))
+
+    async def halt_at(self, height: int | None) -> None:
+        for org in ORGS:
+            async with self.site.client(org) as client:
+                await client.halt(height, off=height is None)
+
+    async def advance(self, id_: str, number: int, phase: Phase) -> None:
+        """Let the halted ledger make single blocks until the job has reached this round and phase."""
+        while True:
+            statuses = await self.site.until(
+                lambda now: all(status["halted"] for status in now.values()), "the next block", WAIT_S
+            )
+            assert len({(status["head_digest"], status["state_root"]) for status in statuses.values()}) == 1
+            height = statuses[PROPOSER]["height"]
+            await self.site.catch_up(PROPOSER, PROPOSER)
+            state = self.job(id_)
+            assert state.active, state.reason
+            if state.current and (state.current.training_round, state.current.phase) >= (number, phase):
+                return
+            await self.halt_at(height + 1)
+
+    async def finish(self, id_: str, *orgs: str) -> None:
+        """Wait for the job's end. Every participant must have contributed to every round, and hold the same model."""
+        await self.site.until(lambda _: not self.job(id_).active, "the job to end", WAIT_S)
+        state = self.job(id_)
+        assert (state.state, state.left_out) == (JobState.DONE, ()), state.reason
+        for number in range(1, state.training_round + 1):
+            assert self.site.training_round(PROPOSER, bytes.fromhex(id_), number).candidates == orgs
+        await self.site.same_head()
+        models = set()
+        for org in orgs:
+            async with self.site.client(org) as client, asyncio.timeout(WAIT_S):
+                while not (path := (await client.job(bytes.fromhex(id_)))["model_path"]):  # noqa: ASYNC110 no event
+                    await asyncio.sleep(0.05)
+            models.add(await asyncio.to_thread(Path(path).read_bytes))
+        assert len(models) == 1
+
+    async def doctor(self, area: str) -> str:
+        findings = examine(await gather(self.site.folder(PROPOSER)))
+        return "\n".join(f"{finding.says}: {finding.advice}" for finding in findings if finding.area == area)
+
+
+async def upgrade_during_a_secure_job(network: MixedNetwork) -> str:
+    draft = network.site.root / "old.toml"
+    await network.lepton(PROPOSER, "job", "new", network.rows(PROPOSER), "--label", "ill", "--out", draft)
+    id_ = await network.propose("propose", draft, "--minimum", 4, "--deadline-ms", DEADLINE_MS)
+    await network.approve(id_, *ORGS[:-1])
+    await network.halt_at((await network.site.same_head())[PROPOSER]["height"] + 1)
+    await asyncio.gather(network.approve(id_, ORGS[-1]), network.advance(id_, 1, Phase.COMMITTING))
+    assert network.job(id_).aggregation.secure
+
+    # Between two upgrades, the interrupted round completes, and so does a whole one.
+    for org, number, phase in UPGRADES:
+        await network.advance(id_, number, phase)
+        assert network.job(id_).current.training_round == number
+        network.assert_workers_run_their_daemons_release()
+        await network.install(org)
+
+    await network.halt_at(None)
+    await network.finish(id_, *ORGS)
+    return id_
+
+
+async def propose_to_the_previous_release(network: MixedNetwork, finished: str) -> None:
+    """Jobs that this release proposes before the vote run at a member with the previous one."""
+    draft, program = network.site.root / "new.toml", network.site.root / "mine.py"
+    await network.lepton(PROPOSER, "job", "new", network.rows(PROPOSER), "--label", "ill", "--out", draft)
+    drafted = await network.propose("propose", draft)
+    await network.approve(drafted, LAGGARD)
+    await network.site.catch_up(PROPOSER, LAGGARD)
+    assert [approval.org for approval in network.job(drafted).approvals] == [LAGGARD]
+
+    continued = await network.propose("continue", finished, "--rounds", 1)
+    await network.approve(continued, *ORGS)
+    await network.finish(continued, *ORGS)
+
+    await network.lepton(PROPOSER, "program", "new", program)
+    draft.write_text(draft.read_text().replace('kind = "logistic"', f'kind = "program"\nfile = "{program.name}"', 1))
+    pair = ("--participant", PROPOSER, "--participant", LAGGARD)
+    custom = await network.propose("propose", draft, "--rounds", 1, "--deadline-ms", DEADLINE_MS, *pair)
+    await network.lepton(LAGGARD, "program", "allow", custom)
+    await network.approve(custom, PROPOSER, LAGGARD)
+    await network.finish(custom, PROPOSER, LAGGARD)
+
+
+async def vote_without_the_laggard(network: MixedNetwork) -> None:
+    site = network.site
+    assert f"security fixes of 0.4.0: {LAGGARD} {RELEASE_VERSION}" in await network.doctor("versions")
+    assert f"wait for {LAGGARD} to run" in await network.doctor("protocol")
+    for org in ORGS[:-1]:
+        assert {status["protocol"] for status in (await site.same_head()).values()} == {RELEASE_PROTOCOL}
+        async with Member(site.folder(org)) as member:
+            await member.network.upgrade()
+    before = await site.same_head()
+    assert {status["protocol"] for status in before.values()} == {LATEST}
+    assert "install a newer Lepton" in before[LAGGARD]["unfit_because"]
+    assert f"cannot vote or train: {LAGGARD}" in await network.doctor("protocol")
+
+    # The others go on, with the new rules.
+    async with Member(site.folder(PROPOSER)) as member:
+        proposed = await member.jobs.propose(site.root / "old.toml")
+    await site.catch_up(PROPOSER, PROPOSER)
+    blocks = site.blocks(PROPOSER, before[PROPOSER]["height"])
+    calls = {transaction.id: transaction.body.method for block in blocks for transaction in block.block.transactions}
+    assert calls[proposed.transaction] == "propose-job"
+    assert (await site.ask(LAGGARD))["height"] == before[LAGGARD]["height"]
+
+    await network.install(LAGGARD)
+    after = await site.same_head()
+    assert after[LAGGARD]["unfit_because"] is None
+    assert after[LAGGARD]["head_digest"] in await network.lepton(LAGGARD, "chain", "verify")
+
+
+async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_then_vote(network):
+    await network.start()
+
+    finished = await upgrade_during_a_secure_job(network)
+    await network.install(LAGGARD, old=True)
+    await propose_to_the_previous_release(network, finished)
+    await vote_without_the_laggard(network)
