@@ -19,6 +19,7 @@ from node.edge.storage import read_card
 from node.ledger import protocol
 from node.ledger.contracts import membership
 from node.operator import Outcome, topics
+from node.operator.shapes import Status
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,15 +154,15 @@ class Network:
     async def upgrade_target(self) -> int:
         """The protocol version that `lepton network upgrade` votes for.
 
-        It is the latest one, unless a motion for an earlier one is open. Members with an older Lepton can only vote for
-        that, and split votes would pass neither.
+        It is the latest one, unless a motion for an earlier one is open, or a connected peer runs another release.
+        Members with an older Lepton can only vote for an earlier version, and split votes would pass neither.
         """
-        current = (await self._session.client.status())["protocol"]
+        status = await self._session.client.status()
         motions = (await self.members())["motions"]
-        proposed = [
-            motion["about"]["protocol"] for motion in motions if motion["kind"] == "upgrade" and not motion["run_out"]
-        ]
-        return min([protocol.LATEST, *(version for version in proposed if version > current)])
+        versions = [each["about"]["protocol"] for each in motions if each["kind"] == "upgrade" and not each["run_out"]]
+        if _other_releases(status):
+            versions.append(protocol.SUPPORTED_BY_PEERS)
+        return min([protocol.LATEST, *(version for version in versions if version > status["protocol"])])
 
     async def upgrade(self, version: int = protocol.LATEST) -> Vote:
         """Vote to use a newer protocol version of the ledger, by default the latest that this Lepton supports.
@@ -172,6 +173,11 @@ class Network:
             raise InvalidArgument(
                 f"this version of Lepton supports protocol versions {protocol.FIRST} to {protocol.LATEST}, not "
                 f"{version}; install a Lepton that supports it before you vote"
+            )
+        if version > protocol.SUPPORTED_BY_PEERS and (others := _other_releases(await self._session.client.status())):
+            self._session.say(
+                f"These members run another release of Lepton: {', '.join(others)}. Any that doesn't support protocol "
+                f"version {version} stops when the motion passes. To check, run: lepton doctor"
             )
         return await self._vote(membership.Upgrade(version))
 
@@ -188,3 +194,8 @@ class Network:
         id_ = membership.motion_id(motion).hex()
         pending = next((candidate for candidate in (await self.members())["motions"] if candidate["id"] == id_), None)
         return Vote(outcome, pending)
+
+
+def _other_releases(status: Status) -> list[str]:
+    """The connected peers that report another release than this member's."""
+    return [peer["org"] for peer in status["peers"] if peer.get("software") not in (None, status["version"])]

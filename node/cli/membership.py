@@ -176,9 +176,9 @@ def upgrade(
 ) -> None:
     """Vote to upgrade the ledger's protocol version.
 
-    Votes for the latest version that this Lepton supports, unless other members are already voting for an earlier one.
-    Its contract rules apply once more than two thirds of the members have voted, and members whose Lepton doesn't
-    support it then stop. An upgrade cannot be undone.
+    Votes for the latest version that this Lepton supports, or first for an earlier one if other members are voting for
+    it or run another release. Its contract rules apply once more than two thirds of the members have voted, and members
+    whose Lepton doesn't support it then stop. An upgrade cannot be undone.
 
     Example: lepton network upgrade
     """

@@ -6,10 +6,11 @@ from types import SimpleNamespace
 import pytest
 
 from node.api import NotAccepted, Outcome
+from node.api.network import Network
 from node.app.daemon.queries.membership import read_membership
 from node.cli.membership import _print_motions, _tally, _vote_to_upgrade
 from node.ledger import protocol
-from node.ledger.contracts.membership import Admit, Support
+from node.ledger.contracts.membership import Admit, Support, Upgrade
 from node.testing.signing import HashSigner
 from tests.tools.society import Society
 
@@ -56,3 +57,45 @@ def test_an_upgrade_that_has_already_passed_is_not_an_error():
     assert asyncio.run(_vote_to_upgrade(overtaken, protocol.LATEST)) == (protocol.LATEST, None)
     with pytest.raises(NotAccepted):
         asyncio.run(_vote_to_upgrade(rejecting_member(protocol.FIRST, "already-supported"), protocol.LATEST))
+
+
+class Voter:
+    """The session of ada, whose peers report the release `software`."""
+
+    def __init__(self, society, software):
+        self.society, self.software = society, software
+        self.client, self.network, self.notes = self, Network(self), []
+        self.say = self.notes.append
+
+    async def status(self):
+        peers = [{"org": "bob", "software": self.software}]
+        return {"protocol": protocol.in_force(self.society.state), "version": "0.4.0", "peers": peers}
+
+    async def query(self, topic):
+        return read_membership(self.society.state)
+
+    async def submit(self, contract, method, payload):
+        assert self.society.call("ada", method, payload, contract=contract).accepted
+
+
+@pytest.mark.parametrize(
+    ("current", "software", "open_motion", "to", "voted", "is_warned"),
+    [
+        (1, "0.4.0", None, None, 3, False),
+        (1, None, None, None, 3, False),
+        (1, "0.1.0", None, None, 2, False),
+        (1, None, 2, None, 2, False),
+        (1, "0.4.0", None, 2, 2, False),
+        (1, "0.1.0", 2, 3, 3, True),
+        (2, "0.4.0", 99, None, 3, False),
+        (2, "0.1.0", None, None, 3, True),
+    ],
+)
+def test_the_vote_does_not_split_a_network_with_two_releases(current, software, open_motion, to, voted, is_warned):
+    voter = Voter(Society(["ada", "bob", "cid", "dot"], protocol=current), software)
+    if open_motion:
+        voter.society.call("bob", "upgrade", Upgrade(open_motion))
+
+    version, vote = asyncio.run(_vote_to_upgrade(voter, to))
+
+    assert (version, vote.motion["about"], bool(voter.notes)) == (voted, {"protocol": voted}, is_warned)
