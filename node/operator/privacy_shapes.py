@@ -16,6 +16,7 @@ class LedgerCharge(JobUse):
     """A use that was charged."""
 
     cost: int
+    """The job's whole cost while it runs; after that, without the rounds that were refunded."""
 
 
 class Charge(LedgerCharge):

@@ -20,7 +20,7 @@ from node.ledger.contracts import replicas
 from node.ledger.contracts.access import Fetch, store
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import Aggregation, AggregationTerms, Approve, JobTerms, LeafTerms, Used, job
+from node.ledger.contracts.training import Aggregation, AggregationTerms, Approve, JobTerms, LeafTerms, Stop, Used, job
 from node.operator import OperatorServer
 from node.testing.cluster import WAIT_S, Cluster
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say
@@ -102,6 +102,23 @@ async def test_a_budget_is_charged_explained_and_audited(tmp_path):
         assert rows["privacy.set-budget"].words == "privacy budget: ε = 8, δ = 1e-05"
         assert "charged" in rows["training.approve"].events
         assert "refunded" in rows["training.refuse"].events
+
+
+async def test_a_stopped_job_is_shown_with_what_it_spent(tmp_path):
+    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+        await add_rows(cluster, DATA, ROWS, tmp_path)
+        await owner.privacy.set_budget("patients", epsilon=8)
+        id_ = await propose(cluster, 6)
+        outcome = await owner.jobs.approve(id_, data_set="patients")
+        # m2 has no rows, so the job stays in round 0.
+        await say(cluster, M2, "training", "approve", Approve(bytes.fromhex(id_), ZERO_DIGEST, 10))
+
+        await say(cluster, M2, "training", "stop", Stop(bytes.fromhex(id_)))
+
+        (budget,) = await owner.privacy.show()
+        assert "refunded when the job ends" in outcome.notes[-1]
+        assert (budget["spent_epsilon"], budget["next_epsilon"], budget["uncharged_jobs"]) == (0, 8, [])
+        assert [(charge["state"], charge["epsilon"]) for charge in budget["charges"]] == [("failed", 0)]
 
 
 async def test_copies_of_budgeted_data_cannot_be_trained_on(tmp_path):

@@ -16,6 +16,7 @@ from node.learning.spec.statistics import Scaling
 from node.ledger.contracts import access, agreements, privacy, sharing
 from node.ledger.contracts import training as t
 from node.ledger.contracts.contract import view
+from node.ledger.protocol import LATEST
 from node.testing.signing import verify_hash
 from tests.tools.society import Society
 
@@ -54,8 +55,8 @@ def model_file(number, recipe=RECIPE, mean=50.0):
 class Story:
     """A network of four that runs one job. Like a pruned ledger, it offers a card's author only its newest header."""
 
-    def __init__(self, orgs=ORGS):
-        self.society = Society(orgs)
+    def __init__(self, orgs=ORGS, protocol=LATEST):
+        self.society = Society(orgs, protocol=protocol)
         self.genesis = self.society.founding.genesis
         self.orgs = orgs
 
@@ -85,6 +86,11 @@ class Story:
         proposal = t.AggregationTerms(t.LeafTerms(terms, 256, patience), aggregation or t.Aggregation(), cost)
         if without:
             self.orgs = tuple(org for org in self.orgs if org not in without)
+        if view(self.society.state, t.CONTRACT).protocol >= t.PROPOSE_JOB_SINCE:
+            start_with = len(self.orgs) if without else None
+            options = t.JobOptions(proposal.aggregation, patience=patience, privacy_cost=cost, start_with=start_with)
+            self.id = self.call(self.orgs[0], "propose-job", t.ProposeJob(terms, t.named_terms(options)))
+        elif without:
             self.id = self.call(self.orgs[0], "propose-with-early-start", t.EarlyStartTerms(proposal, len(self.orgs)))
         else:
             self.id = self.call(self.orgs[0], "propose-with-aggregation", proposal)
@@ -166,9 +172,9 @@ def eventful_job():
     return story
 
 
-def private_job():
+def private_job(protocol=LATEST):
     """A secure and private job with a program and a budget, which fails in round 2 of 3."""
-    story = Story()
+    story = Story(protocol=protocol)
     owned = story.register("east")
     story.call("east", "set-budget", privacy.SetBudget(owned.data, cost_of(8), "1e-05"), privacy.NAME)
     recipe = RECIPE | {

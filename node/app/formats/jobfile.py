@@ -28,13 +28,18 @@ from node.ledger.contracts.training import (
     EARLY_START_SINCE,
     LEAF_VALUES_MAX,
     PARTICIPANTS_MAX,
+    PROPOSE_JOB_SINCE,
     ROUNDS_MAX,
     START_WITH_MIN,
     Aggregation,
     AggregationTerms,
     EarlyStartTerms,
+    JobOptions,
     JobTerms,
     LeafTerms,
+    ProposeJob,
+    aggregation_terms,
+    named_terms,
     why_not_aggregation,
     why_not_early_start,
 )
@@ -80,22 +85,30 @@ class JobProposal:
     def call(self, protocol: int) -> tuple[str, bytes]:
         """The method and payload for a network at this protocol version. Raises `JobFileError`."""
         recipe, aggregation = parse_recipe(self.terms.recipe), self.aggregation
-        leaves = LeafTerms(self.terms, LEAF_VALUES_MAX, self.patience, bool(recipe.held_out))
-        if self.start_with is not None and protocol < EARLY_START_SINCE:
-            raise JobFileError(f"start_with {tables.UPGRADE}")
-        if protocol < AGGREGATION_SINCE:
-            if recipe.privacy is None and aggregation == Aggregation():
-                return "propose-with-leaves", encode(leaves)
-            feature = "[privacy]" if recipe.privacy else "secure = true" if aggregation.secure else "[aggregation]"
-            raise JobFileError(f"{feature} {tables.UPGRADE}")
         if aggregation.bits == Aggregation().bits and not aggregation.secure:
             # Unmasked values fit into 24 bits, so the precision is the same.
             aggregation = replace(aggregation, bits=24)
-        cost = None if recipe.privacy is None else recipe.privacy.cost
-        proposal = AggregationTerms(leaves, aggregation, cost)
-        if self.start_with is None:
+        options = JobOptions(
+            aggregation=aggregation,
+            holds_out=bool(recipe.held_out),
+            leaf_values_max=LEAF_VALUES_MAX,
+            patience=self.patience,
+            privacy_cost=None if recipe.privacy is None else recipe.privacy.cost,
+            start_with=self.start_with,
+        )
+        if protocol >= PROPOSE_JOB_SINCE:
+            return "propose-job", encode(ProposeJob(self.terms, named_terms(options)))
+        proposal = aggregation_terms(self.terms, options)
+        if self.start_with is not None:
+            if protocol < EARLY_START_SINCE:
+                raise JobFileError(f"start_with {tables.UPGRADE}")
+            return "propose-with-early-start", encode(EarlyStartTerms(proposal, self.start_with))
+        if protocol >= AGGREGATION_SINCE:
             return "propose-with-aggregation", encode(proposal)
-        return "propose-with-early-start", encode(EarlyStartTerms(proposal, self.start_with))
+        if recipe.privacy is None and self.aggregation == Aggregation():
+            return "propose-with-leaves", encode(proposal.proposal)
+        feature = "[privacy]" if recipe.privacy else "secure = true" if aggregation.secure else "[aggregation]"
+        raise JobFileError(f"{feature} {tables.UPGRADE}")
 
 
 def read_proposal(

@@ -7,20 +7,20 @@ texts in this module must never change.
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from node.base.accounting import epsilon_of
+from node.base.accounting import DEFAULT_DELTA, epsilon_of
 from node.base.codec import decode
 from node.base.types import Digest, Header, OrgId, header_digest
 from node.ledger.audit.proof import Audit
-from node.ledger.audit.selection import LEFT_OUT, event_of, own_data, payload_of
+from node.ledger.audit.selection import LEFT_OUT, event_of, own_data, payload_of, settlements
 from node.ledger.contracts import access, agreements, privacy, sharing
 from node.ledger.contracts.access import AccessEvent
-from node.ledger.contracts.training import JobEvent
+from node.ledger.contracts.training import JobEvent, ProposeJob
 from node.ledger.inclusion import ProvenTransaction
 
 _DECIDED = ("granted", "refused")
 _GRANT_CALLS = ("access.request", "sharing.authorize")
 _JOB_CALLS = ("training.propose", "training.propose-with-aggregation", "training.propose-with-early-start")
-"""The proposals whose rows name their job. Exported audits have no job in the rows of the other released methods."""
+"""The proposals whose rows name their job, besides `propose-job`. Exported audits have none in the other rows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +93,8 @@ def rows(audit: Audit) -> list[Row]:
     for block in audit.blocks:
         for entry in block.entries:
             row = _row(block.certified.header, entry)
+            for settlement in settlements(audit.subject, entry.receipt):
+                row = _with_settlement(row, settlement)
             audit_rows.append(_with_basis(row, bases.get(row.basis)))
             if row.call in _GRANT_CALLS and row.accepted:
                 bases[row.basis] = audit_rows[-1]
@@ -130,6 +132,9 @@ def _row(header: Header, entry: ProvenTransaction) -> Row:
     if isinstance(payload, privacy.SetBudget) and receipt.accepted:
         delta = float(payload.delta)
         row = replace(row, words=f"privacy budget: ε = {epsilon_of(payload.limit, delta):g}, δ = {delta:g}")
+    # Before its protocol version, the method is unknown, and releases without it must derive the same row.
+    if isinstance(payload, ProposeJob) and receipt.code != "unknown-method":
+        row = replace(row, job=row.transaction, purpose=payload.terms.purpose)
     for emitted in receipt.events:
         event = event_of(emitted.contract, emitted.body)
         if isinstance(event, JobEvent) and emitted.name == LEFT_OUT:
@@ -146,6 +151,14 @@ def _row(header: Header, entry: ProvenTransaction) -> Row:
                 words=row.words or ("" if row.call == "access.fetch" else event.words),
             )
     return row
+
+
+def _with_settlement(row: Row, settlement: privacy.Settlement) -> Row:
+    """Say what a job really spent of a data set's budget."""
+    delta = float(settlement.delta or DEFAULT_DELTA)
+    spent, charged = (epsilon_of(cost, delta) for cost in (settlement.spent, settlement.spent + settlement.refunded))
+    words = f"refund to {settlement.data}: {settlement.org} spent ε = {spent:g} of ε = {charged:g} at δ = {delta:g}"
+    return replace(row, job=settlement.job, words="; ".join(filter(None, (row.words, words))))
 
 
 def _with_basis(row: Row, basis: Row | None) -> Row:

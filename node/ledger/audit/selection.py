@@ -10,6 +10,7 @@ from typing import Any
 
 from node.base.codec import DecodeError, decode
 from node.base.types import OrgId, Receipt, Transaction, data_owner
+from node.ledger.contracts import privacy
 from node.ledger.contracts.access import AccessEvent
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.contracts.training import Approve, ApproveSecure, JobEvent
@@ -17,6 +18,7 @@ from node.ledger.contracts.training import Approve, ApproveSecure, JobEvent
 AUDITED = ("access", "agreements", "privacy", "replicas", "rules", "sharing", "training")
 """The contracts whose transactions are about data."""
 _JOB_METHODS = (
+    "propose-job",
     "propose",
     "propose-patient",
     "propose-with-leaves",
@@ -75,6 +77,8 @@ class Concern:
             # The last approval of a job starts it, and may leave out a member that uses the subject's data.
             if any(event.name in _JOB_EVENTS and job_of(event.body) in self._ids for event in receipt.events):
                 return True
+            if settlements(self._subject, receipt):
+                return True
             if body.method not in _JOB_METHODS:
                 return False
         if self._subject.data:
@@ -97,6 +101,16 @@ class _Named:
         # Use only fields called `data`: free text of the form owner/name must not count as a data set.
         named = {leaf for name, leaf in leaves if name == "data" and isinstance(leaf, str)}
         self.data = {text for text in named if data_owner(text) is not None} | own_data(body.org, payload)
+
+
+def settlements(subject: Subject, receipt: Receipt) -> list[privacy.Settlement]:
+    """The refunds of unused rounds in a receipt that concern the subject."""
+    events = (event for event in receipt.events if (event.contract, event.name) == (privacy.NAME, privacy.SETTLED))
+    return [
+        settlement
+        for settlement in (decode(privacy.Settlement, event.body) for event in events)
+        if subject.data == settlement.data or subject.org in (settlement.org, data_owner(settlement.data))
+    ]
 
 
 def own_data(org: OrgId, payload: Any) -> set[str]:

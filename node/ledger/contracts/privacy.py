@@ -1,8 +1,8 @@
 """Privacy budgets: an owner's limit on what all training jobs together may reveal about a row of a data set.
 
 Amounts are Gaussian DP costs, μ² in millionths, which add up exactly (`node.base.accounting`). All versions and
-grantees of a data set share its budget. The `training` contract calls `charge` and `refund`. A budget cannot bind a
-member that has the rows, so `access` releases the key only to the budget's `key_recipients`.
+grantees of a data set share its budget. The `training` contract calls `charge`, `refund` and `settle`. A budget
+cannot bind a member that has the rows, so `access` releases the key only to the budget's `key_recipients`.
 
 ==============================  ==========================================================
 key                             value
@@ -31,6 +31,9 @@ BUDGETS_SINCE = 2
 """The protocol version that introduced this contract."""
 LIMIT_MAX = 10**10
 """About ε = 5,000."""
+
+SETTLED = "rounds-refunded"
+"""The event whose body is a `Settlement`."""
 
 _DELTA = re.compile(r"[1-9](\.[0-9]{1,16})?e-(0[1-9]|[1-9][0-9])")
 
@@ -81,6 +84,20 @@ class Charge:
     cost: int
 
 
+@dataclass(frozen=True, slots=True)
+class Settlement:
+    """How a charge was lowered when its job ended."""
+
+    data: str
+    job: Digest
+    org: OrgId
+    refunded: int
+    spent: int
+    """What remains of the charge."""
+    delta: str
+    """The δ of the data set's budget; empty if the budget was removed."""
+
+
 def budget(ledger: Readable, data: str) -> Budget | None:
     """The budget of the data set `owner/name`."""
     return View(ledger, NAME).load(Budget, f"budget/{data}")
@@ -98,12 +115,12 @@ def spent(ledger: Readable, data: str) -> int:
 
 
 def charge_of(ledger: Readable, data: str, job: Digest, org: OrgId) -> Charge | None:
-    """What a participant's approval was charged; None if nothing was, or if it was refunded."""
+    """What a job costs a participant's data set; None if nothing was, or if its job never started."""
     return View(ledger, NAME).load(Charge, _charge_key(data, job, org))
 
 
 def charges(ledger: Readable, data: str, count: int) -> list[Charge]:
-    """Of a data set's `count` newest charges, those that were not refunded, newest first."""
+    """Of a data set's `count` newest charges, those that `refund` did not undo, newest first."""
     entries = View(ledger, NAME)
     listed = (entries.load(Charge, f"charge/{data}/{entry}") for entry in entries.listed(data, count))
     return [entry for entry in listed if entry is not None]
@@ -173,6 +190,22 @@ def refund(context: Context, data_sets: Sequence[str], job: Digest, org: OrgId) 
             privacy.delete(_charge_key(data, job, org))
             privacy.store(f"spent/{data}", spent(context.ledger, data) - record.cost)
             privacy.emit("refunded", encode(record))
+
+
+def settle(context: Context, data_sets: Sequence[str], job: Digest, org: OrgId, cost: int) -> None:
+    """Lower a participant's charges, if any, to the `cost` that its job really had. Repeating this changes nothing.
+
+    The record remains even at 0, because a use without one is a use that the budget did not cover.
+    """
+    privacy = context.acting_on(NAME)
+    for data in data_sets:
+        record = charge_of(context.ledger, data, job, org)
+        if record is None or record.cost <= cost:
+            continue
+        refunded, current = record.cost - cost, budget(context.ledger, data)
+        privacy.store(_charge_key(data, job, org), replace(record, cost=cost))
+        privacy.store(f"spent/{data}", spent(context.ledger, data) - refunded)
+        privacy.emit(SETTLED, encode(Settlement(data, job, org, refunded, cost, current.delta if current else "")))
 
 
 def _charge_key(data: str, job: Digest, org: OrgId) -> str:

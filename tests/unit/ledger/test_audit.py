@@ -13,6 +13,7 @@ from typer.testing import CliRunner
 from node.app.admin.audit import gather
 from node.app.formats.auditfile import audit_in, audit_text, check_readable, readable_audit
 from node.app.formats.prooffile import ProofFileError, read_proof_json
+from node.base.accounting import cost_of, epsilon_of
 from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId, Transaction
@@ -21,14 +22,17 @@ from node.cli.proof import merge_audit_parts, show_verified
 from node.edge.storage import SqliteReader
 from node.edge.storage.sqlite import SqliteStore
 from node.ledger.audit import Audit, ProvenEntry, Subject, claims, joined, rows, verify_audit
+from node.ledger.contracts import training
 from node.ledger.contracts.access import Ask, Fetch, Grant, Refuse, Revoke
 from node.ledger.contracts.agreements import Operation, Sign, Terms, Withdraw
 from node.ledger.contracts.membership import Leave
+from node.ledger.contracts.privacy import SetBudget
 from node.ledger.contracts.rules import Deploy, Line, Otherwise, Outcome, RuleSet
 from node.ledger.contracts.sharing import Authorize, Register, Unauthorize
 from node.ledger.contracts.training import Approve, JobTerms, Used
 from node.ledger.errors import Untrusted
 from node.ledger.genesis import genesis_writes
+from node.ledger.protocol import LATEST
 from node.testing.signing import verify_hash
 from tests.tools.founding import GENESIS_TIME_MS, Founding, MemoryChain
 
@@ -40,8 +44,8 @@ PARTIES = (OrgId("ada"), OrgId("bob"))
 class Chain:
     """A chain that is told call by call."""
 
-    def __init__(self, *orgs: str) -> None:
-        self.founding = Founding(orgs)
+    def __init__(self, *orgs: str, protocol: int = LATEST) -> None:
+        self.founding = Founding(orgs, protocol=protocol)
         self.chain = MemoryChain(self.founding)
         self.outcomes: list[str] = []
 
@@ -574,3 +578,41 @@ def test_the_file_is_read_again_and_its_readable_part_is_held_against_its_bytes(
     path.write_text(audit_text(audit)[:-300])
     with pytest.raises(ProofFileError, match="is incomplete"):
         read_proof_json(path)
+
+
+def test_an_audit_shows_a_job_with_named_terms_and_what_it_spent(tmp_path_factory: pytest.TempPathFactory) -> None:
+    chain = Chain("ada", "bob")
+    options = training.JobOptions(training.Aggregation(max_update_billionths=10**9), privacy_cost=2 * cost_of(2))
+    proposal = training.ProposeJob(JobTerms("hearts", "research", PARTIES, 2, 1, b"{}"), training.named_terms(options))
+    job = chain.call("bob", "training", "propose-job", proposal).id
+    for org in PARTIES:
+        chain.call(org, "sharing", "register", Register("rows", FIRST))
+        chain.call(org, "privacy", "set-budget", SetBudget(f"{org}/rows", cost_of(8), "1e-05"))
+        chain.call(org, "training", "approve", Approve(job, FIRST, 10, (Used(f"{org}/rows", 1, None),)))
+    for method, call in (
+        ("commit", training.Commit(job, 0, FIRST, -40, 0)),
+        ("prepared", training.Prepared(job, 0, FIRST, FIRST, 8)),
+    ):
+        for org in PARTIES:
+            chain.call(org, "training", method, call)
+    chain.call("ada", "training", "commit", training.Commit(job, 1, FIRST, -40, 0))
+    chain.call("bob", "training", "stop", training.Stop(job))
+
+    for reader in reading(chain, tmp_path_factory):
+        audit = next(gather(reader, ROWS))
+
+    verify_audit(chain.founding.genesis, audit, verify_hash)
+    proposed, *_, stopped = rows(audit)
+    assert (proposed.call, proposed.job, proposed.purpose) == ("training.propose-job", job, "research")
+    charged = epsilon_of(2 * cost_of(2))
+    assert (stopped.job, stopped.words) == (job, f"refund to ada/rows: ada spent ε = 2 of ε = {charged} at δ = 1e-05")
+
+
+def test_propose_job_names_no_job_before_its_protocol_version(tmp_path_factory: pytest.TempPathFactory) -> None:
+    chain = Chain("ada", "bob", protocol=2)
+    chain.call("bob", "training", "propose-job", training.ProposeJob(JobTerms("hearts", "research", (), 2, 1, b"{}")))
+
+    for reader in reading(chain, tmp_path_factory):
+        (row,) = rows(next(gather(reader, Subject("", "bob"))))
+
+    assert (row.code, row.job, row.purpose) == ("unknown-method", b"", "")

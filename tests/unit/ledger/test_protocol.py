@@ -9,16 +9,31 @@ from node.base.types import CEL_VERSION, Genesis, GenesisBody, Signature
 from node.ledger import apply, protocol
 from node.ledger.contracts.contract import Contract, Frame, Method
 from node.ledger.contracts.membership import Leave, Motion, Upgrade
-from node.ledger.errors import InvalidGenesis, NewerProtocol
+from node.ledger.errors import InvalidGenesis, NewerProtocol, Unacceptable
 from node.ledger.genesis import genesis_writes, verify_genesis
 from node.ledger.memory import MemoryState
 from node.ledger.overlay import Overlay
 from node.ledger.replay import follow
 from node.testing.signing import verify_hash
 from tests.tools.founding import Founding
+from tests.tools.private_jobs import history_with_future_calls
 from tests.tools.society import Society
 
 ORGS = ["ada", "bob", "cid", "dot"]
+RELEASED_HEADS = {
+    (1, 0): "4fc1cea14791a2c4",
+    (1, 1): "55336d676e8d6618",
+    (2, 0): "269773ca90794be6",
+    (2, 1): "4f1a5063286112dc",
+    (2, 2): "ccecd8a55bfc0c5a",
+    (2, 3): "e4e9bd17dfa60f09",
+    (2, 4): "3e601dc3660c48b2",
+    (2, 5): "d08ec806aaa8d5f8",
+    (2, 6): "1b8292efdc3d9ed4",
+    (2, 7): "934e4411a656e771",
+}
+"""What release cf12a14 returns from `history_with_future_calls`, by protocol version and seed. Never recompute them
+with later code."""
 
 
 def replay(society):
@@ -111,3 +126,19 @@ def test_blocks_of_an_unsupported_version_are_not_executed():
 
     with pytest.raises(NewerProtocol, match=r"from height 2 on.*install a newer Lepton"):
         replay(society)
+
+
+@pytest.mark.parametrize(("version", "seed"), RELEASED_HEADS)
+def test_before_version_3_blocks_and_the_mempool_match_the_previous_release(version, seed):
+    head, rejection = history_with_future_calls(seed, version)
+
+    assert head == RELEASED_HEADS[version, seed]
+    assert rejection == ("unknown-method", "The contract has no method of this name.")
+
+
+def test_the_mempool_says_to_upgrade_for_a_method_of_version_2():
+    society = Society(ORGS, protocol=1)
+    transaction = society.sign("ada", "start", b"", contract="training")
+
+    with pytest.raises(Unacceptable, match="needs protocol version 2; to vote for it, run: lepton network upgrade"):
+        apply.check_transaction(society.state, society.founding.chain, 0, society.members, transaction, verify_hash)

@@ -89,10 +89,13 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
             f"{_propose_again(job, org, 'a smaller epsilon')}. Or {action}: "
             f"lepton privacy budget {name} --epsilon {enough:g}"
         )
-    return (
-        f"This job charges {needs} to {total}, without a refund once it starts. After it, "
-        f"{further_jobs(largest_epsilon(remaining - cost, delta))}."
+    refunds = (
+        "; rounds without an update from this member are refunded when the job ends"
+        if job.protocol >= training.REFUNDS_SINCE
+        else ", without a refund once it starts"
     )
+    after = further_jobs(largest_epsilon(remaining - cost, delta))
+    return f"This job charges {needs} to {total}{refunds}. After it, {after}."
 
 
 def _propose_again(job: JobView, org: str, change: str) -> str:

@@ -1,9 +1,10 @@
 """Training jobs: proposed by a member, approved by every participant, and trained in rounds.
 
 The contract takes the place of the FedAvg server as coordinator. It stores only commitments and digests, never updates.
-`jobs`, `early_start`, `commitments`, `rounds` and `secure` have its methods, `phases` the state machine of a round,
-`quorums` the voting thresholds, and `model_selection` the choice of the best model and early stopping. `waiting` and
-`verified_reduction` have the additional rules of secure, robust and private jobs.
+`proposals`, `jobs`, `early_start`, `commitments`, `rounds` and `secure` have its methods, `options` the named terms,
+`phases` the state machine of a round, `quorums` the voting thresholds, and `model_selection` the choice of the best
+model and early stopping. `waiting`, `verified_reduction` and `refunds` have the additional rules of secure, robust and
+private jobs.
 
 ===========================  =================================================
 key                          value
@@ -23,12 +24,15 @@ key                          value
 ``holds-out/<job>``          empty; present if the participants hold out rows
 ``patience/<job>``           `Patience`; only for jobs with early stopping
 ``start-with/<job>``         `StartWith`; only for jobs that may start early
+``terms/<job>``              `NamedTerms`; only for jobs from `propose-job`
+``spent-rounds/<job>``       `SpentRounds`; only for private jobs, from protocol version 3
 ``listed/all/...``           jobs, newest first: `Context.enlist`
 ``listed/of-<org>/...``      jobs that started with this participant
 ===========================  =================================================
 """
 
 from node.base.types import Digest, OrgId
+from node.ledger.contracts import privacy, sharing
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
 from node.ledger.contracts.training.aggregation import AGGREGATION_SINCE, Aggregation, Rule
 from node.ledger.contracts.training.commitments import commit, commit_evaluated, commit_from
@@ -53,10 +57,13 @@ from node.ledger.contracts.training.jobs import (
     withdraw,
 )
 from node.ledger.contracts.training.open_round import awaited_in
+from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE, JobOptions, NamedTerm, ProposeJob, named_terms
 from node.ledger.contracts.training.phases import next_round, stand_ins
+from node.ledger.contracts.training.proposals import aggregation_terms, propose_job
 from node.ledger.contracts.training.protected_types import ApproveSecure, CommitMasked, FalseSum, JobKey, UnableToUnmask
 from node.ledger.contracts.training.quorums import decisive_reports, round_quorum, upgrade_helps
 from node.ledger.contracts.training.ranges import RangeSum, by_span, may_relieve, plan_ranges, sums_of, why_not_leaves
+from node.ledger.contracts.training.refunds import REFUNDS_SINCE
 from node.ledger.contracts.training.rounds import (
     companions,
     have,
@@ -138,11 +145,21 @@ def _examples() -> Examples:
         job_id = yield Call("ada", "propose", JobTerms("heart", "a", orgs, 2, 1, b"{}"))
         for org in approving:
             yield Call(org, "approve", Approve(job_id, Digest(bytes(32)), 10))
+    yield Call("ada", "register", sharing.Register("rows", Digest(bytes(32))), sharing.SHARING)
+    yield Call("ada", "set-budget", privacy.SetBudget("ada/rows", 1_000, "1e-05"), privacy.PRIVACY)
+    options = JobOptions(Aggregation(max_update_billionths=10**9), holds_out=True, privacy_cost=100, start_with=2)
+    job_id = yield Call(
+        "ada", "propose-job", ProposeJob(JobTerms("heart", "a", orgs, 2, 1, b"{}"), named_terms(options))
+    )
+    yield Call("ada", "approve", Approve(job_id, Digest(bytes(32)), 10, (Used("ada/rows", 1, None),)))
+    yield Call("bob", "approve", Approve(job_id, Digest(bytes(32)), 10))
+    yield Call("ada", "start", Start(job_id))
 
 
 TRAINING = Contract(
     CONTRACT,
     {
+        "propose-job": Method(ProposeJob, propose_job, since=PROPOSE_JOB_SINCE),
         "propose": Method(JobTerms, propose),
         "propose-patient": Method(PatientTerms, propose_patient),
         "propose-with-leaves": Method(LeafTerms, propose_with_leaves),
@@ -181,7 +198,9 @@ __all__ = [
     "EARLY_START_SINCE",
     "LEAF_VALUES_MAX",
     "PARTICIPANTS_MAX",
+    "PROPOSE_JOB_SINCE",
     "REASON_CHARACTERS_MAX",
+    "REFUNDS_SINCE",
     "ROUNDS_MAX",
     "START_WITH_MIN",
     "TRAINING",
@@ -203,6 +222,7 @@ __all__ = [
     "HaveBy",
     "JobEvent",
     "JobKey",
+    "JobOptions",
     "JobState",
     "JobTerms",
     "JobView",
@@ -212,12 +232,14 @@ __all__ = [
     "Leave",
     "LeftOut",
     "Missing",
+    "NamedTerm",
     "PassOn",
     "PatientTerms",
     "Phase",
     "Prepared",
     "PreparedBy",
     "Present",
+    "ProposeJob",
     "RangeSum",
     "Reduced",
     "Refuse",
@@ -232,6 +254,7 @@ __all__ = [
     "Used",
     "Version",
     "Withdraw",
+    "aggregation_terms",
     "awaited",
     "awaited_in",
     "by_span",
@@ -243,6 +266,7 @@ __all__ = [
     "may_relieve",
     "metrics_of",
     "more_than_third",
+    "named_terms",
     "newest_jobs",
     "next_round",
     "plan_ranges",

@@ -4,6 +4,7 @@ from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.model_selection import check_metric, record_metric
 from node.ledger.contracts.training.open_round import OpenRound, committed, load_open, load_reported
 from node.ledger.contracts.training.phases import add_commitment, end_committing
+from node.ledger.contracts.training.refunds import count_commitment
 from node.ledger.contracts.training.rounds import have
 from node.ledger.contracts.training.store import aggregation_of, early_key
 from node.ledger.contracts.training.types import (
@@ -39,6 +40,7 @@ def _commit(context: Context, call: Commit) -> None:
     if context.org in open_.round.dropped:
         raise Rejected("dropped", "you were called late; announce that you are present to join the next one")
     _check_commitment(open_, call)
+    count_commitment(context, open_.id, open_.terms, open_.job, call.training_round)
     add_commitment(open_, context.org, call)
     end_committing(open_)
     open_.save()
@@ -98,6 +100,7 @@ def _commit_early(open_: OpenRound, call: CommitFrom) -> None:
     _check_commitment(open_, call.commit)
     if call.figure is not None:
         check_metric(context, open_.id, call.figure)
+    count_commitment(context, open_.id, open_.terms, open_.job, number + 1)
     early_commits = context.load(EarlyCommits, early_key(open_.id)) or EarlyCommits(())
     # An early commitment can be replaced until its round opens, because the base model may be recomputed.
     others = tuple(early for early in early_commits.made if early.org != context.org)

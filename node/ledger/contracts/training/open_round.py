@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.refunds import refund_unused_rounds
 from node.ledger.contracts.training.store import aggregation_of, emit, job_key, proposed_key, round_key
 from node.ledger.contracts.training.types import (
     AggregationRecord,
@@ -79,15 +80,14 @@ class OpenRound:
 
     def end(self) -> None:
         """End the job successfully, discarding the open round."""
-        self.job = mark_done(self.context, self.id, self.job, self.round.training_round - 1)
+        self.job = mark_done(self.context, self.id, self.terms, self.job, self.round.training_round - 1)
 
     def fail(self, reason: str) -> None:
         """Fail the job, or end it successfully if only the final evaluation remained."""
         if self.is_evaluating:
             self.end()
             return
-        self.job = replace(self.job, state=JobState.FAILED, reason=reason)
-        emit(self.context, "failed", self.id, self.round.training_round, reason)
+        self.job = mark_failed(self.context, self.id, self.terms, self.job, self.round.training_round, reason)
 
 
 def load_open(context: Context, id_: Digest) -> OpenRound:
@@ -141,8 +141,16 @@ def awaited_in(round_: TrainingRound) -> set[OrgId]:
     return set()
 
 
-def mark_done(context: Context, id_: Digest, job: Job, number: int) -> Job:
+def mark_done(context: Context, id_: Digest, terms: JobTerms, job: Job, number: int) -> Job:
     """Mark the job as done, with the model of round `number` as its last."""
     assert job.model is not None, "a closed training round has a model"
     emit(context, "done", id_, number, job.model.hex())
+    refund_unused_rounds(context, id_, terms, job)
     return replace(job, state=JobState.DONE, training_round=number)
+
+
+def mark_failed(context: Context, id_: Digest, terms: JobTerms, job: Job, number: int, reason: str) -> Job:
+    """Mark the job as failed in round `number`. A job that has started ends only here or in `mark_done`."""
+    emit(context, "failed", id_, number, reason)
+    refund_unused_rounds(context, id_, terms, job)
+    return replace(job, state=JobState.FAILED, reason=reason)

@@ -32,9 +32,11 @@ from node.ledger.contracts.training.open_round import (
     committed,
     load_open,
     mark_done,
+    mark_failed,
     remaining_in,
 )
 from node.ledger.contracts.training.ranges import may_relieve, plan_ranges, with_share_holders
+from node.ledger.contracts.training.refunds import start_counting
 from node.ledger.contracts.training.store import (
     JobView,
     aggregation_of,
@@ -78,12 +80,11 @@ def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponen
     count = len(remaining if waits else cohort)
     if count < terms.minimum:
         if job.training_round > terms.rounds:
-            context.store(job_key(id_), mark_done(context, id_, job, terms.rounds))
+            context.store(job_key(id_), mark_done(context, id_, terms, job, terms.rounds))
             return
         left = "1 member is" if count == 1 else f"{count} members are"
         reason = f"{left} left and the job asks for {terms.minimum}"
-        context.store(job_key(id_), replace(job, state=JobState.FAILED, reason=reason))
-        emit(context, "failed", id_, job.training_round, reason)
+        context.store(job_key(id_), mark_failed(context, id_, terms, job, job.training_round, reason))
         return
     used = terms.exponent if exponent is None else exponent
     opened = _opened(job.training_round, cohort, used, job.model or ZERO_DIGEST, context.time_ms)
@@ -371,10 +372,11 @@ def close_round(open_: OpenRound, model: Digest, next_exponent: int) -> None:
     open_.job = replace(open_.job, model=model)
     emit(open_.context, "closed", open_.id, number, model.hex())
     if number == open_.terms.rounds and not is_evaluated(open_.context, open_.id):
-        open_.job = mark_done(open_.context, open_.id, open_.job, number)
+        open_.job = mark_done(open_.context, open_.id, open_.terms, open_.job, number)
         open_.save()
         return
     open_.save()
+    start_counting(open_.context, open_.id, open_.terms, open_.job)
     open_.job = replace(open_.job, training_round=number + 1)
     open_round(open_.context, open_.id, open_.terms, open_.job, next_exponent)
     _take_early_commits(open_.context, open_.id)

@@ -9,6 +9,7 @@ from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId, PublicKey
 from node.ledger.contracts.contract import Context, View
 from node.ledger.contracts.training.aggregation import AGGREGATION_SINCE, Aggregation
+from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
 from node.ledger.contracts.training.protected_types import FalseSum, FalseSums, JobKey, JobKeys, ShareRoots
 from node.ledger.contracts.training.types import (
     LEAF_VALUES,
@@ -83,6 +84,8 @@ class JobView:
     """In a robust job, the reducers that were outvoted. They are also in `left_out`."""
     start_with: int | None = None
     """The number of approvals with which the proposer may start the job; None if it needs all."""
+    options: JobOptions = field(default_factory=JobOptions)
+    """All optional terms, whichever method proposed the job."""
 
     @property
     def waits(self) -> bool:
@@ -220,9 +223,8 @@ def metrics_of(view: View, id_: Digest, number: int) -> RoundMetrics | None:
 
 
 def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobView:
-    patience = view.load(Patience, patience_key(id_))
     early = view.load(EarlyCommits, early_key(id_))
-    stored = aggregation_of(view, id_)
+    options = options_of(view, id_)
     return JobView(
         id=id_,
         name=proposed.terms.name,
@@ -242,15 +244,31 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         model=record.model,
         current=training_round(view, id_, record.training_round),
         best=view.load(Version, best_key(id_)),
-        patience=None if patience is None else patience.rounds,
+        patience=options.patience,
         early=() if early is None else early.made,
-        leaf_values_max=leaf_values_max(view, id_),
+        leaf_values_max=options.leaf_values_max,
         protocol=view.protocol,
-        aggregation=stored.aggregation,
-        privacy_cost=stored.privacy_cost,
-        keys=job_keys(view, id_) if stored.aggregation.secure else (),
-        share_roots=_recent_share_roots(view, id_, record.training_round) if stored.aggregation.secure else (),
-        false_sums=false_sums(view, id_) if stored.aggregation.is_robust else (),
+        aggregation=options.aggregation,
+        privacy_cost=options.privacy_cost,
+        keys=job_keys(view, id_) if options.aggregation.secure else (),
+        share_roots=_recent_share_roots(view, id_, record.training_round) if options.aggregation.secure else (),
+        false_sums=false_sums(view, id_) if options.aggregation.is_robust else (),
+        start_with=options.start_with,
+        options=options,
+    )
+
+
+def options_of(view: View, id_: Digest) -> JobOptions:
+    """A job's optional terms, whichever method proposed it."""
+    if (stored := view.load(NamedTerms, named_terms_key(id_))) is not None:
+        return parse_options(stored.named, view.protocol)
+    protection, patience = aggregation_of(view, id_), view.load(Patience, patience_key(id_))
+    return JobOptions(
+        aggregation=protection.aggregation,
+        holds_out=view.get(holds_out_key(id_)) is not None,
+        leaf_values_max=leaf_values_max(view, id_),
+        patience=None if patience is None else patience.rounds,
+        privacy_cost=protection.privacy_cost,
         start_with=start_with(view, id_),
     )
 
@@ -365,6 +383,16 @@ def patience_key(id_: Digest) -> str:
 def start_with_key(id_: Digest) -> str:
     """The key of a job's `StartWith`."""
     return f"start-with/{id_.hex()}"
+
+
+def named_terms_key(id_: Digest) -> str:
+    """The key of a job's `NamedTerms`."""
+    return f"terms/{id_.hex()}"
+
+
+def spent_rounds_key(id_: Digest) -> str:
+    """The key of a private job's `SpentRounds`."""
+    return f"spent-rounds/{id_.hex()}"
 
 
 def awaited(record: TrainingRound) -> tuple[OrgId, ...]:

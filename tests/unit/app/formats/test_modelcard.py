@@ -121,12 +121,22 @@ def test_a_card_shows_contributions_incidents_grants_and_metrics(story, card):
 
 
 def test_a_private_job_shows_its_whole_charge_even_if_it_failed():
-    text = Page(private_job().card()).text
+    text = Page(private_job(protocol=2).card()).text
 
     for claim in ("The job failed.", "1 of 3 rounds", "ε = 3 at δ = 0.0001", "ε excludes", "publishes no metrics"):
         assert claim in text
     assert "ε = 3.472 for this job, at δ = 1e-05" in text
     assert re.search(r"At the usual δ = 1e-05, this is ε = (3\.\d+)\..* east/patients east 1e-05 \1 \1 8 ", text)
+
+
+def test_the_card_of_a_refunded_job_verifies_and_shows_what_it_spent(tmp_path):
+    story = private_job(protocol=3)
+    (tmp_path / "card.html").write_text(story.card(), encoding="utf-8")
+    spent = f"{epsilon_of(-(-cost_of(3, 1e-4) // 3)):g}"
+
+    verify_card(tmp_path / "card.html", story.genesis, None, verify_hash)
+
+    assert f"east/patients east 1e-05 {spent} {spent} 8 " in Page(story.card()).text
 
 
 def test_the_summary_counts_only_the_members_that_are_in_the_model():

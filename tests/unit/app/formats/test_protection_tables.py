@@ -2,6 +2,7 @@
 
 import json
 import tomllib
+from dataclasses import replace
 
 import pytest
 
@@ -10,7 +11,8 @@ from node.app.tasks.builtin.inputs import InputError, job_in
 from node.base.codec import decode
 from node.base.ports import LearnerError
 from node.learning.spec.recipe import parse_recipe
-from node.ledger.contracts.training import Aggregation, AggregationTerms, Rule
+from node.ledger.contracts.training import TRAINING, Aggregation, AggregationTerms, Rule, job
+from node.testing.contract_bench import ContractBench
 
 JOB = """
 name = "illness"
@@ -268,3 +270,16 @@ def test_start_with_never_lowers_a_protection(propose):
         propose(ROBUST, start_with=3)
     with pytest.raises(JobFileError, match="lepton network upgrade"):
         propose(start_with=3, protocol=1).call(1)
+
+
+@pytest.mark.parametrize(("tables", "top"), [("", "patience = 2"), (SECURE + PRIVATE, "start_with = 3")])
+def test_propose_job_creates_the_same_job_as_the_older_methods(propose, tables, top):
+    jobs = {}
+    for protocol in (2, 3):
+        bench = ContractBench(TRAINING, ("ada", "bob", "cid", "dot"))
+        method, payload = propose(tables, top=top).call(protocol)
+        id_, _ = bench.call("ada", method, decode(TRAINING.methods[method].payload, payload))
+        jobs[method] = replace(job(bench.view, id_), id=None)
+
+    older = jobs.pop("propose-with-early-start" if tables else "propose-with-aggregation")
+    assert jobs == {"propose-job": older}

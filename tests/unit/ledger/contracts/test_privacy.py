@@ -122,8 +122,8 @@ def test_a_job_that_never_starts_is_refunded_to_everyone(ending):
     assert [charge.job for charge in privacy.charges(ledger.state, DATA, 9)] == [other]
 
 
-def test_a_job_that_started_is_never_refunded():
-    ledger = Ledger()
+def test_a_job_that_started_is_never_refunded_under_protocol_version_2():
+    ledger = Ledger(protocol=2)
     id_ = ledger.propose(30, (ADA,))
     ledger.approve(ADA, id_)
 

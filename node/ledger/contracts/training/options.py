@@ -1,0 +1,96 @@
+"""A job's optional terms, and their encoding as the named terms of `propose-job`.
+
+To add a term, add a field to `JobOptions`; `JobView.options` then has it. Its default must describe earlier jobs.
+Once protocol version 3 is released, a new field needs `metadata={"since": VERSION}`.
+
+A job has exactly one encoding: its terms are sorted by name, and those with their default value are omitted. An unknown
+term is rejected, because a member that ignored it would approve another job than the one that was proposed.
+"""
+
+from dataclasses import dataclass, field, fields
+from functools import lru_cache
+from typing import get_type_hints
+
+from node.base.codec import DecodeError, decode, encode
+from node.ledger.contracts.contract import RECORDS_READ_MAX, Rejected
+from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.types import LEAF_VALUES, JobTerms
+
+PROPOSE_JOB_SINCE = 3
+NAMED_TERMS_MAX = 64
+TERM_BYTES_MAX = 4 << 10
+
+
+@dataclass(frozen=True, slots=True)
+class JobOptions:
+    """The terms that a job may have besides its `JobTerms`. Each field's name is the term's name on the ledger."""
+
+    aggregation: Aggregation = field(default_factory=Aggregation)
+    holds_out: bool = False
+    """Whether members hold out rows. If so, they evaluate the final model, even if none may publish its metric."""
+    leaf_values_max: int = LEAF_VALUES
+    """Maximum number of values in one leaf, a power of two."""
+    patience: int | None = None
+    """The job ends after this many consecutive rounds without improvement."""
+    privacy_cost: int | None = None
+    """Each participant's Gaussian DP cost for the whole job, μ² in millionths; None without differential privacy."""
+    start_with: int | None = None
+    """The number of approvals with which the proposer may start the job; None if it needs all."""
+
+
+@dataclass(frozen=True, slots=True)
+class NamedTerm:
+    """A field of `JobOptions`, with its value in canonical encoding."""
+
+    name: str
+    value: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class ProposeJob:
+    """`propose-job`: propose a job. The job's id is the transaction's digest."""
+
+    terms: JobTerms
+    named: tuple[NamedTerm, ...] = ()
+    """See `named_terms`."""
+
+
+@dataclass(frozen=True, slots=True)
+class NamedTerms:
+    """The stored part of `ProposeJob`."""
+
+    named: tuple[NamedTerm, ...]
+
+
+_DEFAULTS = JobOptions()
+_TYPES = get_type_hints(JobOptions)
+_SINCE = {option.name: option.metadata.get("since", PROPOSE_JOB_SINCE) for option in fields(JobOptions)}
+
+
+def named_terms(options: JobOptions) -> tuple[NamedTerm, ...]:
+    """Encode the options that differ from their defaults."""
+    names = (name for name in sorted(_TYPES) if getattr(options, name) != getattr(_DEFAULTS, name))
+    return tuple(NamedTerm(name, encode(getattr(options, name), _TYPES[name])) for name in names)
+
+
+@lru_cache(maxsize=RECORDS_READ_MAX)
+def parse_options(named: tuple[NamedTerm, ...], protocol: int) -> JobOptions:
+    """The options that these terms encode under this protocol version. Raises `Rejected`."""
+    if len(named) > NAMED_TERMS_MAX or any(len(term.value) > TERM_BYTES_MAX for term in named):
+        raise Rejected("bad-terms", f"a job has at most {NAMED_TERMS_MAX} named terms of {TERM_BYTES_MAX} bytes each")
+    values = {}
+    for number, term in enumerate(named, start=1):
+        # Receipts never quote what a sender wrote.
+        if term.name not in _SINCE or _SINCE[term.name] > protocol:
+            raise Rejected(
+                "unknown-term",
+                f"named term {number} is unknown in protocol version {protocol}; remove it, or upgrade the network",
+            )
+        try:
+            values[term.name] = decode(_TYPES[term.name], term.value)
+        except DecodeError as error:
+            raise Rejected("bad-terms", f"the value of {term.name} is not in the encoding of its type") from error
+    options = JobOptions(**values)
+    if named_terms(options) != named:
+        raise Rejected("bad-terms", "list each named term once, in ascending order, and omit default values")
+    return options

@@ -1,0 +1,28 @@
+"""`propose-job`, which replaces the `propose*` methods from protocol version 3 on. They remain for older clients."""
+
+from node.ledger.contracts.contract import Context
+from node.ledger.contracts.training.early_start import EarlyStartTerms, propose_with_early_start
+from node.ledger.contracts.training.jobs import propose_with_aggregation
+from node.ledger.contracts.training.options import JobOptions, NamedTerms, ProposeJob, parse_options
+from node.ledger.contracts.training.store import named_terms_key
+from node.ledger.contracts.training.types import AggregationTerms, JobTerms, LeafTerms
+
+
+def propose_job(context: Context, call: ProposeJob) -> None:
+    """Propose a job with named terms.
+
+    The terms that the older methods have are checked and stored by those, because model cards prove their records.
+    """
+    options = parse_options(call.named, context.protocol)
+    proposal = aggregation_terms(call.terms, options)
+    if options.start_with is None:
+        propose_with_aggregation(context, proposal)
+    else:
+        propose_with_early_start(context, EarlyStartTerms(proposal, options.start_with))
+    context.store(named_terms_key(context.transaction), NamedTerms(call.named))
+
+
+def aggregation_terms(terms: JobTerms, options: JobOptions) -> AggregationTerms:
+    """The part of a proposal that `propose-with-aggregation` can express."""
+    leaves = LeafTerms(terms, options.leaf_values_max, options.patience, options.holds_out)
+    return AggregationTerms(leaves, options.aggregation, options.privacy_cost)

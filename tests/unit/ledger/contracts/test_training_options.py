@@ -1,0 +1,73 @@
+"""`propose-job` and its named terms."""
+
+from dataclasses import fields, replace
+
+import pytest
+
+from node.base.codec import encode
+from node.ledger.contracts import training as t
+from node.ledger.contracts.contract import Rejected
+from node.ledger.contracts.training.options import NAMED_TERMS_MAX, TERM_BYTES_MAX, parse_options
+from node.testing.contract_bench import ContractBench
+
+ORGS = ("ada", "bob", "cid", "dot")
+TERMS = t.JobTerms("job", "tests", ORGS, 3, 3, b"{}")
+SECURE = t.Aggregation(secure=True, max_update_billionths=10**9)
+HOLDS_OUT, PATIENCE = t.named_terms(t.JobOptions(holds_out=True, patience=2))
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        t.JobOptions(),
+        t.JobOptions(holds_out=True, leaf_values_max=1_024, patience=2),
+        t.JobOptions(SECURE, privacy_cost=5, start_with=3),
+    ],
+)
+def test_a_job_has_the_proposed_options(options):
+    bench = ContractBench(t.TRAINING, ORGS)
+
+    id_, events = bench.call("ada", "propose-job", t.ProposeJob(TERMS, t.named_terms(options)))
+
+    assert t.job(bench.view, id_).options == options
+    assert [event.name for event in events] == ["proposed"]
+
+
+def test_the_encoding_of_each_term_is_fixed():
+    options = t.JobOptions(SECURE, holds_out=True, leaf_values_max=512, patience=2, privacy_cost=5, start_with=3)
+
+    assert {term.name: term.value.hex() for term in t.named_terms(options)} == {
+        "aggregation": f"0101{0:016x}{32:016x}{10**9:016x}{0:016x}",
+        "holds_out": "01",
+        "leaf_values_max": f"{512:016x}",
+        "patience": f"01{2:016x}",
+        "privacy_cost": f"01{5:016x}",
+        "start_with": f"01{3:016x}",
+    }
+    assert len(t.named_terms(options)) == len(fields(t.JobOptions)), "add the new term to this test"
+
+
+@pytest.mark.parametrize(
+    ("named", "code"),
+    [
+        ((HOLDS_OUT, t.NamedTerm("leaf_hash", b"")), "unknown-term"),
+        ((t.NamedTerm("__class__", b""),), "unknown-term"),
+        ((PATIENCE, HOLDS_OUT), "bad-terms"),
+        ((PATIENCE, PATIENCE), "bad-terms"),
+        ((replace(HOLDS_OUT, value=encode(False)),), "bad-terms"),
+        ((replace(HOLDS_OUT, value=b"\x01\x00"),), "bad-terms"),
+        ((t.NamedTerm("x", bytes(TERM_BYTES_MAX + 1)),), "bad-terms"),
+        ((t.NamedTerm("x", b""),) * (NAMED_TERMS_MAX + 1), "bad-terms"),
+        (t.named_terms(t.JobOptions(patience=0)), "bad-patience"),
+        (t.named_terms(t.JobOptions(leaf_values_max=300)), "bad-leaves"),
+        (t.named_terms(t.JobOptions(privacy_cost=5)), "bad-aggregation"),
+        (t.named_terms(t.JobOptions(start_with=2)), "bad-start"),
+    ],
+)
+def test_invalid_terms_are_rejected(named, code):
+    assert ContractBench(t.TRAINING, ORGS).refused("ada", "propose-job", t.ProposeJob(TERMS, named)) == code
+
+
+def test_a_term_is_unknown_before_its_protocol_version():
+    with pytest.raises(Rejected, match="unknown-term"):
+        parse_options((PATIENCE,), t.PROPOSE_JOB_SINCE - 1)
