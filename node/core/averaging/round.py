@@ -29,13 +29,13 @@ from typing import assert_never
 
 from node.base.types import Instant, OrgId, Tick
 from node.core.averaging.round_plan import (
+    UNABLE_REASON,
     Calls,
     RoundPlan,
     follows,
     gather_of,
     has_early_commit,
     inputs_of,
-    ledger_reason,
     waited_for,
 )
 from node.core.averaging.types import (
@@ -279,8 +279,7 @@ class AveragingRound:
                 case HaveBy(_, model):
                     calls.append(("have", Have(job.id, record.training_round, model)))
                 case PreparedBy(length=0):
-                    why = self._plan.failed.get(Prepare(record.candidates), "see the members' logs")
-                    calls.append(("unable", Unable(job.id, record.attempt, ledger_reason(why))))
+                    calls.append(("unable", Unable(job.id, record.attempt, UNABLE_REASON)))
                 case PreparedBy():
                     calls.append(("prepared", Prepared(job.id, record.attempt, *report.result)))
                 case _:

@@ -47,6 +47,9 @@ from node.ledger.contracts.training import (
 from node.ledger.contracts.training import TrainingRound as Record
 from node.ledger.contracts.training.types import EXPONENT_MIN
 
+UNABLE_REASON = "see the members' logs"
+"""The only reason that is published when preparing fails. The error may quote rows, or be a program's own text."""
+
 Calls = list[tuple[str, object]]
 """Transactions, each as its method and payload."""
 
@@ -65,6 +68,9 @@ class RoundPlan:
         """The work and the transactions that the current phase requires of this member."""
         job, record = view.job, view.round
         self._forget_stale(record)
+        if job.is_left_out(self._org) and self._org not in (*record.cohort, *record.candidates):
+            # The others serve it nothing of this round.
+            return [], []
         match record.phase:
             case Phase.COMMITTING:
                 return self._committing(job, record, is_early=view.closing is not None)
@@ -117,9 +123,7 @@ class RoundPlan:
             payload = Prepared(job.id, record.attempt, outcome.preparation, outcome.model, outcome.length)
             calls.append(("prepared", payload))
         elif prepare in self.failed:
-            # The worker has read the rows by now, so its error may depend on them.
-            reason = self.failed[prepare] if job.privacy_cost is None else "see the members' logs"
-            calls.append(("unable", Unable(job.id, record.attempt, ledger_reason(reason))))
+            calls.append(("unable", Unable(job.id, record.attempt, UNABLE_REASON)))
         return works, calls
 
     def _reducing(self, job: JobView, record: Record) -> tuple[list[Work], Calls]:

@@ -235,19 +235,10 @@ def test_statistics_that_the_others_no_longer_need_are_given_up():
     assert story.see() == [CancelWork(FetchStatistics(M2)), CancelWork(FetchStatistics(M3))]
 
 
-def test_a_preparation_that_fails_is_said_in_words_of_the_ledger():
-    story = Story(0)
-    story.commit_all()
-    story.see()
-    for org in (M1, M2, M3):
-        story.done(FetchStatistics(org))
-    effects = story.step(WorkFailed(Prepare(tuple(ORGS)), "no column\nage " + "x" * 400))
-    assert effects == [Submit("unable", Unable(story.id, 0, "no column age " + "x" * 286))]
-
-
-def test_a_private_job_keeps_the_reason_for_a_failed_preparation_off_the_ledger():
+@pytest.mark.parametrize("privacy_cost", [None, 1])
+def test_the_reason_for_a_failed_preparation_stays_off_the_ledger(privacy_cost):
     story = Story(0).commit_all()
-    story.step(LedgerView(replace(job(story.bench.view, story.id), privacy_cost=1), story.record))
+    story.step(LedgerView(replace(job(story.bench.view, story.id), privacy_cost=privacy_cost), story.record))
     for org in (M1, M2, M3):
         story.done(FetchStatistics(org))
     effects = story.step(WorkFailed(Prepare(tuple(ORGS)), "The training process was killed by SIGKILL: age 63"))

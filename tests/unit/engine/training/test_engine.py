@@ -236,7 +236,8 @@ async def test_data_that_nobody_can_prepare_fails_the_job_in_words(tmp_path):
     async with TrainingWorld(tmp_path, 4, recipe=b"impossible") as world:
         world.approve()
         await world.until_done()
-        assert world.job.reason == "the data cannot be prepared: nobody has the column age"
+        assert world.job.reason == "the data cannot be prepared: see the members' logs"
+        assert any("nobody has the column age" in line for line in world.members["m0"].log)
 
 
 @pytest.mark.parametrize("count", [4, 7])
