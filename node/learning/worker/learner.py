@@ -292,11 +292,13 @@ class ProcessLearner:
             files = (self._files.for_job(job) if self._isolates_jobs else self._files).find_all(program.files)
         except (BundleError, ExtraFileError, RequirementError) as error:
             raise LearnerError(str(error)) from error
+        # Libraries treat model configs as trusted, and some settings in them load code.
+        is_trusted = is_builtin(program) and not program.shared
         return replace(
             launch,
             source=source,
             files=files,
-            is_sandboxed=not is_builtin(program) and uses_sandbox(unconfined=self._unconfined),
+            is_sandboxed=not is_trusted and uses_sandbox(unconfined=self._unconfined),
             protected=self._protected,
         )
 

@@ -1,5 +1,6 @@
 """A job's worker gets only the approved recipe, and commands use only a model that has it."""
 
+import hashlib
 import json
 
 import pytest
@@ -12,6 +13,7 @@ from node.learning.spec.preprocessing import prepare, write_preprocessing
 from node.learning.spec.recipe import canonical_json, parse_recipe
 from node.learning.spec.statistics import Scaling
 from node.learning.worker.learner import ProcessLearner
+from node.programs.extra_files import ExtraFiles
 
 JOB = bytes(32)
 PERCEPTRON = builtin_programs()["perceptron"]
@@ -54,6 +56,19 @@ async def test_a_worker_gets_no_other_program_than_the_approved_one(tmp_path):
             await request
     with pytest.raises(Launched):
         await learner.load(JOB, preprocessing(recipe()), tmp_path)
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+async def test_a_built_in_program_runs_in_the_sandbox_if_the_proposer_supplies_its_files(tmp_path, is_shared):
+    (tmp_path / "config.json").write_bytes(b"{}")
+    files = {"config.json": hashlib.sha256(b"{}").hexdigest()}
+    content = recipe(files=files, shared={"config.json": 2} if is_shared else {})
+    learner = ProcessLearner("a", files=ExtraFiles([tmp_path]), remote=launch_only)
+
+    with pytest.raises(Launched) as launched:
+        await learner.load(JOB, preprocessing(content), tmp_path)
+
+    assert launched.value.args[0].is_sandboxed is is_shared
 
 
 def test_a_stored_model_with_another_recipe_is_not_used(tmp_path):
