@@ -11,7 +11,7 @@ from node.app.jobs.continuation import continued
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
 from node.base.codec import encode
-from node.engine.training.files import STARTS
+from node.engine.training.starts import STARTS
 from node.learning.evaluation.predict import judge
 from node.learning.program.catalog import builtin_programs
 from node.learning.spec.modelfile import open_model

@@ -534,12 +534,12 @@ class TrainingWorld:
         return killed
 
     async def models(self) -> dict[OrgId, bytes]:
-        """Wait until all running members have the job's result; return their files."""
+        """Wait until all running members that have not left have the job's result; return their files."""
         found: dict[OrgId, bytes] = {}
         assert self.job.result is not None
         async with asyncio.timeout(WAIT_S):
             for org, member in self.members.items():
-                if not member.alive:
+                if not member.alive or self.job.is_left_out(org):
                     continue
                 while (path := member.engine.result_path(self.job)) is None:  # noqa: ASYNC110 files give no event
                     await asyncio.sleep(0.01)

@@ -7,9 +7,8 @@ from typing import Any
 from node.app.folder.settings import Folder
 from node.app.jobs.stored_model import require_job_model
 from node.base.errors import ExplainedError
-from node.base.types import Digest, OrgId
-from node.edge.storage import PUBLIC_MODE, make_private_folder, write_atomically
-from node.engine.training.files import start_path
+from node.base.types import OrgId
+from node.engine.training.starts import stage_start
 from node.learning.spec.modelfile import start_of
 from node.learning.spec.recipe import Program, Recipe, Start, canonical_json, parse_recipe
 from node.ledger.contracts.training import JobTerms
@@ -33,9 +32,7 @@ def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> Job
     require_job_model(job, Path(job["model_path"]))
     file = Path(job["model_path"]).read_bytes()
     start = start_of(file)
-    path = start_path(folder.models, Digest(bytes.fromhex(start.sha256)))
-    make_private_folder(path.parent)
-    write_atomically(path, file, mode=PUBLIC_MODE)
+    stage_start(folder.models, file)
     recipe = parse_recipe(canonical_json(job["recipe"]))
     start = _start_after(recipe, start, job["model_round"])
     rounds = rounds or job["rounds"]

@@ -7,9 +7,8 @@ from pathlib import Path
 from node.app.folder.program_files import extra_files_of, make_shared_folder
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs, local_learner
-from node.base.types import Digest
-from node.edge.storage import PRIVATE_MODE, PUBLIC_MODE, make_private_folder, write_atomically
-from node.engine.training.files import start_path
+from node.edge.storage import PRIVATE_MODE, write_atomically
+from node.engine.training.starts import stage_start
 from node.learning.spec.modelfile import start_of
 from node.learning.spec.recipe import Program, canonical_json, custom_program_in, parse_recipe
 from node.learning.worker import one_shot
@@ -54,7 +53,5 @@ def _with_start(terms: JobTerms, folder: Folder, extra_files_dir: Path | None) -
         return terms
     file = one_shot.build_start_file(local_learner(folder.root, extra_files_dir), terms.recipe)
     start = start_of(file)
-    path = start_path(folder.models, Digest(bytes.fromhex(start.sha256)))
-    make_private_folder(path.parent)
-    write_atomically(path, file, mode=PUBLIC_MODE)
+    stage_start(folder.models, file)
     return replace(terms, recipe=canonical_json(recipe.model_copy(update={"start": start}).model_dump()))

@@ -4,7 +4,7 @@
   skipped.
 - If the ledger lists this member as absent, it submits `present` to rejoin, but not while it is loading data or backing
   off after a failure.
-- When a job is done, its result model is fetched once.
+- When a job is done, its result model is fetched once, unless this member has left the job.
 """
 
 from dataclasses import dataclass
@@ -193,7 +193,7 @@ class Scheduler:
         effects: list[Effect] = []
         for job in self._jobs:
             is_done = job.state is JobState.DONE and self._org in job.terms.participants
-            result = job.result if is_done else None
+            result = job.result if is_done and not job.is_left_out(self._org) else None
             if result is not None and self._requested.get(job.id) != result.model:
                 self._requested[job.id] = result.model
                 effects.append(FetchModel(job.id, result.training_round, result.model))

@@ -49,6 +49,7 @@ from node.engine.training.round_data import RunningRound
 from node.engine.training.rounds import RoundKey, Rounds
 from node.engine.training.secure import JobKeyStore, SecureAggregation
 from node.engine.training.serving import Server
+from node.engine.training.starts import StartFiles
 from node.engine.training.task import Member
 from node.engine.training.threads import return_freed_memory
 from node.engine.training.trainer import Rows, Trainer
@@ -124,15 +125,16 @@ class TrainingEngine(Capability):
         self._scheduler = Scheduler(org)
         self._report = Report(log)
         self._tasks = JobTasks(self._abandon)
-        self._server = Server(org, state, self._store, self._running, learner.start_of)
         self._loader = Loader(learner.worked_s, self)
         self._egress = egress
         member = Member(org, state, learner, self._store, fetcher, clock, entropy, egress, log)
         self._models = Models(member, self._stay_out)
+        self._starts = StartFiles(member, models, self._tasks, on_work_done)
+        self._server = Server(org, state, self._store, self._running, learner.start_of, self._starts.path)
         self.job_keys = JobKeyStore(inputs, sealer, entropy)
         self._secure = SecureAggregation(member, self.job_keys, self._running)
         self._worker = Worker(
-            Preparation(member, self._models, self._report.on_notes),
+            Preparation(member, self._models, self._starts, self._report.on_notes),
             Trainer(
                 member,
                 self._models,
@@ -145,7 +147,7 @@ class TrainingEngine(Capability):
             AllReduce(member, self._models),
             self._secure,
         )
-        self._retention = ModelRetention(state, self._store, self._models, learner.start_of, log)
+        self._retention = ModelRetention(self._store, self._models, log)
         self._schedule: deque[ScheduleInput] = deque()
         self._ready = asyncio.Event()
         self._behind = behind
@@ -201,6 +203,7 @@ class TrainingEngine(Capability):
             "notes": [
                 *self._report.notes,
                 *self._worker.trainer.notes(self._report.worked_on),
+                *self._starts.notes(),
                 *self._secure.notes(),
                 *([STILL_LOADING] if self._is_absent_loading() else []),
             ],
@@ -327,8 +330,10 @@ class TrainingEngine(Capability):
         if unread is None:
             self._jobs.clear()
             changed = jobs_of(training, self._org)
+            self._starts.resume(changed)
         else:
             changed = [job_view for id_ in unread if (job_view := job(training, id_)) is not None]
+            self._starts.follow(changed)
         for id_ in self._secure.ended_jobs(None if unread is None else changed):
             self._tasks.spawn(id_, self._secure.forget, id_)
         for job_view in changed:

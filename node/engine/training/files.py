@@ -42,8 +42,6 @@ _LOSSES_FILE = "losses.csv"
 _SLICE_BYTES = 4 << 20
 """A model is hashed and written in slices, so that the disk works meanwhile."""
 
-STARTS = "starts"
-
 DISK_ATTEMPTS = 3
 """A disk error is reported to the operator after this many attempts."""
 DISK_PAUSE_S = 1.0
@@ -207,28 +205,6 @@ class TrainingFiles:
         """The path of a training round's model."""
         return self._folder(job) / f"round-{training_round}.safetensors"
 
-    def start_path(self, digest: Digest) -> Path:
-        """The path of an initial model."""
-        return start_path(self._models, digest)
-
-    def write_start(self, digest: Digest, file: bytes) -> None:
-        """Store an initial model, which other participants may fetch. Raises `OSError`."""
-        path = self.start_path(digest)
-        make_private_folder(path.parent)
-        write_atomically(path, file, mode=PUBLIC_MODE)
-
-    def forget_start(self, digest: Digest) -> None:
-        """Delete an initial model. Raises `OSError`."""
-        self.start_path(digest).unlink(missing_ok=True)
-
-    def start(self, digest: Digest) -> bytes | None:
-        """The initial model with this SHA-256, if it exists."""
-        try:
-            file = self.start_path(digest).read_bytes()
-        except FileNotFoundError:
-            return None
-        return file if file_digest(file) == digest else None
-
     def forget(
         self, job: Digest, training_round: int, best: int | None = None, *, ended: bool = False, needed: int = 1
     ) -> None:
@@ -326,11 +302,6 @@ def read_losses(models: Path, job: Digest) -> dict[int, float]:
         with suppress(ValueError):
             losses[int(number)] = float(loss)
     return losses
-
-
-def start_path(models: Path, digest: Digest) -> Path:
-    """The path under `models` where the CLI leaves an initial model for the daemon."""
-    return models / STARTS / f"{digest.hex()}.safetensors"
 
 
 def file_digest(file: bytes) -> Digest:

@@ -10,21 +10,23 @@ from node.core.averaging import (
     PrepareOutcome,
 )
 from node.core.averaging.moments import added_values
-from node.engine.exchange import File
 from node.engine.training.files import Derived
 from node.engine.training.models import Model, Models
-from node.engine.training.pieces import StatisticsPiece, model_bytes_max
-from node.engine.training.requests import ModelRequest
+from node.engine.training.pieces import StatisticsPiece
+from node.engine.training.starts import StartFiles
 from node.engine.training.task import Member, Task, root_of
 
 
 class Preparation:
     """Runs `FetchStatistics` and `Prepare`. All methods may raise `LearnerError` and `OSError`."""
 
-    def __init__(self, member: Member, models: Models, on_notes: Callable[[Sequence[str]], None]) -> None:
+    def __init__(
+        self, member: Member, models: Models, starts: StartFiles, on_notes: Callable[[Sequence[str]], None]
+    ) -> None:
         """`on_notes` receives warnings derived from all members' statistics."""
         self._member = member
         self._models = models
+        self._starts = starts
         self._on_notes = on_notes
 
     async def fetch_statistics(self, task: Task, owner: OrgId) -> None:
@@ -45,7 +47,7 @@ class Preparation:
         blobs = {org: statistics[org].blob for org in candidates if org in statistics}
         if len(blobs) < len(candidates):
             raise LearnerError("this member's statistics are missing from its disk")
-        start = await self._initial_model(task)
+        start = await self._starts.wait_for(job, task.watch)
         async with self._member.heartbeat("preparing", task):
             prepared = await self._member.learner.prepare(job.id, job.terms.recipe, blobs, start)
         self._on_notes(prepared.notes)
@@ -57,19 +59,3 @@ class Preparation:
         await asyncio.to_thread(self._member.store.write_derived, job.id, Derived(candidates, preparation, model))
         moments = added_values(self._member.learner.pooled_layers(prepared.preparation))
         return PrepareOutcome(preparation, model, prepared.length + moments)
-
-    async def _initial_model(self, task: Task) -> bytes | None:
-        """The initial model, if the recipe names one. It is fetched from the proposer first, then from the others."""
-        job = task.job
-        start = self._member.learner.start_of(job.terms.recipe)
-        if start is None:
-            return None
-        digest, values = start
-        file = await asyncio.to_thread(self._member.store.start, digest)
-        if file is None:
-            piece = File(ModelRequest(job.id, 0, digest), digest, model_bytes_max(values))
-            holders = [job.proposer, *self._member.others(job.terms.participants)]
-            await self._member.fetch(job, piece, holders, task.watch)
-            file = piece.content
-            await asyncio.to_thread(self._member.store.write_start, digest, file)
-        return file

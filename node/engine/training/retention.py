@@ -5,35 +5,21 @@ from collections.abc import Callable
 from itertools import count
 from pathlib import Path
 
-from node.base.ports import LearnerError, StateReader
+from node.base.ports import LearnerError
 from node.base.types import Digest
 from node.engine.exchange import Watch
 from node.engine.training.files import TrainingFiles, disk_pause_s
 from node.engine.training.models import Models
 from node.engine.training.round_data import RunningRound
-from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import CONTRACT, JobState, JobView, newest_jobs
-
-JOBS_SCANNED_MAX = 100
-"""How many of the newest jobs are checked for a reference to an initial model before it is deleted."""
+from node.ledger.contracts.training import JobView
 
 
 class ModelRetention:
     """Fetches and prunes one member's model files."""
 
-    def __init__(
-        self,
-        state: StateReader,
-        store: TrainingFiles,
-        models: Models,
-        start_of: Callable[[bytes], tuple[Digest, int] | None],
-        log: Callable[[str], None],
-    ) -> None:
-        """`start_of` returns the digest and size of the initial model that a recipe names."""
-        self._state = state
+    def __init__(self, store: TrainingFiles, models: Models, log: Callable[[str], None]) -> None:
         self._store = store
         self._models = models
-        self._start_of = start_of
         self._log = log
 
     async def restore(self, job: JobView, training_round: int, model: Digest) -> Path:
@@ -87,14 +73,5 @@ class ModelRetention:
             await asyncio.to_thread(
                 self._store.forget, job.id, training_round, best, ended=not job.active, needed=needed
             )
-            start = self._start_of(job.terms.recipe)
-            if start is not None and training_round > 1 and not self._is_needed(start):
-                await asyncio.to_thread(self._store.forget_start, start[0])
         except OSError as error:
             self._log(f"cannot delete old training files: {error}")
-
-    def _is_needed(self, start: tuple[Digest, int]) -> bool:
-        """Whether a job that has not started training needs this initial model."""
-        waiting = (JobState.PROPOSED, JobState.PREPARING)
-        jobs = newest_jobs(view(self._state, CONTRACT), JOBS_SCANNED_MAX)
-        return any(job.state in waiting and self._start_of(job.terms.recipe) == start for job in jobs)

@@ -5,16 +5,21 @@
   member's only once that member has itself failed to fetch the sum.
 - Sums go to the job's participants, once the contributors are final.
 - Models go to the job's participants, once their round is closed.
+- A start file goes to the participants that have approved its job.
+
+`access` has the rules for who counts as a participant.
 """
 
 import asyncio
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Any
 
 from node.base.codec import encode
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId
 from node.engine.exchange import PIECE_BYTES, Chunks, Served
+from node.engine.training.access import NOT_A_PARTICIPANT, has_approved, why_no_access
 from node.engine.training.files import TrainingFiles
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
 from node.engine.training.round_data import RunningRound
@@ -31,8 +36,6 @@ from node.ledger.contracts.training import (
     why_not_leaves,
 )
 
-NOT_A_PARTICIPANT = "only the job's participants may fetch this"
-
 
 class Server:
     """Serves files and the data of running training rounds."""
@@ -44,13 +47,15 @@ class Server:
         store: TrainingFiles,
         running: Mapping[tuple[Digest, int], RunningRound],
         start_of: Callable[[bytes], tuple[Digest, int] | None],
+        start_path: Callable[[Digest], Path],
     ) -> None:
-        """`start_of` returns the digest and size of the initial model that a recipe names."""
+        """`start_of` returns the digest and size of the start file that a recipe names, `start_path` a job's copy."""
         self._org = org
         self._state = state
         self._store = store
         self._running = running
         self._start_of = start_of
+        self._start_path = start_path
 
     def served(self) -> tuple[Served[Any], ...]:
         """The request types, each with its access check and handler."""
@@ -67,7 +72,7 @@ class Server:
             return f"{request.owner} is not a candidate in the current round"
         if job_view.current.phase is not Phase.PREPARING or peer not in job_view.current.cohort:
             return "statistics are served only to the cohort, and only while the job is being prepared"
-        return None
+        return why_no_access(job_view, job_view.current, self._org, peer)
 
     async def _statistics(self, peer: OrgId, request: StatisticsRequest) -> Chunks:
         """Serve any candidate's statistics. The whole cohort may read them, and their owner may be offline."""
@@ -107,10 +112,9 @@ class Server:
             yield await to_thread_if_large(own.layout.update_bytes(start, stop), own.chunk, start, stop)
 
     def _why_no_result(self, peer: OrgId, request: ResultRequest) -> str | None:
-        job_view = self._job(request.job)
-        if job_view is None or peer not in job_view.terms.participants:
-            return NOT_A_PARTICIPANT
         record = self._record(request.job, request.training_round)
+        if (why := why_no_access(self._job(request.job), record, self._org, peer)) is not None:
+            return why
         # Before the contributors are final, two sums could differ by one member's update and so reveal it.
         if record is None or record.phase not in (Phase.CLOSING, Phase.CLOSED):
             return "sums are served only once the contributors are final"
@@ -134,19 +138,17 @@ class Server:
 
     def _why_no_model(self, peer: OrgId, request: ModelRequest) -> str | None:
         job_view = self._job(request.job)
-        if job_view is None or peer not in job_view.terms.participants:
-            return NOT_A_PARTICIPANT
-        if self._is_start(job_view, request):
-            return None
+        if job_view is not None and self._is_start(job_view, request):
+            return None if has_approved(job_view, peer) and not job_view.is_left_out(peer) else NOT_A_PARTICIPANT
         record = self._record(request.job, request.training_round)
+        if (why := why_no_access(job_view, record, self._org, peer)) is not None:
+            return why
         return "the ledger has no such model" if record is None or record.model != request.model else None
 
     async def _model(self, peer: OrgId, request: ModelRequest) -> Chunks:
         job_view = self._job(request.job)
         is_start = job_view is not None and self._is_start(job_view, request)
-        path = (
-            self._store.start_path(request.model) if is_start else self._store.path(request.job, request.training_round)
-        )
+        path = self._start_path(request.job) if is_start else self._store.path(request.job, request.training_round)
         size = await asyncio.to_thread(self._store.size_of, path, request.model)
         if size is None:
             raise BulkRefused("this member does not have the model")

@@ -11,6 +11,7 @@ from node.base.codec import encode
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId
 from node.engine.exchange import Chunks, Served
+from node.engine.training.access import why_no_access
 from node.engine.training.round_data import RoundData, RunningRound
 from node.engine.training.secure.holding import Holdings
 from node.engine.training.secure.pieces import Revealed, RevealRequest, SharesRequest
@@ -57,13 +58,13 @@ class ShareServer:
         yield encode(dealing.shares_for(peer))
 
     def _why_no_reveal(self, peer: OrgId, request: RevealRequest) -> str | None:
-        if self._secure_job(peer, request.job) is None:
+        if (job_view := self._secure_job(peer, request.job)) is None:
             return NOT_A_PARTICIPANT
         record = self._record(request)
         # Shares for two different sets of contributors would together unmask a single update.
         if record is None or record.phase not in (Phase.CLOSING, Phase.CLOSED):
             return "shares are revealed only once the contributors are final"
-        return None
+        return why_no_access(job_view, record, self._org, peer)
 
     async def _reveal(self, peer: OrgId, request: RevealRequest) -> Chunks:
         try:

@@ -176,6 +176,7 @@ async def test_a_participant_that_leaves_the_job_in_any_phase_does_not_stop_the_
         world.approve()
         await world.finished()
         assert world.record(3).candidates == (m0, m1)
+        assert world.members[gone].engine.result_path(world.job) is None
         # It was asked for nothing more that the ledger refuses.
         assert not [one for one in world.rejected if one[0] == gone and one[1] in ("present", "leave")]
 

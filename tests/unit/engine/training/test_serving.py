@@ -64,7 +64,9 @@ class Desk:
         self.preparation = RoundData(self.store, self.id, 0, LEAF)
         running = {(self.id, 0): RunningRound(None, self.preparation), (self.id, 1): RunningRound(None, data)}
         self.server = Server(M0, NoTransport(), lambda org: None)
-        self.server.register(TrainingServer(M0, self.bench.state, self.store, running, lambda recipe: None).served())
+        self.server.register(
+            TrainingServer(M0, self.bench.state, self.store, running, lambda recipe: None, None).served()
+        )
 
     def to(self, phase):
         steps = ["preparing", "committing", "reducing", "closing", "closed"]

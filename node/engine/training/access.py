@@ -1,0 +1,24 @@
+"""Who may fetch the results of a training round: its sums, its revealed shares and its model."""
+
+from node.base.types import OrgId
+from node.ledger.contracts.training import JobView, TrainingRound
+
+NOT_A_PARTICIPANT = "only the job's participants may fetch this, once they have approved it"
+HAS_LEFT = "a member that has left the job may fetch only the rounds that it took part in"
+
+
+def has_approved(job: JobView, org: OrgId) -> bool:
+    """Whether this member's approval of the job is on the ledger."""
+    return any(approval.org == org for approval in job.approvals)
+
+
+def why_no_access(job: JobView | None, record: TrainingRound | None, org: OrgId, peer: OrgId) -> str | None:
+    """Why `org` may not serve `peer` anything of this round; None if it may."""
+    if job is None or not has_approved(job, peer):
+        return NOT_A_PARTICIPANT
+    if not has_approved(job, org):
+        # Anyone can write the rounds of a job of its own, and name other jobs' models in them.
+        return f"{org} takes no part in this job"
+    if job.is_left_out(peer) and (record is None or peer not in (*record.cohort, *record.candidates)):
+        return HAS_LEFT
+    return None

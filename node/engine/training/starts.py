@@ -1,0 +1,199 @@
+"""Keeps each job's start file, the initial model that its recipe names, until the first round is over.
+
+A job gets the file only if its proposer has it: otherwise anyone could obtain a model by proposing a job that names its
+digest. So files are stored and served by job. A command stages a file by digest, because the job has no id yet, and
+only this member's own proposals take it from there. Releases before 0.4.0 kept all start files in that form.
+"""
+
+import asyncio
+import re
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from node.base.ports import LearnerError
+from node.base.types import Digest
+from node.edge.storage.files import PUBLIC_MODE, make_private_folder, write_atomically
+from node.engine.exchange import File, Watch
+from node.engine.training.access import has_approved
+from node.engine.training.files import file_digest
+from node.engine.training.isolation import JobTasks
+from node.engine.training.pieces import model_bytes_max
+from node.engine.training.requests import ModelRequest
+from node.engine.training.task import Member
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import CONTRACT, JobState, JobView
+
+STARTS = "starts"
+STAGED_S_MAX = 24 * 3600
+"""A staged file of this age belongs to no proposal that reached the ledger."""
+JOBS_SCANNED_MAX = 100
+"""How many of the newest jobs are checked after a restart. An older proposal is noticed when it next changes."""
+RETRY_S = 30.0
+"""The pause between attempts to fetch a file before it is needed."""
+_JOB_FILE = re.compile(r"job-([0-9a-f]{64})\.safetensors")
+
+
+def stage_start(models: Path, file: bytes) -> None:
+    """Leave a start file under `models` for the job that this member is about to propose. Raises `OSError`."""
+    make_private_folder(models / STARTS)
+    write_atomically(_staged_path(models / STARTS, file_digest(file)), file, mode=PUBLIC_MODE)
+
+
+class StartFiles:
+    """The start files of the jobs that this member has proposed or approved."""
+
+    def __init__(self, member: Member, models: Path, tasks: JobTasks, on_stored: Callable[[], None]) -> None:
+        """`on_stored` is called when there is a new file to serve."""
+        self._member = member
+        self._folder = models / STARTS
+        self._tasks = tasks
+        self._on_stored = on_stored
+        self._locks = defaultdict[Digest, asyncio.Lock](asyncio.Lock)
+        self._kept: dict[Digest, asyncio.Task[None] | None] = {}
+        """The jobs that have a file or will get one, each with the task that gets it."""
+        self._notes: dict[Digest, str] = {}
+
+    def path(self, job: Digest) -> Path:
+        """The path of a job's start file."""
+        return self._folder / f"job-{job.hex()}.safetensors"
+
+    def notes(self) -> list[str]:
+        """What the current job is waiting for, for this member's status."""
+        return list(self._notes.values())
+
+    def resume(self, started: Iterable[JobView]) -> None:
+        """Compare the stored files with the ledger after a restart or a snapshot, given this member's started jobs."""
+        for task in filter(None, self._kept.values()):
+            task.cancel()
+        names = (_JOB_FILE.fullmatch(path.name) for path in self._folder.glob("job-*"))
+        self._kept = {Digest(bytes.fromhex(name[1])): None for name in names if name}
+        jobs = view(self._member.state, CONTRACT)
+        stored = filter(None, (training.job(jobs, id_) for id_ in self._kept))
+        self._expire_staged()
+        self.follow([*stored, *started, *training.newest_jobs(jobs, JOBS_SCANNED_MAX)])
+
+    def follow(self, changed: Iterable[JobView]) -> None:
+        """Get the files that these jobs will need, and delete those that they no longer need."""
+        for job in changed:
+            if job.state is not JobState.PROPOSED and not (job.active and job.training_round <= 1):
+                if job.id in self._kept:
+                    self._tasks.spawn(job.id, self._delete, job.id, self._kept.pop(job.id))
+            elif self._kept.get(job.id) is None and self._wants(job):
+                self._kept[job.id] = self._tasks.spawn(job.id, self._get_early, job)
+
+    async def wait_for(self, job: JobView, watch: Watch) -> bytes | None:
+        """The job's start file; None if its recipe names none. Raises `LearnerError` and `OSError`."""
+        if self._digest(job) is None:
+            return None
+        try:
+            while (file := await self._get(job, watch)) is None:
+                if job.id not in self._notes:
+                    self._notes[job.id] = (
+                        f"{job.name} is waiting for its initial model from {job.proposer}, which is offline or "
+                        f"does not have it. To stop waiting, run: lepton job leave {job.id.hex()[:16]}"
+                    )
+                    self._member.log(self._notes[job.id])
+        finally:
+            self._notes.pop(job.id, None)
+        return file
+
+    def _wants(self, job: JobView) -> bool:
+        org = self._member.org
+        is_involved = org == job.proposer or (job.training_round == 0 and has_approved(job, org))
+        return is_involved and self._digest(job) is not None
+
+    def _digest(self, job: JobView) -> Digest | None:
+        start = self._member.learner.start_of(job.terms.recipe)
+        return None if start is None else start[0]
+
+    async def _get_early(self, job: JobView) -> None:
+        """Get the file while its proposer is online, which it need not be when the job starts."""
+        # Round 0 tries again, and reports the error.
+        with suppress(LearnerError, OSError):
+            while await self._get(job, Watch()) is None and job.proposer != self._member.org:  # noqa: ASYNC110 a retry
+                await asyncio.sleep(RETRY_S)
+
+    async def _get(self, job: JobView, watch: Watch) -> bytes | None:
+        """Store and return the file; None if nobody provides it now."""
+        start = self._member.learner.start_of(job.terms.recipe)
+        assert start is not None
+        digest, values = start
+        async with self._locks[job.id]:
+            if (file := await asyncio.to_thread(_read, [self.path(job.id)], digest)) is not None:
+                return file
+            file = await asyncio.to_thread(_read, self._local_copies(job, digest), digest)
+            if file is None and has_approved(job, self._member.org):
+                piece = File(ModelRequest(job.id, 0, digest), digest, model_bytes_max(values))
+                file = await self._fetch(job, piece, watch)
+            if file is not None:
+                await asyncio.to_thread(self._store, job, digest, file)
+                self._on_stored()
+            return file
+
+    def _local_copies(self, job: JobView, digest: Digest) -> list[Path]:
+        """Where this member may have the file from the job's proposer, or as a model that the proposer has too."""
+        member, jobs = self._member, view(self._member.state, CONTRACT)
+        paths = [_staged_path(self._folder, digest)] if job.proposer == member.org else []
+        for other in filter(None, (training.job(jobs, id_) for id_ in self._kept)):
+            if other.proposer == job.proposer and self._digest(other) == digest:
+                paths.append(self.path(other.id))
+        for other in training.jobs_of(jobs, member.org):
+            is_shared = job.proposer in other.terms.participants and not other.is_left_out(job.proposer)
+            if is_shared and other.result is not None and other.result.model == digest:
+                paths.append(member.store.path(other.id, other.result.training_round))
+        return paths
+
+    async def _fetch(self, job: JobView, piece: File, watch: Watch) -> bytes | None:
+        holders = [job.proposer, *self._member.others(job.terms.participants)]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None) as limit:
+                giving_up = Watch(watch.arrived, watch.waiting, lambda reason: limit.reschedule(0))
+                await self._member.fetch(job, piece, holders, giving_up)
+                return piece.content
+        return None
+
+    def _store(self, job: JobView, digest: Digest, file: bytes) -> None:
+        make_private_folder(self._folder)
+        write_atomically(self.path(job.id), file, mode=PUBLIC_MODE)
+        if job.proposer == self._member.org:
+            _staged_path(self._folder, digest).unlink(missing_ok=True)
+        if job.id not in self._kept:
+            # The job ended during the write, which cannot be cancelled.
+            self.path(job.id).unlink(missing_ok=True)
+
+    async def _delete(self, job: Digest, getting: "asyncio.Task[None] | None") -> None:
+        if getting is not None:
+            getting.cancel()
+        self._locks.pop(job, None)
+        try:
+            await asyncio.to_thread(self.path(job).unlink, missing_ok=True)
+        except OSError as error:
+            self._member.log(f"cannot delete the initial model of job {job.hex()[:16]}: {error}")
+
+    def _expire_staged(self) -> None:
+        with suppress(OSError):
+            staged = (path for path in self._folder.glob("*.safetensors") if not _JOB_FILE.fullmatch(path.name))
+            if not (expired := {path for path in staged if path.stat().st_mtime < time.time() - STAGED_S_MAX}):
+                return
+            for job in training.jobs_in(view(self._member.state, CONTRACT), JobState.PROPOSED, JobState.PREPARING):
+                if job.proposer == self._member.org and (digest := self._digest(job)) is not None:
+                    expired.discard(_staged_path(self._folder, digest))
+            for path in expired:
+                path.unlink()
+
+
+def _staged_path(folder: Path, digest: Digest) -> Path:
+    return folder / f"{digest.hex()}.safetensors"
+
+
+def _read(paths: Iterable[Path], digest: Digest) -> bytes | None:
+    """The content of the first of these files that has this SHA-256."""
+    for path in paths:
+        with suppress(FileNotFoundError):
+            if file_digest(file := path.read_bytes()) == digest:
+                return file
+    return None
