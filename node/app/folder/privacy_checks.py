@@ -1,11 +1,13 @@
 """Privacy checks that only the member can make: the ledger reads neither recipes nor rows."""
 
+import json
 import os
 from collections.abc import Collection, Mapping
 from functools import lru_cache
 from pathlib import Path
 from typing import BinaryIO
 
+from node.base.documents import read_object
 from node.base.ports import LearnerError
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import Vault, VaultError, Version
@@ -19,12 +21,15 @@ RECIPES_CACHED_MAX = 16
 
 
 def why_inconsistent(job: JobView) -> str | None:
-    """Why the job's privacy cost on the ledger is not what its recipe would spend; None if it is.
+    """Why the job's terms may not mean what they appear to; None if they do.
 
-    Budgets and the egress policy trust the cost, while the recipe determines the noise. The proposer chooses both.
+    Budgets and the egress policy trust the privacy cost on the ledger, while the recipe determines the noise. The
+    proposer chooses both.
     """
     settings = _privacy_of(job.terms.recipe)
-    if settings is None:
+    if _is_ambiguous(job.terms.recipe):
+        problem = "its recipe has a duplicate key or is not plain UTF-8 JSON, so it cannot be shown as it would be run"
+    elif settings is None:
         problem = None if job.privacy_cost is None else "it claims differential privacy, but its recipe has none"
     elif job.privacy_cost is None:
         problem = "its recipe uses differential privacy, but it declares no cost to the ledger"
@@ -76,6 +81,16 @@ def _are_equal(first: BinaryIO, second: BinaryIO) -> bool:
         if chunk != second.read(CHUNK_BYTES):
             return False
     return not second.read(1)
+
+
+@lru_cache(maxsize=RECIPES_CACHED_MAX)
+def _is_ambiguous(recipe: bytes) -> bool:
+    """Whether the parsers behind the approval prompt and the training process could disagree on the recipe."""
+    try:
+        read_object(recipe)
+    except ValueError:
+        return True
+    return json.detect_encoding(recipe) != "utf-8"
 
 
 @lru_cache(maxsize=RECIPES_CACHED_MAX)

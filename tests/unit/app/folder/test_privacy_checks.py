@@ -1,9 +1,11 @@
-"""Recognizing copies of budgeted data in folders."""
+"""Recognizing ambiguous recipes, and copies of budgeted data in folders."""
+
+from types import SimpleNamespace
 
 import pytest
 from PIL import Image
 
-from node.app.folder.privacy_checks import require_no_budgeted_copy
+from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of
 from node.base.ports import LearnerError
@@ -15,6 +17,22 @@ from node.edge.vault import open_source
 @pytest.fixture
 def vault(tmp_path):
     return vault_of(Folder(tmp_path / "ada"), OrgId("ada"), [held_key(KeyName.DATA, 1, bytes(range(32)))])
+
+
+@pytest.mark.parametrize(
+    ("recipe", "is_refused"),
+    [
+        (b'{"seed":0}', False),
+        (b'{"seed":0,"seed":0}', True),
+        (b'{"model":{"kind":"logistic","kind":"program"}}', True),
+        ('{"seed":0}'.encode("utf-8-sig"), True),
+        ('{"seed":0}'.encode("utf-16"), True),
+    ],
+)
+def test_a_recipe_that_parsers_could_read_differently_is_refused(recipe, is_refused):
+    job = SimpleNamespace(terms=SimpleNamespace(recipe=recipe), privacy_cost=None, proposer="east")
+
+    assert ("cannot be shown as it would be run" in (why_inconsistent(job) or "")) is is_refused
 
 
 def test_a_budgeted_table_is_found_in_a_folder_under_any_name(tmp_path, vault):
