@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from node.base.accounting import DEFAULT_DELTA, epsilon_of
+from node.base.text import unsafe_character
 from node.learning.spec.open_categories import ADDED_PER_COLUMN_MAX
 from node.learning.spec.recipe import privacy_in
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
@@ -57,6 +58,10 @@ LEARN_CATEGORIES: Final = (
     "The job has open columns: participants see the names of your categories with at least {rows} rows, up to "
     "{categories} per column, even with secure aggregation. The names are also stored in the model."
 )
+LEARN_SPLIT: Final = (
+    "Your column {split} decides which rows are held out, so all of this can reveal something about that column."
+)
+LEARN_WEIGHT: Final = "Your column {weight} weights the rows, so an update can be dominated by the heaviest ones."
 LEARN_UPDATES: Final = "Other participants see parts of your raw updates."
 LEARN_NOISY_UPDATES: Final = "Other participants see parts of your updates, but only after you have added noise."
 EARLY_START: Final = (
@@ -176,7 +181,18 @@ def _learned(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
         models, updates = LEARN_MODELS_AND_STATISTICS if recipe.get("columns") else LEARN_MODELS, LEARN_UPDATES
     hides_updates = job["aggregation"]["secure"] or len(job["participants"]) == 1
     sentences = [public, models, *[LEARN_CATEGORIES] * _adds_categories(recipe), *[updates] * (not hides_updates)]
-    return Protection("learned", tuple(sentences), {"rows": CATEGORY_ROWS_MIN, "categories": ADDED_PER_COLUMN_MAX})
+    named = {} if job["privacy"] else _other_columns(recipe)
+    sentences += [*[LEARN_SPLIT] * ("split" in named), *[LEARN_WEIGHT] * ("weight" in named)]
+    values = {"rows": CATEGORY_ROWS_MIN, "categories": ADDED_PER_COLUMN_MAX, **named}
+    return Protection("learned", tuple(sentences), values)
+
+
+def _other_columns(recipe: Mapping[str, Any]) -> dict[str, str]:
+    """The columns that the job reads besides its inputs and its label."""
+    split = recipe.get("held_out")
+    names = {"split": split.get("latest") if isinstance(split, dict) else split, "weight": recipe.get("weight")}
+    # A name with control characters makes the recipe invalid.
+    return {use: name for use, name in names.items() if isinstance(name, str) and not unsafe_character(name)}
 
 
 def _has_program(recipe: Mapping[str, Any]) -> bool:

@@ -45,6 +45,14 @@ def test_a_plain_job_says_what_it_exposes():
     assert "statistics" in lines["learned"]
 
 
+@pytest.mark.parametrize("held_out", ["hiv", {"latest": "hiv"}])
+def test_columns_that_split_or_weight_the_rows_are_named(held_out):
+    learned = summary(SECURE, recipe={"columns": [{}], "held_out": held_out, "weight": "salary"})["learned"]
+
+    assert "Your column hiv decides which rows are held out" in learned
+    assert "Your column salary weights the rows" in learned
+
+
 def test_open_columns_are_disclosed_also_in_a_secure_job_but_not_in_a_continued_one():
     recipe = {"columns": [{}, {"open": True}]}
 
