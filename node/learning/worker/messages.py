@@ -1,22 +1,26 @@
 """Schemas and size limits for the worker's replies.
 
-The worker may run untrusted programs, so each reply header is validated before its body is read.
+The worker may run untrusted programs, so each reply header is validated before its body is read. Text for the
+operator is escaped and shortened. `output_checks` decides what may reach other members.
 """
 
 from collections.abc import Sequence
 from functools import cache
 from typing import Annotated, Any, Final, Literal, Self, TypeVar
 
-from pydantic import Field, StringConstraints, TypeAdapter, ValidationError, model_validator
+from pydantic import AfterValidator, Field, StringConstraints, TypeAdapter, ValidationError, model_validator
 
 from node.base.errors import describe_errors
 from node.base.metrics import METRICS_MAX, Evaluation
 from node.base.selection import METRIC_NAME
+from node.base.text import unsafe_character
+from node.learning.evaluation.reports import NOTES_MAX
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX
-from node.learning.spec.recipe import PARAMETERS_MAX
+from node.learning.spec.recipe import COLUMNS_MAX, PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.programs.framing import BODY_BYTES_MAX, FrameError
+from node.programs.output import LINE_CHARACTERS_MAX, printable
 
 ROWS_MAX: Final = 2**53
 JSON_BYTES_MAX: Final = 1 << 28
@@ -24,12 +28,32 @@ ERROR_CHARACTERS_MAX: Final = 300
 """Validation errors quote field names, which an untrusted worker can make arbitrarily long."""
 
 
+def safe_line(text: str) -> str:
+    """Escape and shorten a worker's text for display. Applying this again changes nothing."""
+    text = text[: LINE_CHARACTERS_MAX + 1]
+    # `printable` would also escape the joiners that column names may contain.
+    return _shortened(text if unsafe_character(text) is None else printable(text))
+
+
+def safe_message(text: str) -> str:
+    """Like `safe_line`, but keep line breaks, which the exceptions of libraries often have."""
+    return _shortened("\n".join(map(safe_line, text[: LINE_CHARACTERS_MAX + 1].split("\n"))))
+
+
+def _shortened(text: str) -> str:
+    return text if len(text) <= LINE_CHARACTERS_MAX else f"{text[: LINE_CHARACTERS_MAX - 3]}..."
+
+
+Line = Annotated[str, AfterValidator(safe_line)]
+Notes = Annotated[tuple[Line, ...], AfterValidator(lambda notes: notes[:NOTES_MAX])]
+
+
 class ProgressReply(StrictModel):
     """A progress report. Any number of these may precede the final reply."""
 
     kind: Literal["progress"]
     parts: tuple[()]
-    line: str
+    line: Line
 
 
 class ErrorReply(StrictModel):
@@ -37,7 +61,7 @@ class ErrorReply(StrictModel):
 
     kind: Literal["error"]
     parts: tuple[()]
-    reason: str
+    reason: Annotated[str, AfterValidator(safe_message)]
 
 
 class StatisticsReply(StrictModel):
@@ -46,9 +70,9 @@ class StatisticsReply(StrictModel):
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=BLOB_BYTES_MAX)]]
     rows: int = Field(ge=0, le=ROWS_MAX)
-    notes: tuple[str, ...]
-    reading: tuple[str, ...]
-    outside: dict[str, str]
+    notes: Notes
+    reading: Notes
+    outside: dict[Line, Line] = Field(max_length=COLUMNS_MAX + 1)
 
 
 class StartReply(StrictModel):
@@ -64,7 +88,7 @@ class PrepareReply(StrictModel):
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=PREPROCESSING_BYTES_MAX)], int]
     length: int = Field(ge=1, le=PARAMETERS_MAX)
-    notes: tuple[str, ...]
+    notes: Notes
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -107,7 +131,7 @@ class TrainReply(StrictModel):
     parts: tuple[Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX)]]
     loss: float
     metrics: EvaluationMessage | None = None
-    notes: tuple[str, ...] = ()
+    notes: Notes = ()
     """For the job's log."""
 
     added = ("notes",)
@@ -133,7 +157,7 @@ class JsonReply(StrictModel):
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=JSON_BYTES_MAX)]]
-    notes: tuple[str, ...] = ()
+    notes: Notes = ()
 
 
 class FinetuneReply(StrictModel):
@@ -171,7 +195,7 @@ def read_reply(
     try:
         reply: ProgressReply | ErrorReply | FinalReply = _reader(reply_type).validate_json(header)
     except ValidationError as error:
-        raise FrameError(describe_errors(error)[:ERROR_CHARACTERS_MAX]) from error
+        raise FrameError(safe_line(describe_errors(error))[:ERROR_CHARACTERS_MAX]) from error
     parts: Sequence[int] = reply.parts
     if sum(parts) != body_length:
         raise FrameError("the part sizes do not add up to the body length")

@@ -1,6 +1,7 @@
 """Runs one operation on a custom model program in a temporary, sandboxed subprocess. Used by commands."""
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import asdict
 from pathlib import Path
@@ -9,6 +10,7 @@ from typing import Any, Final, TypeVar
 import numpy as np
 from pydantic import ConfigDict, TypeAdapter, ValidationError
 
+from node.base.documents import read_object
 from node.base.errors import describe_errors
 from node.base.ports import LearnerError
 from node.base.types import Digest
@@ -17,6 +19,7 @@ from node.learning.evaluation.dry_run import TRIAL, Trial
 from node.learning.evaluation.reports import (
     MODEL_COMPARISON,
     MODEL_REPORT,
+    NOTES_MAX,
     JobSplit,
     ModelComparison,
     ModelReport,
@@ -25,7 +28,7 @@ from node.learning.evaluation.reports import (
 from node.learning.spec.modelfile import open_model, write_fine_tuned
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.worker.learner import ProcessLearner
-from node.learning.worker.messages import ExportReply, FinetuneReply, JsonReply
+from node.learning.worker.messages import ExportReply, FinetuneReply, JsonReply, safe_line
 
 _PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(
     list[float] | list[dict[str, float]] | list[np.ndarray] | list[dict[str, np.ndarray]],
@@ -52,8 +55,13 @@ def try_program(
     max_update: float | None = None,
 ) -> Trial:
     """Run `dry_run.try_job` in a worker."""
+
+    def report(line: str) -> None:
+        if line.isdecimal() and int(line) <= rounds:
+            progress(int(line))
+
     request = {"do": "try", "rounds": rounds, "max_update": max_update}
-    reply = learner.call(_JOB, request, [recipe], JsonReply, lambda line: progress(int(line)), data)
+    reply = learner.call(_JOB, request, [recipe], JsonReply, report, data)
     _, (body,) = _run(learner, reply)
     return _validate(TRIAL, body)
 
@@ -139,6 +147,16 @@ def _run(learner: ProcessLearner, reply: Awaitable[T]) -> T:
 def _validate(adapter: TypeAdapter[T], body: bytes) -> T:
     """Validate a reply body, which is untrusted because the program controls the worker."""
     try:
-        return adapter.validate_json(body)
-    except ValidationError as error:
-        raise LearnerError(f"The program's process sent an invalid reply: {describe_errors(error)}.") from error
+        return adapter.validate_json(json.dumps(_with_safe_text(read_object(body))))
+    except (ValueError, RecursionError) as error:
+        reason = safe_line(describe_errors(error) if isinstance(error, ValidationError) else str(error))
+        raise LearnerError(f"The program's process sent an invalid reply: {reason}.") from error
+
+
+def _with_safe_text(value: Any, name: str = "") -> Any:
+    """Escape and shorten every string in a JSON value, and limit the number of notes."""
+    if isinstance(value, dict):
+        return {safe_line(key): _with_safe_text(item, key) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_with_safe_text(item) for item in (value[:NOTES_MAX] if name == "notes" else value)]
+    return safe_line(value) if isinstance(value, str) else value
