@@ -1,4 +1,4 @@
-"""Who may fetch the results of a training round: its sums, its revealed shares and its model."""
+"""Who may fetch a job's start file, and the statistics, sums, revealed shares and model of a round."""
 
 from node.base.types import OrgId
 from node.ledger.contracts.training import JobView, TrainingRound
@@ -10,6 +10,13 @@ HAS_LEFT = "a member that has left the job may fetch only the rounds that it too
 def has_approved(job: JobView, org: OrgId) -> bool:
     """Whether this member's approval of the job is on the ledger."""
     return any(approval.org == org for approval in job.approvals)
+
+
+def why_no_start(job: JobView, org: OrgId, peer: OrgId) -> str | None:
+    """Why `org` may not serve `peer` the job's start file; None if it may."""
+    if not has_approved(job, peer) or job.is_left_out(peer):
+        return NOT_A_PARTICIPANT
+    return None if org == job.proposer or has_approved(job, org) else f"{org} takes no part in this job"
 
 
 def why_no_access(job: JobView | None, record: TrainingRound | None, org: OrgId, peer: OrgId) -> str | None:

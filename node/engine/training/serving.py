@@ -19,7 +19,7 @@ from node.base.codec import encode
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId
 from node.engine.exchange import PIECE_BYTES, Chunks, Served
-from node.engine.training.access import NOT_A_PARTICIPANT, has_approved, why_no_access
+from node.engine.training.access import why_no_access, why_no_start
 from node.engine.training.files import TrainingFiles
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
 from node.engine.training.round_data import RunningRound
@@ -139,7 +139,7 @@ class Server:
     def _why_no_model(self, peer: OrgId, request: ModelRequest) -> str | None:
         job_view = self._job(request.job)
         if job_view is not None and self._is_start(job_view, request):
-            return None if has_approved(job_view, peer) and not job_view.is_left_out(peer) else NOT_A_PARTICIPANT
+            return why_no_start(job_view, self._org, peer)
         record = self._record(request.job, request.training_round)
         if (why := why_no_access(job_view, record, self._org, peer)) is not None:
             return why

@@ -1,0 +1,126 @@
+"""Every bulk request outside of training rounds against every role in `bulk_access`."""
+
+import hashlib
+import json
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from node.app.daemon.job_files import JobFileRequest
+from node.base.types import Digest
+from node.engine.tasks.requests import Serving, TaskInput, TaskResult, TaskResultFile
+from node.engine.training.files import file_digest
+from node.engine.transfer.requests import (
+    ChunksRequest,
+    DigestsRequest,
+    EnvelopeRequest,
+    Fetching,
+    Keeping,
+    KeyRequest,
+    RecordRequest,
+)
+from node.ledger.contracts import resources, tasks
+from node.ledger.contracts.access import Fetch
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.replicas import Replicate
+from node.ledger.contracts.training import (
+    Aggregation,
+    Approve,
+    JobTerms,
+    Leave,
+    Start,
+)
+from node.testing.cluster import Cluster
+from node.testing.contract_bench import ContractBench
+from tests.tools.bulk_access import (
+    LEFT,
+    NOTHING,
+    OTHERS,
+    OUTSIDE,
+    REMOVED,
+    SAME_DIGEST,
+    TASKS,
+    TRAINING,
+    UNAPPROVED,
+    early_start,
+)
+from tests.tools.sharing import add_rows, grant, say
+
+
+@pytest.mark.slow
+async def test_all_other_requests(tmp_path):
+    async with Cluster(6, network="memory") as cluster:
+        owner, entitled, holder, left, late, outsider = (member.org for member in cluster.running)
+        handlers = {org: cluster[org].up.exchange._served for org in (owner, entitled, holder)}
+        assert handlers[owner].keys() == {*TRAINING, *TASKS, *OTHERS}, "every kind of request needs a row"
+        served = {}
+
+        def check(server, peer, request, askers):
+            handler = handlers[server][request.TAG]
+            assert handler.why_not(peer, request) is None, request
+            roles = {role for role, (org, asked) in askers.items() if handler.why_not(org, asked or request) is None}
+            served.setdefault(request.TAG, set()).update(roles)
+
+        await add_rows(cluster, "m1/rows", "age\n1\n", tmp_path)
+        await say(cluster, owner, "replicas", "replicate", Replicate("m1/rows", 1, holder))
+        basis = await grant(cluster, "m1/rows", entitled, Operation.DOWNLOAD)
+        fetch = await say(cluster, entitled, "access", "fetch", Fetch(basis, 1))
+
+        source = Digest(hashlib.sha256(b"# a program").digest())
+        recipe = json.dumps({"model": {"kind": "program", "sha256": source.hex()}}).encode()
+        terms = JobTerms("job", "tests", (owner, entitled, holder, left, late), 1, 1, recipe)
+        job = await say(cluster, owner, "training", "propose-with-early-start", early_start(terms, Aggregation()))
+        own_job = await say(cluster, outsider, "training", "propose", replace(terms, participants=(owner, outsider)))
+        file = JobFileRequest(job, source, 0, 1)
+        check(owner, entitled, file, {UNAPPROVED: (late, None)})
+        for org in (owner, entitled, holder, left):
+            await say(cluster, org, "training", "approve", Approve(job, NOTHING, 1))
+        await say(cluster, owner, "training", "start", Start(job))
+        await say(cluster, left, "training", "leave", Leave(job, ""))
+
+        askers = {OUTSIDE: (outsider, None), REMOVED: (late, None), LEFT: (left, None)}
+        check(owner, entitled, file, askers | {SAME_DIGEST: (outsider, replace(file, job=own_job))})
+        askers |= {UNAPPROVED: (late, None), SAME_DIGEST: (outsider, None)}
+        for server, peer, request in (
+            (owner, entitled, KeyRequest(basis, 1)),
+            (owner, entitled, EnvelopeRequest(fetch)),
+            (holder, owner, RecordRequest("m1/rows", 1)),
+            (owner, entitled, DigestsRequest(Fetching(fetch))),
+            (owner, holder, DigestsRequest(Keeping("m1/rows", 1))),
+            (holder, entitled, ChunksRequest(Fetching(fetch), 0, 1)),
+            (holder, owner, ChunksRequest(Keeping("m1/rows", 1), 0, 1)),
+        ):
+            check(server, peer, request, askers)
+        for tag in OTHERS.keys() - served.keys():
+            # These checks ignore the request.
+            served[tag] = {
+                role for role, (org, _) in askers.items() if handlers[holder][tag].why_not(org, None) is None
+            }
+
+    assert served == OTHERS
+
+
+def test_task_requests():
+    bench, secret = ContractBench(tasks.TASKS, ["owner", "runner", "other"]), file_digest(b"secret")
+    proposal = tasks.Propose("a", NOTHING, NOTHING, 9, (), "", resources.Amount(1, 1), 10**6, 10**6)
+    task, _ = bench.call("owner", "propose", proposal)
+    bench.call("runner", "take", tasks.Take((), (task,), 1))
+    bench.call("runner", "take", tasks.Take((tasks.Report(task, 0, NOTHING),), (), 0))
+    own_task, _ = bench.call("other", "propose", replace(proposal, inputs=secret))
+    permissions = SimpleNamespace(why_not_granted=lambda range_id, task: None)
+    served = {}
+
+    for server, peer, request in (
+        ("owner", "runner", TaskInput(task, secret)),
+        ("runner", "owner", TaskResult(task, 0)),
+        ("runner", "owner", TaskResultFile(task, 0, 0, "out")),
+    ):
+        serving = Serving(server, bench.state, None, lambda task: {secret.hex()}, permissions)
+        (handler,) = (each for each in serving.served() if each.request is type(request))
+        # Tasks know nothing of jobs, so the other roles are all outsiders.
+        asked = {OUTSIDE: request, SAME_DIGEST: replace(request, task=own_task)}
+        assert handler.why_not(peer, request) is None
+        served[request.TAG] = {role for role in asked if handler.why_not("other", asked[role]) is None}
+
+    assert served == TASKS

@@ -1,0 +1,80 @@
+"""Every training request against every role in `bulk_access`, at the moment when it is served to a participant."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from node.engine.training.files import file_digest
+from node.engine.training.requests import ModelRequest
+from node.ledger.contracts.training import (
+    Aggregation,
+    Approve,
+    ApproveSecure,
+    Commit,
+    JobState,
+    Leave,
+    Prepared,
+    Start,
+)
+from tests.tools.bulk_access import (
+    LEFT,
+    NOTHING,
+    OUTSIDE,
+    REMOVED,
+    ROLES,
+    SAME_DIGEST,
+    TRAINING,
+    UNAPPROVED,
+    early_start,
+)
+from tests.tools.start_world import START, StartWorld, recipe_with
+
+
+@pytest.mark.virtual_time
+async def test_training_requests(tmp_path):
+    async with StartWorld(tmp_path, 6, rounds=2) as world:
+        honest, left, late, outsider = world.orgs[:3], *world.orgs[3:]
+        for org in (left, late, outsider):
+            await world.members[org].stop()
+        own_job, served, checked = world.propose(outsider, participants=(outsider,)), set(), set()
+        world.call(outsider, "approve", Approve(own_job, NOTHING, 1))
+
+        def check(server, peer, request, chunk=b""):
+            handler = world.members[server].server._served[request.TAG]
+            askers = {
+                OUTSIDE: (outsider, request),
+                UNAPPROVED if world.job.state is JobState.PROPOSED else REMOVED: (late, request),
+                SAME_DIGEST: (outsider, replace(request, job=own_job)),
+            }
+            if world.job.is_left_out(left):
+                askers[LEFT] = (left, request)
+            assert handler.why_not(peer, request) is None
+            checked.update((request.TAG, role) for role in askers)
+            served.update((request.TAG, role) for role, asked in askers.items() if handler.why_not(*asked) is None)
+
+        world.on_served = check
+        world.stage("m0")
+        terms = replace(world.terms, participants=(*honest, left, late), minimum=3, recipe=recipe_with(START))
+        secure = Aggregation(secure=True, max_update_billionths=4 * 10**9)
+        world.id = world.call("m0", "propose-with-early-start", early_start(terms, secure))
+        for org in (*honest, left):
+            key = world.members[org].engine.job_keys.create(world.id)
+            world.call(org, "approve-secure", ApproveSecure(Approve(world.id, NOTHING, 100), key))
+        await asyncio.sleep(1)
+        world.call("m0", "start", Start(world.id))
+        world.call(left, "leave", Leave(world.id, ""))
+        await asyncio.sleep(0)
+        check("m0", "m1", ModelRequest(world.id, 0, file_digest(START)))
+        await world.finished()
+
+        # Alone in its job, the outsider can make the ledger say that its round 0 ended with the other job's model.
+        model = world.record(0).model
+        world.call(outsider, "commit", Commit(own_job, 0, NOTHING, 0, 0))
+        world.call(outsider, "prepared", Prepared(own_job, 0, NOTHING, model, 1))
+        check("m0", "m1", ModelRequest(world.id, 0, model))
+        check("m0", "m1", ModelRequest(world.id, 2, world.job.model))
+
+    assert served == {(tag, role) for tag, roles in TRAINING.items() for role in roles}
+    # Only a start file exists before every remaining participant has approved.
+    assert checked == {(tag, role) for tag in TRAINING for role in ROLES if role != UNAPPROVED or tag == "ModelRequest"}
