@@ -378,6 +378,10 @@ class Learner(Protocol):
         """Validate `data` (CSV or Parquet) against the recipe and compute its statistics."""
         ...
 
+    def check_statistics(self, recipe: bytes, blob: bytes) -> None:
+        """Reject statistics that this member may not share, as `statistics` does. For stored ones. Blocking."""
+        ...
+
     def start_of(self, recipe: bytes) -> tuple[Digest, int] | None:
         """The SHA-256 of the file with the initial parameters, and their count, if the recipe names one."""
         ...

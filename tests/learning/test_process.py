@@ -15,8 +15,10 @@ import pytest
 from node.base.ports import Learner, LearnerError, PreparedModel
 from node.base.types import Digest, OrgId
 from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.spec.statistics import write_blob
 from node.learning.training.initialization import initial_parameters
 from node.learning.worker.learner import PROCESSES_MAX, ProcessLearner
+from node.learning.worker.output_checks import prepared_model
 from node.programs.process import STDERR_BYTES_MAX
 
 pytestmark = pytest.mark.slow
@@ -36,6 +38,9 @@ def recipe(hidden: list[int] | None = None, **training: object) -> bytes:
             "seed": 0,
         }
     ).encode()
+
+
+PREPROCESSING = prepared_model(recipe(), {A: write_blob({"age": range(30)}, {})}, b"").preparation
 
 
 @pytest.fixture
@@ -268,7 +273,7 @@ async def test_an_answer_that_is_malformed_is_a_refusal_and_ends_the_process_and
     learner = ProcessLearner(A, command=[sys.executable, "-c", SAYING, repr(header), part])
 
     with pytest.raises(LearnerError, match="sent an invalid reply"):
-        await learner.train(JOB, b"", data, 1, b"base", ignore)
+        await learner.train(JOB, PREPROCESSING, data, 1, b"base", ignore)
 
     assert learner.process_id(JOB) is None
     assert children() == []
@@ -315,7 +320,8 @@ from node.programs.framing import frame_head
 while request := read_request(sys.stdin.buffer):
     if request[0]["do"] == "statistics":
         answer = {"kind": "done", "rows": 1, "notes": [], "reading": [], "outside": {}}
-        sys.stdout.buffer.write(frame_head(answer, [b"{}"]) + b"{}")
+        blob = b'{"categories":{},"numeric":{},"version":2}'
+        sys.stdout.buffer.write(frame_head(answer, [blob]) + blob)
     else:
         sys.stdout.buffer.write(frame_head({"kind": "progress", "line": "waiting"}, []))
     sys.stdout.buffer.flush()
@@ -333,7 +339,7 @@ async def test_beyond_the_maximum_the_job_idle_longest_gives_way_and_busy_ones_d
     assert [learner.process_id(job) is not None for job in jobs] == [True, False] + [True] * (PROCESSES_MAX - 1)
     begun = [asyncio.Event() for _ in range(PROCESSES_MAX)]
     busy = [
-        asyncio.create_task(learner.train(job, b"", data, 1, b"", lambda _line, one=one: one.set()))
+        asyncio.create_task(learner.train(job, PREPROCESSING, data, 1, b"", lambda _line, one=one: one.set()))
         for job, one in zip([jobs[0], *jobs[2:]], begun, strict=True)
     ]
     await asyncio.gather(*(one.wait() for one in begun))

@@ -53,13 +53,14 @@ class Launch:
     """The paths that a data folder must not lead to."""
     output: Output | None = None
 
-    def with_source(self, recipe: bytes) -> bytes:
-        """Add the program's source to a recipe from the ledger that has only its digest."""
-        program = custom_program_in(recipe) if self.source is not None else None
-        if program is None or program.source:
-            return recipe
-        content = json.loads(recipe)
-        return canonical_json({**content, "model": {**content.get("model", {}), "source": self.source}})
+
+def with_source(recipe: bytes, source: str | None) -> bytes:
+    """Add the program's source to a recipe from the ledger that has only its digest."""
+    program = custom_program_in(recipe) if source is not None else None
+    if program is None or program.source:
+        return recipe
+    content = json.loads(recipe)
+    return canonical_json({**content, "model": {**content.get("model", {}), "source": source}})
 
 
 class StartedWorker:

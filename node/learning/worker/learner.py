@@ -1,11 +1,11 @@
 """Implements the `Learner` interface with one long-lived worker process per job.
 
 Workers start on demand, exchange frames with the daemon over pipes, and are replaced if they die. They run at low
-priority, so training never delays consensus. This module must not import torch or pyarrow.
+priority, so training never delays consensus. What they return passes through `output_checks`. This module must not
+import torch or pyarrow.
 """
 
 import asyncio
-import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -28,23 +28,21 @@ from node.learning.spec.recipe import (
     custom_program_in,
     start_in,
 )
-from node.learning.worker import messages
-from node.learning.worker.launch import WORKERS_VARIABLE, Launch, StartedWorker
+from node.learning.worker import messages, output_checks
+from node.learning.worker.launch import WORKERS_VARIABLE, Launch, StartedWorker, with_source
 from node.learning.worker.messages import FinalReply
 from node.programs.background import command as in_background
 from node.programs.bundle import BundleError
 from node.programs.extra_files import ExtraFileError, ExtraFiles
 from node.programs.framing import FrameError, cut_body
-from node.programs.output import printable
 from node.programs.process import GONE, ChildProcess
 from node.programs.requirements import RequirementError, require_installed
 from node.programs.sandbox import uses_sandbox
 
 PROCESSES_MAX: Final = 4
 """Limit on concurrent workers. At the limit, the least recently used idle worker is stopped."""
-_LEDGER_RECIPE_REQUESTS: Final = ("statistics", "start", "prepare")
+_LEDGER_RECIPE_REQUESTS: Final = ("statistics", "start")
 """The requests whose first part is a recipe as the ledger has it."""
-_EPOCH: Final = re.compile("epoch [0-9]{1,4} of [0-9]{1,4}")
 
 
 class JobProcess(Protocol):
@@ -157,7 +155,11 @@ class ProcessLearner:
         request = {"do": "statistics", "split_key": self._split_key}
         reply, parts = await self.call(job, request, [recipe], messages.StatisticsReply, data=data)
         notes = (*(self._processes[job].notes if job in self._processes else ()), *reply.notes)
+        await asyncio.to_thread(self.check_statistics, recipe, parts[0])
         return Statistics(parts[0], reply.rows, notes, reply.reading, reply.outside)
+
+    def check_statistics(self, recipe: bytes, blob: bytes) -> None:
+        output_checks.check_statistics(recipe, blob)
 
     async def start(self, job: Digest, recipe: bytes) -> bytes:
         """Build the recipe's program and return its start file."""
@@ -171,10 +173,12 @@ class ProcessLearner:
     async def prepare(
         self, job: Digest, recipe: bytes, blobs: Mapping[OrgId, bytes], start: bytes | None = None
     ) -> PreparedModel:
-        orgs = sorted(blobs)
-        parts = [recipe, start or b"", *(blobs[org] for org in orgs)]
-        reply, body = await self.call(job, {"do": "prepare", "orgs": orgs}, parts, messages.PrepareReply)
-        return PreparedModel(body[0], reply.length, body[1], reply.notes)
+        def compute() -> PreparedModel:
+            program = custom_program_in(recipe)
+            complete = recipe if program is None else with_source(recipe, self._allowed_source(program))
+            return output_checks.prepared_model(complete, blobs, start or b"")
+
+        return await asyncio.to_thread(compute)
 
     async def load(self, job: Digest, preprocessing: bytes, data: Path) -> None:
         process = self._processes.get(job)
@@ -194,20 +198,18 @@ class ProcessLearner:
         progress: Callable[[str], None],
     ) -> Trained:
         request = {"do": "train", "split_key": self._split_key, "training_round": training_round, "org": self._org}
-
-        def report(line: str) -> None:
-            # Other participants see this line, so don't forward arbitrary text from a program.
-            progress(line if _EPOCH.fullmatch(line) else "training")
-
+        recipe = await asyncio.to_thread(output_checks.recipe_in, preprocessing)
+        report = output_checks.checked_progress(recipe, progress)
         reply, parts = await self.call(job, request, [preprocessing, base], messages.TrainReply, report, data)
         if reply.notes and self._output is not None:
-            await asyncio.to_thread(self._output, job, [printable(note) for note in reply.notes])
-        return Trained(parts[0], reply.loss, None if reply.metrics is None else reply.metrics.evaluation)
+            await asyncio.to_thread(self._output, job, list(reply.notes))
+        return await asyncio.to_thread(output_checks.checked_training, recipe, reply, parts[0])
 
     async def judge(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
         request = {"do": "evaluate", "split_key": self._split_key}
         reply, _ = await self.call(job, request, [preprocessing, parameters], messages.EvaluateReply, data=data)
-        return None if reply.metrics is None else reply.metrics.evaluation
+        recipe = await asyncio.to_thread(output_checks.recipe_in, preprocessing)
+        return output_checks.checked_evaluation(recipe, reply.metrics)
 
     def model_file(self, preprocessing: bytes, parameters: bytes) -> bytes:
         return modelfile.write_model(preprocessing, parameters)
@@ -281,12 +283,7 @@ class ProcessLearner:
         program = custom_program_in(document)
         if program is None:
             return launch
-        source = (program.source or self._source_of(program.digest)) if self._allows(program) else None
-        if source is None:
-            raise LearnerError(
-                f"Program {program.digest} is not allowed on this member. "
-                "Review it with lepton program show, then run lepton program allow."
-            )
+        source = self._allowed_source(program)
         try:
             require_installed(source)
             files = (self._files.for_job(job) if self._isolates_jobs else self._files).find_all(program.files)
@@ -301,6 +298,16 @@ class ProcessLearner:
             is_sandboxed=not is_trusted and uses_sandbox(unconfined=self._unconfined),
             protected=self._protected,
         )
+
+    def _allowed_source(self, program: Program) -> str:
+        """Return the source of a program that the operator has allowed. Blocks; raises `LearnerError`."""
+        source = (program.source or self._source_of(program.digest)) if self._allows(program) else None
+        if source is None:
+            raise LearnerError(
+                f"Program {program.digest} is not allowed on this member. "
+                "Review it with lepton program show, then run lepton program allow."
+            )
+        return source
 
     async def _make_room(self) -> None:
         while len(self._processes) >= PROCESSES_MAX:
@@ -361,7 +368,7 @@ class _Process:
     ) -> tuple[FinalReply, list[bytes]]:
         async with self._lock:
             if request["do"] in _LEDGER_RECIPE_REQUESTS:
-                parts = [self._launch.with_source(parts[0]), *parts[1:]]
+                parts = [with_source(parts[0], self._launch.source), *parts[1:]]
             if reply_type is messages.StatisticsReply and self._worker is not None and self._worker.has_folder:
                 # The folder may have changed since an earlier attempt to approve the job.
                 await self._kill()
@@ -399,7 +406,7 @@ class _Process:
                 f"The training process sent an invalid reply ({error}). It will restart on the next request."
             ) from error
         except GONE as error:
-            raise LearnerError(await worker.process.why_it_ended()) from error
+            raise LearnerError(messages.safe_line(await worker.process.why_it_ended())) from error
         finally:
             # After a cancellation or error, a late reply would be mistaken for the next request's.
             if not has_replied:

@@ -6,9 +6,9 @@ operator is escaped and shortened. `output_checks` decides what may reach other 
 
 from collections.abc import Sequence
 from functools import cache
-from typing import Annotated, Any, Final, Literal, Self, TypeVar
+from typing import Annotated, Any, Final, Literal, TypeVar
 
-from pydantic import AfterValidator, Field, StringConstraints, TypeAdapter, ValidationError, model_validator
+from pydantic import AfterValidator, Field, StringConstraints, TypeAdapter, ValidationError
 
 from node.base.errors import describe_errors
 from node.base.metrics import METRICS_MAX, Evaluation
@@ -80,21 +80,6 @@ class StartReply(StrictModel):
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX + PREPROCESSING_BYTES_MAX)]]
-
-
-class PrepareReply(StrictModel):
-    """Reply to `prepare`. The body is the preprocessing, followed by the initial parameters."""
-
-    kind: Literal["done"]
-    parts: tuple[Annotated[int, Field(ge=0, le=PREPROCESSING_BYTES_MAX)], int]
-    length: int = Field(ge=1, le=PARAMETERS_MAX)
-    notes: Notes
-
-    @model_validator(mode="after")
-    def _check(self) -> Self:
-        if self.parts[1] != 4 * self.length:
-            raise ValueError(f"expected {4 * self.length} bytes of parameters, got {self.parts[1]}")
-        return self
 
 
 Proportion = Annotated[float, Field(ge=0, le=1)]
@@ -179,7 +164,6 @@ FinalReply = TypeVar(
     ExportReply,
     StatisticsReply,
     StartReply,
-    PrepareReply,
     LoadReply,
     TrainReply,
     EvaluateReply,

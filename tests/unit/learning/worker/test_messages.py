@@ -13,7 +13,6 @@ from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.learning.worker.messages import (
     ErrorReply,
     EvaluateReply,
-    PrepareReply,
     ProgressReply,
     StatisticsReply,
     TrainReply,
@@ -23,12 +22,11 @@ from node.programs.framing import FrameError
 
 GOOD = [
     ({"kind": "progress", "parts": [], "line": "epoch 1 of 2"}, TrainReply),
-    ({"kind": "error", "parts": [], "reason": "column age has no numbers"}, PrepareReply),
+    ({"kind": "error", "parts": [], "reason": "column age has no numbers"}, StatisticsReply),
     (
         {"kind": "done", "parts": [2], "rows": 30, "notes": ["age is empty"], "reading": [], "outside": {}},
         StatisticsReply,
     ),
-    ({"kind": "done", "parts": [5, 8], "length": 2, "notes": []}, PrepareReply),
     ({"kind": "done", "parts": [8], "loss": 0.5, "metrics": None}, TrainReply),
 ]
 VALUES = st.recursive(
@@ -85,7 +83,6 @@ def test_an_answer_with_any_field_missing_replaced_or_added_is_refused_or_has_it
             4 * PARAMETERS_MAX + 4,
             TrainReply,
         ),
-        (b'{"kind": "done", "parts": [5, 8], "length": 3, "notes": []}', 13, PrepareReply),
         (b'{"kind": "done", "parts": [2], "rows": -1, "notes": [], "outside": {}}', 2, StatisticsReply),
         (
             b'{"kind": "done", "parts": [2], "rows": %s, "notes": [], "outside": {}}' % (b"9" * 5000),
