@@ -17,6 +17,8 @@ from node.base.text import unsafe_character
 
 VALUE_MAX: Final = 1e30
 """Largest magnitude in a numeric column. Sums of squares of such values don't overflow float64."""
+DIMENSIONS_MAX: Final = 64
+"""NumPy's limit for a tensor. Multiplying millions of dimensions would block the daemon for minutes."""
 
 
 def _require_printable(text: str, info: ValidationInfo) -> str:

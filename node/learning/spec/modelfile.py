@@ -16,6 +16,7 @@ import safetensors.numpy
 from node.base.documents import read_object
 from node.base.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
 from node.base.ports import LearnerError
+from node.learning.spec.fields import DIMENSIONS_MAX
 from node.learning.spec.preprocessing import (
     PREPROCESSING_BYTES_MAX,
     Preprocessing,
@@ -111,6 +112,8 @@ def open_start(file: bytes, start: Start) -> tuple[Shapes, bytes]:
         shapes = tuple(sorted((name, tuple(map(int, entry["shape"]))) for name, entry in header.items()))
     except (KeyError, TypeError, ValueError) as error:
         raise LearnerError("The start file's header has a missing or invalid tensor shape.") from error
+    if any(len(shape) > DIMENSIONS_MAX for _, shape in shapes):
+        raise LearnerError(f"The start file has a tensor with more than {DIMENSIONS_MAX} dimensions.")
     if header != _header_entries([Tensor(name, shape) for name, shape in shapes]):
         raise LearnerError("The start file must contain contiguous float32 tensors, sorted by name.")
     parameters = file[data_offset:]
@@ -158,9 +161,12 @@ def _read_header(file: bytes) -> tuple[int, dict[str, Any]]:
     if not 8 < start <= min(len(file), HEADER_BYTES_MAX):
         raise LearnerError("The model file is corrupt or not in safetensors format.")
     try:
-        return start, read_object(file[8:start])
+        header = read_object(file[8:start])
     except ValueError as error:
         raise LearnerError("The model file is corrupt: its header is not valid JSON.") from error
+    if not isinstance(header.get("__metadata__", {}), dict):
+        raise LearnerError("The file is not a Lepton model: its metadata is not a JSON object.")
+    return start, header
 
 
 def _header_entries(layout: Iterable[Tensor]) -> dict[str, dict[str, object]]:

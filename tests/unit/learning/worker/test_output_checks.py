@@ -1,5 +1,6 @@
 """The daemon shares all honest statistics, and nothing that has room for more information."""
 
+import hashlib
 import json
 import random
 
@@ -8,7 +9,7 @@ import pytest
 from node.base.ports import LearnerError
 from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import write_blob
-from node.learning.worker.output_checks import check_statistics
+from node.learning.worker.output_checks import check_statistics, prepared_model
 
 AGE = {"kind": "numeric", "name": "age", "range": [0, 120]}
 TOWN = {"kind": "categorical", "name": "town", "categories": ["south", "north"]}
@@ -79,3 +80,20 @@ def test_a_private_job_or_one_without_columns_sends_exactly_the_empty_message(re
 
 def test_a_numeric_label_has_statistics_even_without_columns():
     check_statistics(canonical_json({**NO_COLUMNS, "label": AGE}), write_blob({"age": list(range(30))}, {}))
+
+
+@pytest.mark.parametrize(
+    "header",
+    [
+        # Multiplying millions of dimensions would block the daemon for minutes.
+        {"weight": {"dtype": "F32", "shape": [1] * 65, "data_offsets": [0, 4]}},
+        {"weight": {"dtype": "F32", "shape": [1], "data_offsets": [0, 4]}, "__metadata__": 5},
+    ],
+)
+def test_a_hostile_start_file_is_refused(header):
+    encoded = canonical_json(header)
+    start = len(encoded).to_bytes(8, "little") + encoded + bytes(4)
+    recipe = {**NO_COLUMNS, "start": {"sha256": hashlib.sha256(start).hexdigest(), "values": 1}}
+
+    with pytest.raises(LearnerError, match=r"dimensions|metadata"):
+        prepared_model(canonical_json(recipe), {"a": EMPTY}, start)
