@@ -24,7 +24,7 @@ from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
 from node.learning.spec.recipe import WITHOUT_LABEL, Program, parse_recipe
 from node.operator import topics
-from node.programs.bundle import SOURCE_BYTES_MAX, BundleError, files_in, read_program
+from node.programs.bundle import SOURCE_BYTES_MAX, BundleError, files_in, read_program, require_reviewable
 
 if TYPE_CHECKING:
     # Imported lazily: loads torch.
@@ -44,7 +44,8 @@ _NEEDS_JOB_FILE = (
 class Programs:
     """Custom programs and this member's allowlist.
 
-    `which` is a job or task id (or a unique prefix), a Python file or folder, or the name of a built-in task program.
+    `which` is a job or task id (or a prefix that is unique among both), a Python file or folder, or the name of a
+    built-in task program.
 
     Example::
 
@@ -60,10 +61,15 @@ class Programs:
         """Return a program's source and SHA-256. For a built-in program, this is the version that runs here.
 
         Raises:
-            InvalidArgument: `which` is unknown or ambiguous, or has no program that is available here.
+            InvalidArgument: `which` is unknown or ambiguous, or has no program that is available here, or the source
+                has invisible characters that could hide code.
         """
         program = await self._find(which)
         source = TASK_PROGRAMS.source_for(program.digest) or source_to_run(program)
+        try:
+            require_reviewable(source)
+        except BundleError as error:
+            raise InvalidArgument(f"the program could hide code, so its author must change it: {error}") from error
         return program.model_copy(update={"source": source})
 
     async def _find(self, which: Path | str) -> Program:
@@ -73,23 +79,29 @@ class Programs:
         # A folder that is named like an id must not stand in for that job's program.
         if path.suffix == ".py" or (not re.fullmatch("[0-9a-f]*", str(which)) and await run_in_thread(path.is_dir)):
             return _program(_read(path))
-        if tasks := await self._session.client.query(topics.IDS, kind="task", begin=str(which)):
-            return await self._of_task(tasks)
+        tasks = await self._session.client.query(topics.IDS, kind="task", begin=str(which))
+        jobs = await self._session.client.query(topics.IDS, kind="job", begin=str(which))
+        # Any member can create an id with a given prefix between `show` and `allow`.
+        if len(tasks) + len(jobs) > 1:
+            raise InvalidArgument(
+                f"more than one job or task id begins with {str(which)!r}; use more digits, and review the program "
+                "again. To list them: lepton job list, lepton task list"
+            )
+        if tasks:
+            return await self._of_task(tasks[0])
         program = await program_of(self._session, await self._session.find("job", str(which)))
         if program is None:
             raise InvalidArgument(f"job {which} has no custom program")
         return program
 
-    async def _of_task(self, ids: list[str]) -> Program:
+    async def _of_task(self, id_: str) -> Program:
         """Return a task's program, which the daemon has fetched from the member that submitted the task."""
-        if len(ids) > 1:
-            raise InvalidArgument(f"{len(ids)} task ids match; to list them: lepton task list")
-        (task,) = await self._session.client.query(topics.TASKS, task=ids[0])
+        (task,) = await self._session.client.query(topics.TASKS, task=id_)
         if source := TASK_PROGRAMS.source_for(task["program"]):
             return Program(kind="program", source=source)
         task_store = TaskStore(Folder(self._session.folder).tasks)
         try:
-            inputs = read_inputs(task_store.document(Digest(bytes.fromhex(ids[0])), task["inputs"]))
+            inputs = read_inputs(task_store.document(Digest(bytes.fromhex(id_)), task["inputs"]))
         except FileNotFoundError as error:
             raise InvalidArgument(
                 f"this member has not received the task's program: {task['owner']} shares it only while the task "

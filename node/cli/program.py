@@ -120,15 +120,15 @@ def show(context: typer.Context, which: ProgramSource, json: Json = False) -> No
         typer.echo(f"# Changes since {previous.name}, the last program that you allowed:")
         lines = difflib.unified_diff(previous.read_text().splitlines(), program.source.splitlines(), lineterm="", n=1)
         typer.echo(sanitize("\n".join(lines), keep_newlines=True))
-    reads = (
-        "the whole file or folder that you approve the job with" if "load_data" in functions else "the job's columns"
-    )
+    # The sandbox contains the data, whichever functions the program defines, in a job and in a task.
+    reads = "all rows and columns of the data that you approve a job with or grant to a task"
+    if is_builtin(program) and "load_data" not in functions:
+        reads = "the job's columns"
     shares = "one model update per round. A malicious program can hide data in it, so review the source"
     overrides = ", ".join(sorted(OVERRIDES & functions))
     kind = f"training program; overrides {overrides}" if overrides else "training program; defines only the model"
     if "run" in functions:
         kind = "task program"
-        reads = "the whole of any data set of yours that a task uses"
         shares = "its return values and output files. They can contain your data, so review the source"
     print_table(
         "program",
@@ -163,7 +163,8 @@ def forbid(
 ) -> None:
     """Remove a program from the allowed list.
 
-    Jobs that have already started keep running. To leave one, run `lepton job leave`.
+    Its running task items are stopped. Jobs that have already started keep running. To leave one, run
+    `lepton job leave`.
 
     Example: lepton program forbid 77ab
     """

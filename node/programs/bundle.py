@@ -64,6 +64,16 @@ def files_in(source: str) -> dict[str, str]:
     return dict(zip(names, texts, strict=True))
 
 
+def require_reviewable(source: str) -> None:
+    """Raise `BundleError` if the source could be displayed differently from how Python reads it.
+
+    `files_in` accepts any single file, so that programs which earlier releases allowed keep running. An encoding
+    declaration in a single file has no effect: see `node.programs.source`.
+    """
+    for name, text in files_in(source).items():
+        _require_visible(name, text.replace("\r\n", "\n"))
+
+
 def conflicting_path(names: Collection[str]) -> str | None:
     """A path that cannot exist beside the others, also on a case-insensitive file system."""
     folded = [name.lower() for name in names]
@@ -139,13 +149,17 @@ def _check_file(name: str, text: str) -> None:
     module = name.removesuffix(".py").partition("/")[0]
     if name.endswith(".py") and (module in sys.stdlib_module_names or module == "node"):
         raise BundleError(f"Rename {name}: Python or Lepton already has a module called {module}.")
-    if match := _INVISIBLE.search(text):
-        line = text.count("\n", 0, match.start()) + 1
-        raise BundleError(f"{name}, line {line}: write the invisible character {match[0]!a} as an escape sequence.")
+    _require_visible(name, text)
     if _HEADER.search(text):
         raise BundleError(f"{name} has a line of the form '==> NAME <==', which is reserved for file headers.")
     if name.endswith(".py") and (match := _ENCODING.match(text)) and match[1].lower() not in ("utf-8", "utf8"):
         raise BundleError(f"{name} declares the encoding {match[1][:40]}. Remove the declaration, and use UTF-8.")
+
+
+def _require_visible(name: str, text: str) -> None:
+    if match := _INVISIBLE.search(text):
+        line = text.count("\n", 0, match.start()) + 1
+        raise BundleError(f"{name}, line {line}: write the invisible character {match[0]!a} as an escape sequence.")
 
 
 def _too_large() -> BundleError:
