@@ -1,5 +1,6 @@
 """Distributed tasks, which run a program over many items on the members' machines."""
 
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,6 +17,9 @@ from node.ledger.contracts.tasks import Stop
 from node.operator import Outcome, topics
 from node.operator.shapes import LedgerTask
 
+_BLANK_LETTERS = "\u115f\u1160\u3164\uffa0"
+"""The Hangul fillers, which count as letters."""
+
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
@@ -24,6 +28,14 @@ class Waiting:
     task: str
     results: list[dict[str, Any]]
     """For each item its `value` or `failure`, and the paths of its `files`."""
+
+    @property
+    def text(self) -> str:
+        """The results as JSON. Only ASCII, letters and digits are unescaped: invisible characters could carry data."""
+        return "".join(
+            char if char == "\n" or " " <= char <= "~" or _is_visible_letter(char) else json.dumps(char)[1:-1]
+            for char in json.dumps(self.results, indent=1, ensure_ascii=False)
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +114,7 @@ class Tasks:
         """Return a task's progress, its runners and the excluded members."""
         id_ = await self._session.find("task", task)
         (match,) = await self._session.client.query(topics.TASKS, task=id_.hex())
-        return await run_in_thread(lambda: self._with_error(match))
+        return await run_in_thread(lambda: self._with_details(match))
 
     def end(self, task: str) -> TaskResult | None:
         """Return the result of one of this member's tasks, or None while it runs. Needs the full id."""
@@ -131,8 +143,14 @@ class Tasks:
             InvalidArgument: `task` doesn't match exactly one task with held results.
         """
         held = self.waiting(task)
-        if not task or len({entry.task for entry in held}) != 1:
+        if not task or not held:
             raise InvalidArgument("specify one task with results to review; to list them: lepton task review")
+        # Earlier tasks count too: a member could replace the task that was reviewed by one with a similar id.
+        if sum(id_.hex().startswith(task) for id_ in self._task_store.ever_held()) > 1:
+            raise InvalidArgument(
+                f"more than one task with {task!r} at the start of its id has had results to review; "
+                "for the full ids: lepton task review --json"
+            )
         for held_range in self._task_store.waiting():
             if held_range.task.hex() == held[0].task:
                 (self._task_store.release if release else self._task_store.withhold)(held_range)
@@ -141,12 +159,13 @@ class Tasks:
     async def list(self) -> list[Task]:
         """List all members' most recent tasks."""
         tasks = await self._session.client.query(topics.TASKS)
-        return await run_in_thread(lambda: [self._with_error(task) for task in tasks])
+        return await run_in_thread(lambda: [self._with_details(task) for task in tasks])
 
-    def _with_error(self, task: LedgerTask) -> Task:
-        """Add the error of one of this member's tasks. The ledger doesn't record failed items."""
+    def _with_details(self, task: LedgerTask) -> Task:
+        """Add what only a task's owner knows: its error, and why it rejected a member's result."""
         end = None if task["state"] == "active" else self.end(task["id"])
-        return {**task, "error": None if end is None else end["error"]}
+        left_out = self._task_store.with_faults(Digest(bytes.fromhex(task["id"])), task["left_out"])
+        return {**task, "left_out": left_out, "error": None if end is None else end["error"]}
 
     async def _require_machine(self, org: str, needs: Any) -> None:
         """Raise `InvalidArgument`, listing each provider's capacity, if no machine can run one item."""
@@ -169,6 +188,10 @@ class Tasks:
             self._session.say(
                 f"The task will wait: no member that can run it is connected ({', '.join(sorted(able))})."
             )
+
+
+def _is_visible_letter(char: str) -> bool:
+    return char.isalnum() and char not in _BLANK_LETTERS
 
 
 def _machine(amount: Mapping[str, Any]) -> str:

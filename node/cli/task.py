@@ -174,7 +174,7 @@ def review(
         return
     for entry in held:
         typer.echo(f"Results for task {entry.task[:12]}:")
-        typer.echo(sanitize(jsonlib.dumps(entry.results, indent=1, ensure_ascii=False)))
+        typer.echo(entry.text)
     verb = "released" if release else "withheld" if withhold else "awaiting review"
     console.print(f"{counted(len(held), 'result')} {verb}")
 

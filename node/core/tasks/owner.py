@@ -9,7 +9,6 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from node.base.types import Digest, OrgId
-from node.base.work import without_details
 from node.core.tasks.pools import Pool
 from node.core.tasks.worker import Submission
 from node.ledger.contracts import tasks
@@ -21,6 +20,8 @@ COLLECTED_MAX = 64
 """The maximum number of results being fetched or verified at once."""
 FAILURES_MAX = 3
 """A task is stopped once this many items have failed locally and none has succeeded."""
+ITEMS_FAILED = "the first items failed at the task's owner"
+"""The reason on the ledger. The errors may quote data, so they are only in the results."""
 CHECK_SLOTS_DIVISOR = 4
 """Optional checks use at most 1/N of the owner's slots."""
 
@@ -44,8 +45,8 @@ class Owner:
     _collecting: dict[Due, bool] = field(default_factory=dict)
     """The collections in progress, and whether each reruns an item."""
     _verdicts: dict[Due, Verdict] = field(default_factory=dict)
-    _failures: dict[Digest, list[str]] = field(default_factory=dict)
-    """The latest local failure messages of each task."""
+    _failures: dict[Digest, int] = field(default_factory=dict)
+    """How many items of each task have failed locally."""
     _succeeded: set[Digest] = field(default_factory=set)
     """Tasks with at least one item that succeeded locally."""
     _checked: set[tuple[Digest, OrgId]] = field(default_factory=set)
@@ -68,12 +69,12 @@ class Owner:
             self._absent.discard(due.runner)
             self._verdicts[due] = verdict
 
-    def record_item(self, id_: Digest, failure: str | None) -> None:
-        """Record the outcome of an item that ran locally: its failure message, or None on success."""
-        if failure is None:
-            self._succeeded.add(id_)
+    def record_item(self, id_: Digest, *, has_failed: bool) -> None:
+        """Record the outcome of an item that ran locally."""
+        if has_failed:
+            self._failures[id_] = self._failures.get(id_, 0) + 1
         else:
-            self._failures[id_] = [*self._failures.get(id_, []), failure][-FAILURES_MAX:]
+            self._succeeded.add(id_)
 
     def poll(self, ledger: Readable, own: Pool, *, time_ms: int) -> list[Collect | Submission]:
         """Return the effects to perform. Call it again once the submissions have completed."""
@@ -85,7 +86,7 @@ class Owner:
         self._failures = {id_: failures for id_, failures in self._failures.items() if id_ in active}
         self._succeeded &= active
         self._aborted = {id_: why for id_, why in self._aborted.items() if id_ in active}
-        stops = self._stops(book, time_ms)
+        stops = self._stops(ledger, time_ms)
         ended = {stop.payload.task for stop in stops}
         verdicts = [
             Submission("judge", Judge(id_, tuple(batch)[:REPORTS_MAX]))
@@ -120,29 +121,37 @@ class Owner:
             effects.append(Collect(entry, result, item_range.count, is_new or has_room))
         return effects
 
-    def _stops(self, book: View, time_ms: int) -> list[Submission]:
-        stops = []
+    def _stops(self, ledger: Readable, time_ms: int) -> list[Submission]:
+        book, stops = view(ledger, tasks.NAME), []
         for id_ in tasks.active(book, self.org):
-            why = self._aborted.get(id_) or self._why_failing(book, id_) or _why_over(book, id_, time_ms)
+            why = self._aborted.get(id_) or self._why_failing(book, id_) or _why_over(ledger, id_, time_ms)
             if why is not None:
                 stops.append(Submission("stop", Stop(id_, as_reason(why))))
         return stops
 
     def _why_failing(self, book: View, id_: Digest) -> str | None:
         """The reason to stop a task whose items all fail, or None."""
-        task, failures = tasks.task(book, id_), self._failures.get(id_, [])
+        task, failures = tasks.task(book, id_), self._failures.get(id_, 0)
         assert task is not None, "it is active"
-        is_broken = id_ not in self._succeeded and len(failures) >= min(FAILURES_MAX, task.terms.items)
-        # The ledger is permanent, so omit the details. The full message is in the results.
-        return without_details(failures[-1]) if is_broken and not task.terms.sources else None
+        is_broken = id_ not in self._succeeded and failures >= min(FAILURES_MAX, task.terms.items)
+        return ITEMS_FAILED if is_broken and not task.terms.sources else None
 
 
-def _why_over(book: View, id_: Digest, time_ms: int) -> str | None:
+def _why_over(ledger: Readable, id_: Digest, time_ms: int) -> str | None:
+    book = view(ledger, tasks.NAME)
     task, progress = tasks.task(book, id_), tasks.progress(book, id_)
     assert task is not None, "it is active"
     why = tasks.why_over(task, progress, time_ms)
     has_waited = time_ms >= task.proposed_ms + task.terms.start_within_ms
-    if why is None and task.terms.sources and has_waited and progress.accepted == progress.given:
+    # A data owner delivers no result once its grant has ended.
+    lost = sum(
+        tasks.item_range(book, RangeId(id_, item)) is not None
+        and tasks.why_not_used(ledger, task, source, time_ms=time_ms) is not None
+        for item, source in enumerate(task.terms.sources)
+    )
+    if why is None and lost and progress.accepted + lost == task.terms.items:
+        why = "the grants for the remaining data sets have ended"
+    if why is None and task.terms.sources and has_waited and progress.accepted + lost == progress.given:
         why = "not all data owners started the task before the start_within deadline"
     if why is None:
         return None

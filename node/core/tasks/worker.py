@@ -65,6 +65,8 @@ class _RangeState:
     result: Digest | None = None
     is_over: bool = False
     """Whether the result is on the ledger or the range's lease has ended."""
+    is_suspended: bool = False
+    """Whether it waits to be permitted again."""
 
 
 @dataclass(slots=True)
@@ -92,6 +94,9 @@ class Worker:
         """Record the running time of a finished item."""
         if (work := self._ranges.get(range_id)) is not None:
             work.remaining -= 1
+            if work.task.terms.sources:
+                # `take` publishes a number derived from the timing, in which a program could encode data.
+                return
             timing = self._timings.setdefault(range_id.task, _Timing())
             timing.items, timing.spent_ms = timing.items + 1, timing.spent_ms + spent_ms
 
@@ -105,12 +110,19 @@ class Worker:
         if (work := self._ranges.get(range_id)) is not None:
             work.remaining = 0
 
+    def range_suspended(self, range_id: RangeId) -> None:
+        """A range was stopped because it is no longer permitted. It starts over if it is permitted again."""
+        if (work := self._ranges.get(range_id)) is not None:
+            work.remaining, work.is_suspended = 0, True
+
     def poll(self, ledger: Readable, pools: Sequence[Pool], why_not: WhyNot, *, time_ms: int) -> list[Effect]:
         """Return the effects to perform."""
         book = view(ledger, tasks.NAME)
-        effects = self._reconcile(book, pools)
+        effects = self._reconcile(book, pools, why_not)
         waiting = self._waiting(book, pools, time_ms)
-        declines = self._decline(ledger, waiting, why_not, time_ms)
+        suspended = {range_id.task: work.task for range_id, work in self._ranges.items() if work.is_suspended}
+        declines = self._decline(ledger, suspended | waiting, why_not, time_ms)
+        waiting = {id_: task for id_, task in waiting.items() if id_ not in self._declined}
         has_own = any(task.owner == self.org for task in waiting.values())
         takes = [
             take
@@ -124,12 +136,17 @@ class Worker:
             takes[:1] = [Take(tuple(reports), first.willing, first.items_max, first.lease)]
         return [*effects, *declines, *(Submission("take", take) for take in takes)]
 
-    def _reconcile(self, book: View, pools: Sequence[Pool]) -> list[Effect]:
+    def _reconcile(self, book: View, pools: Sequence[Pool], why_not: WhyNot) -> list[Effect]:
         """Start the ranges assigned to this member, including those from before a restart, and end unassigned ones."""
         held = set(tasks.held(book, self.org))
         effects: list[Effect] = [EndRange(range_id) for range_id in self._ranges if range_id not in held]
         self._ranges = {range_id: work for range_id, work in self._ranges.items() if range_id in held}
-        for range_id in sorted(held - self._ranges.keys()):
+        resumed = {
+            range_id
+            for range_id, work in self._ranges.items()
+            if work.is_suspended and why_not(range_id.task, work.task) is None
+        }
+        for range_id in sorted(held - self._ranges.keys() | resumed):
             item_range, task = tasks.item_range(book, range_id), tasks.task(book, range_id.task)
             assert item_range is not None, "a member holds ranges that are not done"
             assert task is not None, "a range belongs to a task"
@@ -174,12 +191,11 @@ class Worker:
                 waiting[id_] = task
         return waiting
 
-    def _decline(self, ledger: Readable, waiting: dict[Digest, Task], why_not: WhyNot, time_ms: int) -> list[Effect]:
-        """Remove declined tasks from `waiting`, and report each reason to the owner once."""
+    def _decline(self, ledger: Readable, offered: dict[Digest, Task], why_not: WhyNot, time_ms: int) -> list[Effect]:
+        """Record which of these tasks are declined, and report each reason to the owner once."""
         effects: list[Effect] = []
-        for id_, task in list(waiting.items()):
+        for id_, task in offered.items():
             if (why := why_not(id_, task) or self._why_unpayable(ledger, id_, task, time_ms)) is not None:
-                del waiting[id_]
                 if self._declined.get(id_) != why:
                     self._declined[id_] = why
                     effects.append(Submission("decline", Decline(id_, why)))

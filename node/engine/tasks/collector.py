@@ -30,6 +30,9 @@ REPEATS_MIN = 2
 REPEATS_MAX = 30
 REPEATS_S = 10.0
 """How long to rerun an item before blaming its runner. A random item with few values can repeat by chance."""
+INVALID = "its result was invalid"
+DIFFERENT = "its result differed when the task's owner ran the item again"
+"""The reasons on the ledger. The details quote results, so they stay with the task's owner."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +43,8 @@ class Verification:
     """None if the runner did not deliver the result; it is requested again."""
     was_rerun: bool = False
     """Whether an item was rerun."""
-    local_failure: str | None = None
-    """The local failure message, if the item failed both here and at the runner."""
+    has_failed: bool = False
+    """Whether that item failed both here and at the runner."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,21 +81,21 @@ class Collector:
                 sample = await self._stage_serially(collect, stage)
             except (DocumentError, CorruptSources) as error:
                 return await self._reject(
-                    due, f"the result of the range starting at item {due.start} is invalid: {error}"
+                    due, INVALID, f"the result of the range starting at item {due.start} is invalid: {error}"
                 )
             if sample is None:
                 return Verification(None)
-            was_rerun, local_failure, has_failed = False, None, sample.outcome.failure is not None
+            was_rerun, failed_here, has_failed = False, False, sample.outcome.failure is not None
             if collect.is_checked or (has_failed and not task.terms.sources):
                 # If this machine cannot run the program at all, results are accepted unverified.
                 with suppress(WorkError):
                     (local,) = await self._runner.rerun(due.task, task, sample.item, pool)
                     if (why := await self._find_fault(due, task, sample, local, pool)) is not None:
-                        return await self._reject(due, f"item {sample.item} {why}")
+                        return await self._reject(due, DIFFERENT, f"item {sample.item} {why}")
                     price_ms = max(1, round(local.seconds * 1000))
-                    was_rerun, local_failure = True, local.failure if has_failed else None
+                    was_rerun, failed_here = True, local.failure is not None
             await asyncio.to_thread(self._task_store.keep_results, RangeId(due.task, due.start), collect.count, stage)
-            return Verification(Verdict(due.start, due.runner, price_ms, ""), was_rerun, local_failure)
+            return Verification(Verdict(due.start, due.runner, price_ms, ""), was_rerun, has_failed and failed_here)
         finally:
             await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
 
@@ -179,10 +182,11 @@ class Collector:
             await asyncio.to_thread(self._task_store.stage_file, stage, due.start + index, name, content)
         return True
 
-    async def _reject(self, due: Due, fault: str) -> Verification:
+    async def _reject(self, due: Due, fault: str, details: str) -> Verification:
         """Exclude the runner from the task, and have its earlier ranges run again."""
+        await asyncio.to_thread(self._task_store.keep_fault, due.task, due.runner, as_reason(details))
         spans = await asyncio.to_thread(self._task_store.forget_results, due.task, due.runner)
-        return Verification(Verdict(due.start, due.runner, 0, as_reason(fault), tuple(spans[:AGAIN_MAX])))
+        return Verification(Verdict(due.start, due.runner, 0, fault, tuple(spans[:AGAIN_MAX])))
 
 
 def _classify(outcomes: JsonArray[Outcome]) -> tuple[list[int], list[int]]:

@@ -5,6 +5,7 @@ Both come from peers, so they are validated before use, incrementally and stoppi
 
 import json
 import math
+import secrets
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Annotated, Any
@@ -35,6 +36,8 @@ INPUT_FILES_MAX = 10_000
 FAILURE_CHARACTERS_MAX = 1_000
 TOLERANCE = 1e-6
 """The default relative and absolute tolerance for comparing numbers in two results."""
+SALT_CHARACTERS = 64
+"""128 bits, as JSON whitespace."""
 
 
 def _at_most(count_max: int) -> Callable[[Any], Any]:
@@ -145,6 +148,17 @@ def read_results(content: bytes, count: int) -> JsonArray[Outcome]:
     if not lists or len(lists[0]) != count:
         raise DocumentError(f"wrong number of results: expected {count}, got {sum(map(len, lists))}")
     return lists[0]
+
+
+def write_results(outcomes: list[Outcome]) -> bytes:
+    """The results document of a range. It is salted, because its digest is on the ledger and values can be guessed."""
+    salt = bytes(secrets.choice(b" \t\n\r") for _ in range(SALT_CHARACTERS))
+    return Results(items=outcomes).model_dump_json().encode() + salt
+
+
+def without_time(item: Outcome) -> Outcome:
+    """The outcome without its running time, in which a program could encode data that no review shows."""
+    return item.model_copy(update={"seconds": 0.0})
 
 
 def write_collected(runner: str, outcomes: JsonArray[Outcome]) -> bytes:

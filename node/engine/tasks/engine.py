@@ -26,6 +26,7 @@ from node.engine.tasks.collector import Collector
 from node.engine.tasks.documents import DocumentError
 from node.engine.tasks.errors import internal_error, isolate_errors
 from node.engine.tasks.inputs import InputStore
+from node.engine.tasks.permissions import Permissions
 from node.engine.tasks.requests import Serving
 from node.engine.tasks.runner import DataSets, PoolSpec, RangeRunner, ReleasePolicy
 from node.engine.tasks.store import TaskStore
@@ -73,8 +74,16 @@ class TaskEngine(Capability):
         self._state = parts.state
         self._task_store = TaskStore(parts.folder)
         self._inputs = InputStore(parts.org, self._task_store, parts.fetcher, self._task)
+        self._permissions = Permissions(parts.org, parts.state, self._now_ms, parts.why_not_allowed)
         self._runner = RangeRunner(
-            parts.org, parts.work, self._inputs, self._task_store, parts.data, parts.leaving, parts.log
+            parts.org,
+            parts.work,
+            self._inputs,
+            self._task_store,
+            parts.data,
+            self._permissions,
+            parts.leaving,
+            parts.log,
         )
         self._collector = Collector(parts.org, parts.fetcher, self._inputs, self._task_store, self._runner)
         self._reset()
@@ -97,7 +106,7 @@ class TaskEngine(Capability):
         """The waiting tasks whose items the cluster cannot run, with the reasons."""
 
     def served(self) -> Any:
-        return Serving(self._org, self._state, self._task_store, self._inputs.digests).served()
+        return Serving(self._org, self._state, self._task_store, self._inputs.digests, self._permissions).served()
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
         if touches(writes, tasks.NAME, resources.NAME, membership.NAME):
@@ -207,10 +216,13 @@ class TaskEngine(Capability):
             with isolate_errors(range_id.task) as attempt:
                 on_item = partial(self._worker.item_ended, range_id)
                 result = await self._runner.run(range_id, effect.count, effect.task, _pool_spec(effect.pool), on_item)
-                if is_own:
-                    for failure in await asyncio.to_thread(self._task_store.adopt, range_id, self._org, effect.count):
-                        self._owner.record_item(range_id.task, failure)
-                self._worker.range_ended(range_id, result)
+                if result is None:
+                    await asyncio.to_thread(self._task_store.forget_run, range_id)
+                    self._worker.range_suspended(range_id)
+                else:
+                    if is_own:
+                        await self._adopt(range_id, effect.count)
+                    self._worker.range_ended(range_id, result)
             if attempt.has_failed:
                 # Not even a failure could be stored. The ledger reassigns the range if the task is another member's.
                 self._worker.range_lost(range_id)
@@ -219,6 +231,10 @@ class TaskEngine(Capability):
             self._wake()
         finally:
             del self._running[range_id]
+
+    async def _adopt(self, range_id: RangeId, count: int) -> None:
+        for failure in await asyncio.to_thread(self._task_store.adopt, range_id, self._org, count):
+            self._owner.record_item(range_id.task, has_failed=failure is not None)
 
     async def _end(self, range_id: RangeId) -> None:
         """Stop a range if it is still running, and delete its results."""
@@ -238,7 +254,7 @@ class TaskEngine(Capability):
             assert task is not None, "a result belongs to a task"
             verification = await self._collector.verify(effect, task, price_ms, _pool_spec(own))
             if verification.was_rerun:
-                self._owner.record_item(id_, verification.local_failure)
+                self._owner.record_item(id_, has_failed=verification.has_failed)
             verdict = verification.verdict
         if attempt.has_failed:
             self._owner.abort(id_, internal_error(self._org))
@@ -257,6 +273,7 @@ class TaskEngine(Capability):
             tally, value, failure = await self._combine(id_, task)
             book = view(self._state, tasks.NAME)
             progress = tasks.progress(book, id_)
+            left_out = await asyncio.to_thread(self._task_store.with_faults, id_, dict(refusals(book, id_)))
             result = {
                 "task": id_.hex(),
                 "name": task.terms.name,
@@ -267,7 +284,7 @@ class TaskEngine(Capability):
                 "items": {"all": task.terms.items, "done": tally.done},
                 "failures": tally.failures,
                 "runners": dict(tally.runners),
-                "left_out": dict(refusals(book, id_)),
+                "left_out": left_out,
                 "unreproducible": self._task_store.is_unreproducible(id_),
             }
             await asyncio.to_thread(self._task_store.keep_end, id_, result)

@@ -15,6 +15,10 @@ DISK_FAILURES = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS))
 """These affect the whole member and stop the daemon. Other `OSError`s, such as a missing file, affect one task."""
 
 
+class NotPermitted(Exception):
+    """The grant for a range has ended, or its program is no longer allowed."""
+
+
 @dataclass(slots=True)
 class Attempt:
     """Records whether the body of a `with isolate_errors(...)` statement raised."""

@@ -51,6 +51,8 @@ class InputStore:
             raise DocumentError(
                 f"the task's inputs have {len(inputs.items)} items, but the ledger says {task.terms.items}"
             )
+        if inputs.parts and task.terms.sources:
+            raise DocumentError("a task on data sets has one item for each, and cannot be split by files")
         return inputs
 
     async def files(self, id_: Digest, task: Task, wanted: Mapping[str, str]) -> Mapping[str, Path]:

@@ -9,6 +9,7 @@ from typing import Any, ClassVar
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.engine.exchange import Chunks, Served
+from node.engine.tasks.permissions import Permissions
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import view
@@ -48,13 +49,19 @@ class Serving:
     """Serves these requests for one member."""
 
     def __init__(
-        self, org: OrgId, state: StateReader, task_store: TaskStore, inputs_of: Callable[[Digest], frozenset[str]]
+        self,
+        org: OrgId,
+        state: StateReader,
+        task_store: TaskStore,
+        inputs_of: Callable[[Digest], frozenset[str]],
+        permissions: Permissions,
     ) -> None:
         """`inputs_of` returns the digests of all inputs of one of this member's tasks."""
         self._org = org
         self._state = state
         self._task_store = task_store
         self._inputs_of = inputs_of
+        self._permissions = permissions
 
     def served(self) -> Iterable[Served[Any]]:
         return [
@@ -81,11 +88,14 @@ class Serving:
         task = tasks.task(book, request.task)
         if task is None or task.owner != asker:
             return "only a task's owner may fetch its results"
-        item_range = tasks.item_range(book, RangeId(request.task, request.start))
+        range_id = RangeId(request.task, request.start)
+        item_range = tasks.item_range(book, range_id)
         is_reported = item_range is not None and any(
             run.org == self._org and run.result is not None for run in item_range.runs
         )
-        return None if is_reported else "this member has reported no such result"
+        if not is_reported:
+            return "this member has reported no such result"
+        return self._permissions.why_not_granted(range_id, task)
 
     def _input(self, asker: OrgId, request: TaskInput) -> Chunks:
         return _file(self._task_store.input(request.content.hex()))

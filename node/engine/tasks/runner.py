@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 import shutil
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -21,18 +21,21 @@ from node.engine.tasks.documents import (
     DocumentError,
     Inputs,
     Outcome,
-    Results,
     outcome,
     read_results,
+    without_time,
+    write_results,
 )
-from node.engine.tasks.errors import internal_error, isolate_errors
+from node.engine.tasks.errors import NotPermitted, internal_error, isolate_errors
 from node.engine.tasks.inputs import InputStore
+from node.engine.tasks.permissions import Permissions
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import RangeId, Task
 from node.ledger.contracts.tasks.ranges import is_within
 
-REVIEW_POLL_S = 1.0
+POLL_S = 1.0
+"""How often a range checks that it is still permitted, and whether its held result was reviewed."""
 ITEMS_BYTES_MAX = 4 << 20
 """The items of a range are parsed together up to this size, and otherwise one by one."""
 FAILURES_CHARACTERS_MAX = 1 << 20
@@ -81,6 +84,7 @@ class RangeRunner:
         inputs: InputStore,
         task_store: TaskStore,
         data: DataSets,
+        permissions: Permissions,
         release_policy: ReleasePolicy,
         log: Callable[[str], None],
     ) -> None:
@@ -89,27 +93,32 @@ class RangeRunner:
         self._inputs = inputs
         self._task_store = task_store
         self._data = data
+        self._permissions = permissions
         self._release_policy = release_policy
         self._log = log
 
     async def run(
         self, range_: RangeId, count: int, task: Task, pool: PoolSpec, on_item: Callable[[int], None]
-    ) -> Digest:
+    ) -> Digest | None:
         """Run a range, or reuse its results from before a restart. `on_item` receives each item's milliseconds.
 
-        Returns the digest of the stored results. Raises `OSError`.
+        Returns the digest of the stored results, or None if the range is no longer permitted. Raises `OSError`.
         """
         result, held = self._task_store.run_result(range_), self._task_store.held_result(range_)
         if not result.exists() and not held.exists():
             with isolate_errors(range_.task) as attempt:
-                outcomes = await self._outcomes(range_, count, task, pool, on_item)
+                outcomes = await self._while_permitted(range_, task, self._outcomes(range_, count, task, pool, on_item))
+                if outcomes is None:
+                    return None
                 await self._keep(range_, task, outcomes)
             if attempt.has_failed:
                 await asyncio.to_thread(self._task_store.drop_files, range_)
                 await self._keep(range_, task, _all_failed(count, internal_error(self._org)))
-        while not result.exists():  # noqa: ASYNC110 the operator's command renames it
-            await asyncio.sleep(REVIEW_POLL_S)
-        return Digest(hashlib.sha256(await asyncio.to_thread(result.read_bytes)).digest())
+        while self._permissions.why_not_granted(range_, task) is None:
+            if result.exists():
+                return Digest(hashlib.sha256(await asyncio.to_thread(result.read_bytes)).digest())
+            await asyncio.sleep(POLL_S)
+        return None
 
     async def rerun(self, id_: Digest, task: Task, item: int, pool: PoolSpec, *, repeats: int = 0) -> list[ItemResult]:
         """Rerun one item for verification: once, or `repeats` times in a new process. Raises `WorkError`."""
@@ -172,10 +181,34 @@ class RangeRunner:
         await self._engine.run(limited, ended)
         return [results[index] for index in range(len(work.items))]
 
+    async def _while_permitted(
+        self, range_: RangeId, task: Task, work: Coroutine[None, None, list[Outcome]]
+    ) -> list[Outcome] | None:
+        """Run `work`. As soon as the range is not permitted, cancel it and return None."""
+        running = asyncio.create_task(work)
+        try:
+            while not running.done():
+                await asyncio.wait((running,), timeout=POLL_S)
+                self._require_permission(range_, task)
+            return running.result()
+        except NotPermitted as refusal:
+            self._log(f"stopped running task {range_.task.hex()[:12]}: {refusal}")
+            return None
+        finally:
+            running.cancel()
+            await asyncio.gather(running, return_exceptions=True)
+
+    def _require_permission(self, range_: RangeId, task: Task) -> None:
+        if (why := self._permissions.why_not_run(range_, task)) is not None:
+            raise NotPermitted(why)
+
     async def _outcomes(
         self, range_: RangeId, count: int, task: Task, pool: PoolSpec, on_item: Callable[[int], None]
     ) -> list[Outcome]:
-        """Run a range and return its outcomes. An error that prevents it from running fails every item."""
+        """Run a range and return its outcomes. An error that prevents it from running fails every item.
+
+        Raises `NotPermitted`, `OSError`.
+        """
         out = await asyncio.to_thread(self._task_store.run_folder, range_) / "out"
         numbers = range(range_.start, range_.start + count)
         try:
@@ -188,11 +221,13 @@ class RangeRunner:
                 data = None
                 if task.terms.sources:
                     key = Digest(digest("lepton/task-data", range_.task, str(range_.start).encode()))
+                    self._require_permission(range_, task)
                     opened = self._data.opened(key, task.terms.sources[range_.start].data)
                     data = await stack.enter_async_context(opened)
                 items = await asyncio.to_thread(lambda: [inputs.item(number) for number in numbers])
                 seed = _seed(range_.task, task, range_.start)
                 work = WorkRange(inputs.program, items, inputs.config, data=data, files=files, out=out, seed=seed)
+                self._require_permission(range_, task)
                 results = await self._work(work, task, pool, on_item)
         except (DocumentError, LearnerError, CorruptSources, WorkError) as error:
             await asyncio.to_thread(self._task_store.drop_files, range_)
@@ -208,13 +243,14 @@ class RangeRunner:
         pool: PoolSpec,
         on_item: Callable[[int], None],
     ) -> list[Outcome]:
-        """Run items that are large or have their own files. Raises what `_outcomes` handles, and `OSError`."""
+        """Run items that are large or have their own files. Raises what `_outcomes` handles or raises."""
         outcomes = []
         for index, number in enumerate(numbers):
             files = await self._inputs.files(range_.task, task, inputs.files_of(number, 1))
             with tempfile.TemporaryDirectory(prefix="lepton-item-") as folder:
                 items, seed = [await asyncio.to_thread(inputs.item, number)], _seed(range_.task, task, number)
                 work = WorkRange(inputs.program, items, inputs.config, files=files, out=Path(folder), seed=seed)
+                self._require_permission(range_, task)
                 (result,) = await self._work(work, task, pool, on_item)
                 if result.files:
                     target = self._task_store.run_file(range_, index, "")
@@ -238,8 +274,8 @@ class RangeRunner:
     def _store(self, range_: RangeId, task: Task, outcomes: list[Outcome], is_reviewed: bool) -> None:
         uses_data = bool(task.terms.sources) and task.owner != self._org
         if uses_data:
-            outcomes = [self._redact(range_, item) for item in outcomes]
-        content = Results(items=outcomes).model_dump_json().encode()
+            outcomes = [without_time(self._redact(range_, item)) for item in outcomes]
+        content = write_results(outcomes)
         size = len(content) + sum(
             self._task_store.run_file(range_, index, name).stat().st_size
             for index, item in enumerate(outcomes)
@@ -257,7 +293,7 @@ class RangeRunner:
                 failure = "The results cannot be sent" + ("." if uses_data else f": {error}")
         if failure is not None:
             self._task_store.drop_files(range_)
-            content = Results(items=_all_failed(len(outcomes), failure)).model_dump_json().encode()
+            content = write_results(_all_failed(len(outcomes), failure))
         self._task_store.keep_run(range_, content, is_held=uses_data and is_reviewed)
 
     def _redact(self, range_: RangeId, item: Outcome) -> Outcome:

@@ -7,9 +7,11 @@
     runs/<task>-<start>/result       the results of a range that ran here, until the task's owner has verified them
     runs/<task>-<start>/held         the same, while they await the operator's review
     runs/<task>-<start>/out/<i>/     files that an item wrote
+    held/<task>                      empty; the task has had results to review here
     staging/<random>/                results and files that are not verified yet, and the values for `combine`
     results/<task>/<start>           the results and the runner of a range of this member's task
     results/<task>/files/<item>/     files of an item
+    results/<task>/faults/<org>      why this runner's result was rejected; it may quote values
     results/<task>/unreproducible    exists if an item gave different results when it was repeated here
     results/<task>/result.json       the final result
 """
@@ -21,7 +23,7 @@ import secrets
 import shutil
 import threading
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -29,7 +31,15 @@ from typing import Any
 from node.base.jsonreader import JsonArray
 from node.base.types import Digest, OrgId
 from node.edge.storage.files import OS_FILES, PRIVATE_MODE, make_private_folder, write_atomically
-from node.engine.tasks.documents import Outcome, Results, read_collected, read_results, write_collected
+from node.engine.tasks.documents import (
+    Outcome,
+    Results,
+    read_collected,
+    read_results,
+    without_time,
+    write_collected,
+    write_results,
+)
 from node.engine.tasks.summary import with_verdict
 from node.ledger.contracts.tasks import RangeId
 
@@ -94,6 +104,8 @@ class TaskStore:
 
     def keep_run(self, range_id: RangeId, content: bytes, *, is_held: bool) -> None:
         """Store a range's results. With `is_held`, they await the operator's review."""
+        if is_held:
+            self._write(self._folder / "held" / range_id.task.hex(), b"")
         self._write(self.held_result(range_id) if is_held else self.run_result(range_id), content)
 
     def run_result(self, range_id: RangeId) -> Path:
@@ -109,30 +121,30 @@ class TaskStore:
         names = (path.parent.name.split("-", 1) for path in sorted(self._folder.glob("runs/*/held")))
         return [RangeId(Digest(bytes.fromhex(task)), int(start)) for task, start in names]
 
+    def ever_held(self) -> set[Digest]:
+        """The tasks that have or have had results to review."""
+        return _tasks_of(list(self._folder.glob("held/*"))) | {range_id.task for range_id in self.waiting()}
+
     def to_review(self, range_id: RangeId) -> list[dict[str, Any]]:
         """What releasing a held result would disclose: each item's value or failure, and the paths of its files."""
-        held = Results.model_validate_json(self.held_result(range_id).read_bytes())
         return [
             {
                 "value": outcome.value,
                 "failure": outcome.failure,
                 "files": [str(self.run_file(range_id, index, name)) for name in outcome.files],
             }
-            for index, outcome in enumerate(held.items)
+            for index, outcome in enumerate(self._held(range_id))
         ]
 
     def release(self, range_id: RangeId) -> None:
         """Release a held result to the task's owner."""
-        self.held_result(range_id).replace(self.run_result(range_id))
+        self._end_review(range_id, self._held(range_id))
 
     def withhold(self, range_id: RangeId) -> None:
         """Replace a held result with a failure for each item, and delete its files."""
-        held = Results.model_validate_json(self.held_result(range_id).read_bytes())
-        # Without the running times, in which a program could encode the result.
-        withheld = [Outcome(seconds=0, failure=WITHHELD)] * len(held.items)
+        withheld = [Outcome(seconds=0, failure=WITHHELD)] * len(self._held(range_id))
         self.drop_files(range_id)
-        self._write(self.run_result(range_id), Results(items=withheld).model_dump_json().encode())
-        self.held_result(range_id).unlink()
+        self._end_review(range_id, withheld)
 
     def run_file(self, range_id: RangeId, index: int, name: str) -> Path:
         """A file that an item of the range wrote."""
@@ -203,6 +215,15 @@ class TaskStore:
             runner, outcomes = read_collected(path.read_bytes())
             yield int(path.name), OrgId(runner), outcomes
 
+    def keep_fault(self, task: Digest, runner: OrgId, details: str) -> None:
+        """Record why a runner's result was rejected."""
+        self._write(self.results(task) / "faults" / runner, details.encode())
+
+    def with_faults(self, task: Digest, reasons: Mapping[str, str]) -> dict[str, str]:
+        """The ledger's reasons for leaving members out of a task, with the details that are stored here instead."""
+        faults = {path.name: path for path in self.results(task).glob("faults/*")}
+        return {org: faults[org].read_text("utf-8") if org in faults else why for org, why in reasons.items()}
+
     def mark_unreproducible(self, task: Digest) -> None:
         """Record that a task's results cannot be verified by rerunning items."""
         self._write(self.results(task) / UNREPRODUCIBLE, b"")
@@ -252,6 +273,14 @@ class TaskStore:
     def unfinished(self) -> set[Digest]:
         """This member's tasks that have no result.json yet."""
         return _tasks_of([path for path in self._folder.glob("results/*") if not (path / RESULT).exists()])
+
+    def _held(self, range_id: RangeId) -> list[Outcome]:
+        return Results.model_validate_json(self.held_result(range_id).read_bytes()).items
+
+    def _end_review(self, range_id: RangeId, outcomes: list[Outcome]) -> None:
+        # Earlier releases held results with their running times.
+        self._write(self.run_result(range_id), write_results([without_time(item) for item in outcomes]))
+        self.held_result(range_id).unlink(missing_ok=True)
 
     def _forget_range(self, range_id: RangeId, count: int) -> None:
         results = self.results(range_id.task)

@@ -5,7 +5,8 @@ from node.base.types import Digest, OrgId
 from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, RunRange, Submission, Worker, pools
 from node.core.tasks.lender import IDLE_MS
 from node.ledger.contracts.resources import RESOURCES, Amount, Apply, Offer
-from node.ledger.contracts.tasks import TASKS, Judge, Propose, RangeId, Report, Stop, Take, Verdict
+from node.ledger.contracts.sharing import SHARING, Authorize, Register
+from node.ledger.contracts.tasks import TASKS, Judge, Propose, RangeId, Report, Source, Stop, Take, Verdict
 from node.testing.contract_bench import ContractBench
 from tests.tools.lending import plan_over_bound
 
@@ -105,14 +106,14 @@ def test_an_owner_stops_a_task_of_which_the_first_items_fail_and_one_that_is_lat
     assert owner.poll(made.state, own, time_ms=made.time_ms) == []
     (late,) = owner.poll(made.state, own, time_ms=made.time_ms + HOUR_MS)
     for _ in range(3):
-        owner.record_item(id_, "It failed in\nline 2: 'Ann' is no number")
+        owner.record_item(id_, has_failed=True)
 
     (broken,) = owner.poll(made.state, own, time_ms=made.time_ms)
 
     assert isinstance(late, Submission)
     assert "start_within" in late.payload.why
     assert isinstance(broken, Submission)
-    assert broken.payload.why == "It failed in line 2"
+    assert broken.payload.why == "the first items failed at the task's owner"
     made.call("ada", broken.method, broken.payload)
 
 
@@ -152,3 +153,21 @@ def test_a_task_whose_price_would_overflow_an_account_is_declined():
     (decline,) = poll(made, Worker(BOB))
 
     assert (decline.method, decline.payload.task) == ("decline", id_)
+
+
+def test_the_running_time_on_data_does_not_show_in_later_takes():
+    def takes_after(spent_ms):
+        made, worker, sources = ContractBench(TASKS, ("ada", "bob")), Worker(BOB), []
+        for name in ("first", "second"):
+            made.call("bob", "register", Register(name, RESULT), contract=SHARING)
+            grant, _ = made.call("bob", "authorize", Authorize(f"bob/{name}", ADA), contract=SHARING)
+            sources.append(Source(f"bob/{name}", grant))
+        id_, _ = made.call(
+            "ada", "propose", Propose("t", RESULT, RESULT, 2, tuple(sources), "", MACHINE, HOUR_MS, HOUR_MS)
+        )
+        poll(made, worker)
+        poll(made, worker)
+        worker.item_ended(RangeId(id_, 0), spent_ms)
+        return [effect.payload.items_max for effect in poll(made, worker) if isinstance(effect, Submission)]
+
+    assert takes_after(17) == takes_after(4_000) == [1]

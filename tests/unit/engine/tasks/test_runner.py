@@ -11,6 +11,7 @@ from node.base.work import Resources
 from node.edge.compute.local import LocalEngine
 from node.engine.tasks.documents import Inputs
 from node.engine.tasks.inputs import InputStore
+from node.engine.tasks.permissions import Permissions
 from node.engine.tasks.runner import PoolSpec, RangeRunner, ReleasePolicy
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.resources import Amount
@@ -43,8 +44,9 @@ class Hospital:
         self.task_store.keep_received(RANGE.task, task.terms.inputs.hex(), inputs.model_dump_json().encode())
         engine = LocalEngine(Resources(), needs_sandbox=lambda _program: False)
         store = InputStore(BOB, self.task_store, None, lambda _id: task)
+        permissions = Permissions(BOB, None, lambda: 0, lambda _id, _task: None)
         runner = RangeRunner(
-            BOB, engine, store, self.task_store, self, ReleasePolicy(bytes_max, False), self.log.append
+            BOB, engine, store, self.task_store, self, permissions, ReleasePolicy(bytes_max, False), self.log.append
         )
         try:
             await runner.run(RANGE, 1, task, PoolSpec("own", pool), lambda _ms: None)
@@ -96,3 +98,9 @@ async def test_noise_added_to_a_result_cannot_be_predicted_from_the_task(tmp_pat
 async def test_a_member_that_leased_out_more_than_it_has_says_that_an_item_does_not_fit(hospital):
     assert "An item needs 1 core" in await hospital.run("return 1", pool=Amount(-3, -500))
     assert hospital.log == []
+
+
+async def test_the_running_time_on_data_is_not_released(hospital):
+    (item,) = json.loads(await hospital.run("__import__('time').sleep(0.01)"))["items"]
+
+    assert (item["failure"], item["seconds"]) == (None, 0)

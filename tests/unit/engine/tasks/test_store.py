@@ -88,3 +88,12 @@ def test_results_that_an_earlier_release_stored_are_read(tmp_path):
 
     assert list(task_store.collected(TASK)) == [(3, "bob", VALUE.items)]
     assert task_store.end(TASK)["error"] == "1 of 3 items have no result; 1 of 3 items failed"
+
+
+def test_a_result_that_an_earlier_release_held_is_released_without_its_running_time(tmp_path):
+    task_store, held = TaskStore(tmp_path), RangeId(TASK, 0)
+    task_store.keep_run(held, VALUE.model_dump_json().encode(), is_held=True)
+
+    task_store.release(held)
+
+    assert list(read_results(task_store.run_result(held).read_bytes(), 1)) == [Outcome(seconds=0, value=5)]

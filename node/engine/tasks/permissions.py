@@ -1,0 +1,36 @@
+"""Checks that a range which this member has taken is still permitted.
+
+The task's owner decides when a range starts, by delaying its inputs, so the check before `take` is not enough.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId
+from node.ledger.contracts import tasks
+from node.ledger.contracts.tasks import RangeId, Task
+
+
+@dataclass(frozen=True, slots=True)
+class Permissions:
+    """One member's grants and allowlist, as they are at the time of each call."""
+
+    org: OrgId
+    state: StateReader
+    now_ms: Callable[[], int]
+    why_not_allowed: Callable[[Digest, Task], str | None]
+
+    def why_not_granted(self, range_id: RangeId, task: Task) -> str | None:
+        """Why the task's owner may not have results on the range's data set; None if it may, or if there is none."""
+        # A range on data has exactly one item.
+        for source in task.terms.sources[range_id.start : range_id.start + 1]:
+            if refusal := tasks.why_not_used(self.state, task, source, time_ms=self.now_ms()):
+                return refusal.reason
+        return None
+
+    def why_not_run(self, range_id: RangeId, task: Task) -> str | None:
+        """Why the range's items may not run here; None if they may."""
+        if task.owner == self.org:
+            return None
+        return self.why_not_granted(range_id, task) or self.why_not_allowed(range_id.task, task)
