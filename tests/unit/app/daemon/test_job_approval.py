@@ -27,7 +27,7 @@ ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
 
 
 def plain_job():
-    terms = SimpleNamespace(recipe=b"", purpose="p", minimum=1)
+    terms = SimpleNamespace(recipe=b"{}", purpose="p", minimum=1)
     return SimpleNamespace(id=JOB, terms=terms, approvals=(), privacy_cost=None)
 
 
@@ -190,7 +190,7 @@ async def test_how_a_file_was_read_is_told_once_and_what_matters_to_the_model_is
 async def test_of_two_approvals_that_wait_the_rows_of_the_one_that_the_ledger_takes_are_trained_on(tmp_path: Path):
     """As where no block comes for a while, and the operator tries another file."""
     bench = ContractBench(TRAINING, ("ada", "bob"))
-    terms = JobTerms("heart", "p", (OrgId("ada"), OrgId("bob")), recipe=b"", rounds=1, minimum=1)
+    terms = JobTerms("heart", "p", (OrgId("ada"), OrgId("bob")), recipe=b"{}", rounds=1, minimum=1)
     id_, _ = bench.call("ada", "propose", terms)
     desk: Any = Desk()
     chances = (bytes([number]) * 32 for number in range(9))
