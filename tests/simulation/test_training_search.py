@@ -29,6 +29,12 @@ def test_a_reducer_that_signs_false_sums_is_outvoted_and_recorded(tmp_path):
     assert reached["false sum recorded"] == 1
 
 
+def test_a_job_that_needs_a_restored_member_pauses(tmp_path):
+    restore = Fault((1, Phase.REDUCING), 0, "restore", ("m2",), 0.1)
+    reached = run(Scenario(0, "secure", 3, 3, SECURE, (restore,), (), 0.05), tmp_path)
+    assert reached["paused for a restored member"] == 1
+
+
 def test_the_search_notices_a_job_that_does_not_resume(tmp_path):
     outage = Fault((1, Phase.COMMITTING), 0, "kill", ("m3",), 4)
     with BUGS["present does not readmit"](), pytest.raises(Violation, match="did not resume"):

@@ -19,6 +19,7 @@ from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault, VaultError, Version
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.engine.training.short_ids import SHORT_ID_DIGITS, twin_of
+from node.engine.training.sitting_out import pause_notes
 from node.learning.data.range_errors import require_ranges
 from node.learning.spec.privacy import delta_warnings
 from node.ledger.contracts import sharing
@@ -143,7 +144,10 @@ class Approvals:
         return PreparedApproval(Approve(job.id, version.root, statistics.rows, used), self._notes(statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
-        """Return the data notes recorded at approval or, before it, why the egress policy forbids the job."""
+        """Return the data notes and why the job is paused or, before an approval, why the egress policy forbids it."""
+        return (*self._data_notes(job), *pause_notes(job))
+
+    def _data_notes(self, job: JobView) -> tuple[str, ...]:
         approved = next((approval.data for approval in job.approvals if approval.org == self._org), None)
         if approved is None:
             is_asked = job.state is JobState.PROPOSED and self._org in job.terms.participants

@@ -8,6 +8,7 @@ ranges' sums. Integer addition is exact, so all members derive the same model, b
 - `layout` and `integers`: the format of updates and sums.
 - `encoding`: quantization of an update.
 - `reduction`: the aggregation rules, and the new model.
+- `norms`: the norm of an update that is already encoded.
 - `leaves`: Merkle commitments and verifiable chunks.
 - `moments` and `robust_statistics`: pooling of BatchNorm statistics.
 
@@ -29,10 +30,12 @@ from node.core.averaging.leaves import (
 )
 from node.core.averaging.reduction import apply_sums, reduce_range
 from node.core.averaging.round import AveragingRound, follows, inputs_of
+from node.core.averaging.round_plan import may_rejoin
 from node.core.averaging.types import (
     Announce,
     BeginWork,
     CancelWork,
+    CheckInput,
     Corrupt,
     Effect,
     FetchLeaves,
@@ -40,6 +43,7 @@ from node.core.averaging.types import (
     FetchShares,
     FetchStatistics,
     Input,
+    InputStatus,
     LedgerView,
     MakeModel,
     OwnProgress,
@@ -62,6 +66,7 @@ __all__ = [
     "AveragingRound",
     "BeginWork",
     "CancelWork",
+    "CheckInput",
     "Chunk",
     "CommittedUpdate",
     "Corrupt",
@@ -72,6 +77,7 @@ __all__ = [
     "FetchShares",
     "FetchStatistics",
     "Input",
+    "InputStatus",
     "Layout",
     "LedgerView",
     "MakeModel",
@@ -97,6 +103,7 @@ __all__ = [
     "follows",
     "inputs_of",
     "limit_norm",
+    "may_rejoin",
     "open_result_chunk",
     "open_update_chunk",
     "reduce_range",

@@ -15,6 +15,7 @@ Rules:
 - A member that shows no progress for one deadline is reported `late`. Deadlines restart with each phase and attempt.
 - A member whose committed data cannot be fetched is reported `missing`.
 - If local training fails, this member reports itself late, so that the others need not wait.
+- If it has lost its committed update or may no longer send it, it reports itself late too, and never makes a second.
 - A backup reducer recomputes a sum that cannot be fetched, from the same contributors.
 - Training for the next round starts once this member has the new model, even if the current round is still closing.
 - Transactions are resubmitted with exponential backoff until they appear on the ledger.

@@ -5,11 +5,13 @@ from typing import assert_never
 
 from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.core.averaging.types import (
+    CheckInput,
     Corrupt,
     FetchLeaves,
     FetchResult,
     FetchShares,
     FetchStatistics,
+    InputStatus,
     LedgerView,
     MakeModel,
     Prepare,
@@ -71,6 +73,39 @@ class RoundPlan:
         if job.is_left_out(self._org) and self._org not in (*record.cohort, *record.candidates):
             # The others serve it nothing of this round.
             return [], []
+        match view.own:
+            case InputStatus.UNCHECKED:
+                return [CheckInput(record.base)], []
+            case InputStatus.LOST | InputStatus.WITHHELD:
+                return self._sitting_out(view)
+            case InputStatus.USABLE:
+                return self._phase(view)
+            case _:
+                assert_never(view.own)
+
+    def _sitting_out(self, view: LedgerView) -> tuple[list[Work], Calls]:
+        """Take part without this member's input. A second update would reuse masks, or spend privacy twice."""
+        job, record = view.job, view.round
+        is_awaited = self._org in waited_for(record) and view.closing is None
+        late: Calls = [("late", Late(job.id, record.training_round, record.phase, record.attempt, self._org))]
+        if record.phase is Phase.COMMITTING:
+            return [], late if is_awaited else []
+        if self._org not in record.candidates:
+            return self._phase(view)
+        if record.phase is Phase.PREPARING:
+            # Statistics are the one input that peers can give back.
+            others: list[Work] = [FetchStatistics(owner) for owner in record.candidates if owner != self._org]
+            return [FetchStatistics(self._org), *others], self._complaints(job, record, others)
+        if is_awaited and record.phase is Phase.REDUCING:
+            return [], late
+        if view.own is InputStatus.WITHHELD:
+            return [], []
+        # The others may have all that they need from this member. It cannot compute a sum, but can fetch them.
+        works, calls = self._phase(view)
+        return [work for work in works if not isinstance(work, Reduce)], calls
+
+    def _phase(self, view: LedgerView) -> tuple[list[Work], Calls]:
+        job, record = view.job, view.round
         match record.phase:
             case Phase.COMMITTING:
                 return self._committing(job, record, is_early=view.closing is not None)
@@ -87,10 +122,12 @@ class RoundPlan:
                 assert_never(record.phase)
 
     def _forget_stale(self, record: Record) -> None:
-        """Forget results for other candidates. Newer ones overwrite their data, and these candidates may return."""
+        """Forget results for other candidates or another base. Newer ones overwrite their data."""
         for work in list(self.done):
             match work:
                 case Reduce(contributors=members) | Prepare(candidates=members) if members != record.candidates:
+                    del self.done[work]
+                case CheckInput(base=base) | Train(base=base) if base != record.base:
                     del self.done[work]
 
     def _committing(self, job: JobView, record: Record, *, is_early: bool) -> tuple[list[Work], Calls]:
@@ -257,6 +294,22 @@ def follows(org: OrgId, job: JobView, model: Digest) -> Record | None:
     if expected is None or job.current is None or org not in job.current.cohort or org not in expected.cohort:
         return None
     return expected
+
+
+def may_rejoin(view: LedgerView, *, has_rejoined: bool) -> bool:
+    """Whether an absent member may submit `present`, given whether it has done so before in this round.
+
+    A round that is short of members readmits those that are present, and would be retried without end for one that
+    sits it out. Such a member tries once while the round has enough, so as not to miss the next one. With more
+    attempts, two of them would readmit each other in turn.
+    """
+    job, phase = view.job, view.round.phase
+    if view.own is InputStatus.USABLE or not job.waits or phase is Phase.CLOSING:
+        return True
+    if view.own is InputStatus.UNCHECKED:
+        return False
+    # In `REDUCING`, a robust job is short of signers, who need no update of their own.
+    return phase is Phase.REDUCING if job.shortfall else not has_rejoined
 
 
 def has_early_commit(org: OrgId, job: JobView) -> bool:

@@ -1,12 +1,20 @@
 """The inputs, effects and work items of a training round."""
 
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Any
 
 from node.base.types import Digest, OrgId, Tick
 from node.ledger.contracts.training import JobView, TrainingRound
 
 # Work items are long-running. The state machine requests them with `BeginWork`; `node.engine.training` runs them.
+
+
+@dataclass(frozen=True, slots=True)
+class CheckInput:
+    """Find out whether this member has already stored an input for the model `base`, and may send it. No outcome."""
+
+    base: Digest
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +95,18 @@ class MakeModel:
     training_round: int
 
 
-Work = Train | FetchStatistics | Prepare | FetchLeaves | FetchShares | Reduce | FetchResult | Unmask | MakeModel
+Work = (
+    CheckInput
+    | Train
+    | FetchStatistics
+    | Prepare
+    | FetchLeaves
+    | FetchShares
+    | Reduce
+    | FetchResult
+    | Unmask
+    | MakeModel
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +143,18 @@ WorkOutcome = TrainOutcome | PrepareOutcome | Corrupt | Digest | None
 # Inputs.
 
 
+class InputStatus(Enum):
+    """Whether this member can contribute its input to a round: its update, or in round 0 its statistics."""
+
+    UNCHECKED = auto()
+    USABLE = auto()
+    """It has what it committed to, or has not committed yet."""
+    LOST = auto()
+    """It has committed to an input that it does not have."""
+    WITHHELD = auto()
+    """Its egress policy forbids the update that it has stored."""
+
+
 @dataclass(frozen=True, slots=True)
 class LedgerView:
     """The job and the training round as they are on the ledger after the last block."""
@@ -134,6 +165,7 @@ class LedgerView:
     """Participants that are no longer members of the network."""
     closing: TrainingRound | None = None
     """The previous round, while it is closing. `round` is then the one that this member expects to open next."""
+    own: InputStatus = InputStatus.USABLE
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,6 +49,8 @@ from node.engine.training.round_data import RunningRound
 from node.engine.training.rounds import RoundKey, Rounds
 from node.engine.training.secure import JobKeyStore, SecureAggregation
 from node.engine.training.serving import Server
+from node.engine.training.short_ids import owns_files
+from node.engine.training.sitting_out import InputChecker, pause_notes
 from node.engine.training.starts import StartFiles
 from node.engine.training.task import Member
 from node.engine.training.threads import return_freed_memory
@@ -63,7 +65,6 @@ from node.ledger.contracts.training import (
     JobView,
     Late,
     Phase,
-    Present,
     awaited_in,
     changed_jobs,
     job,
@@ -134,6 +135,8 @@ class TrainingEngine(Capability):
         self.job_keys = JobKeyStore(inputs, sealer, entropy)
         self._secure = SecureAggregation(member, self.job_keys, self._running)
         self._worker = Worker(
+            org,
+            InputChecker(member, self._models, self._secure),
             Preparation(member, self._models, self._starts, self._report.on_notes),
             Trainer(
                 member,
@@ -191,6 +194,8 @@ class TrainingEngine(Capability):
         `loss`, `losses` (by round), `trouble` and `notes` refer to the job `worked_on`. `failing_jobs` maps each active
         job that this member cannot train in to the reason.
         """
+        current = self._current_job()
+        trouble = (current and self._rounds.why_sitting_out(current)) or self._report.error
         status: dict[str, Any] = {
             "job": None,
             "training_round": 0,
@@ -198,18 +203,18 @@ class TrainingEngine(Capability):
             "progress": {},
             "loss": self._report.loss,
             "losses": dict(self._report.losses),
-            "trouble": self._report.error,
-            "failing_jobs": self._failing_jobs(),
+            "trouble": trouble,
+            "failing_jobs": self._failing_jobs(trouble),
             "notes": [
                 *self._report.notes,
                 *self._worker.trainer.notes(self._report.worked_on),
                 *self._starts.notes(),
                 *self._secure.notes(),
+                *(() if current is None else pause_notes(current)),
                 *([STILL_LOADING] if self._is_absent_loading() else []),
             ],
             "worked_on": None if self._report.worked_on is None else self._report.worked_on.hex(),
         }
-        current = self._current_job()
         if current is not None and current.current is not None:
             status |= {
                 "job": current.id.hex(),
@@ -219,10 +224,8 @@ class TrainingEngine(Capability):
             }
         return status
 
-    def _failing_jobs(self) -> dict[str, str]:
-        reasons = (
-            {} if self._report.worked_on is None else {self._report.worked_on: self._report.error}
-        ) | self._abandoned
+    def _failing_jobs(self, trouble: str) -> dict[str, str]:
+        reasons = ({} if self._report.worked_on is None else {self._report.worked_on: trouble}) | self._abandoned
         jobs = (job_view for job_view in self._jobs.values() if job_view.active and not job_view.is_left_out(self._org))
         return {job_view.id.hex(): reason for job_view in jobs if (reason := reasons.get(job_view.id))}
 
@@ -247,11 +250,18 @@ class TrainingEngine(Capability):
 
     async def restore_model(self, job_view: JobView, training_round: int, model: Digest) -> Path:
         """Fetch a round's model unless it is on disk. Raises `LearnerError` if no peer has it, and `OSError`."""
+        self._require_own_files(job_view.id)
         return await self._retention.restore(job_view, training_round, model)
 
     async def remove_model(self, job_id: Digest, training_round: int) -> Path:
         """Delete a round's model from this member's folder. It is not fetched again automatically. Raises `OSError`."""
+        self._require_own_files(job_id)
         return await asyncio.to_thread(self._store.remove, job_id, training_round)
+
+    def _require_own_files(self, job_id: Digest) -> None:
+        job_view = job(view(self._state, CONTRACT), job_id)
+        if job_view is None or not owns_files(self._org, job_view):
+            raise PermissionError("only a job's participants have its models, and this member did not approve the job")
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """Note which jobs the block may have changed."""
@@ -436,7 +446,7 @@ class TrainingEngine(Capability):
                     # This member's last update can no longer be requested.
                     self._tasks.spawn(job_id, self._retention.prune, job_view, job_view.training_round + 1)
             case SendPresent(job_id):
-                self._tasks.spawn(job_id, self._submit_call, "present", encode(Present(job_id)))
+                self._rounds.rejoin(job_id)
             case FetchModel(job_id, number, model):
                 self._tasks.spawn(job_id, self._fetch_model, job_id, number, model)
             case _:

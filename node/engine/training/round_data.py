@@ -9,6 +9,20 @@ from node.core.averaging.shares import Dealing, DealtShares, Seeds
 from node.engine.training.files import TrainingFiles
 
 
+@dataclass(frozen=True, slots=True)
+class OwnInput:
+    """What this member has stored for a round: its update, or in round 0 its statistics."""
+
+    base: Digest
+    """The model that the round started from when this was determined."""
+    root: Digest | None = None
+    """None if there is no input that this member can send."""
+    problem: str = ""
+    """Why a file that exists cannot be used, for the operator."""
+    is_withheld: bool = False
+    """Whether the reason is the egress policy."""
+
+
 class RoundData:
     """Written by the work of a training round, and read by the server."""
 
@@ -16,6 +30,8 @@ class RoundData:
         """`leaf` is the number of values per leaf."""
         self.job = job
         self.training_round = training_round
+        self.own_input: OwnInput | None = None
+        """None until this member's files have been checked."""
         self.statistics: dict[OrgId, SaltedStatistics] = {}
         self.inputs: dict[tuple[OrgId, int, int], list[Chunk]] = {}
         self.reduced: dict[tuple[int, int], tuple[tuple[OrgId, ...], Result]] = {}
@@ -36,15 +52,19 @@ class RoundData:
         self._own: CommittedUpdate | None = None
         self._loading = asyncio.Lock()
 
-    def keep(self, own: CommittedUpdate) -> None:
-        """Keep this member's update in memory. It is on disk already."""
-        self._own = own
+    def keep(self, own_input: OwnInput, update: CommittedUpdate | None = None) -> None:
+        """Record what this member has on disk, and keep the `update` in memory."""
+        self.own_input, self._own = own_input, update
 
     async def own(self) -> CommittedUpdate | None:
-        """This member's update, read from disk if it is not in memory; None if there is none."""
+        """This member's update, read from disk if it is not in memory; None if it has none that it may send."""
         async with self._loading:
-            if self._own is None:
-                self._own = await asyncio.to_thread(self._load)
+            checked = self.own_input
+            if self._own is None and checked is not None and checked.root is not None:
+                loaded = await asyncio.to_thread(self._load)
+                if self.own_input is checked:
+                    is_same = loaded is not None and loaded.root == checked.root
+                    self.own_input, self._own = (checked, loaded) if is_same else (OwnInput(checked.base), None)
             return self._own
 
     def result(self, start: int, stop: int, root: Digest | None) -> Result | None:
@@ -85,6 +105,8 @@ class RunningRound:
     """Set when the new model is on disk."""
     model: Digest | None = None
     """The digest of the model that this member last computed for this round."""
+    has_rejoined: bool = False
+    """Whether this member has submitted `present` during this round."""
     progress_ms: int = 0
     """When data last arrived or a step was finished, on the monotonic clock."""
 

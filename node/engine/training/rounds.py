@@ -21,6 +21,7 @@ from node.core.averaging import (
     AveragingRound,
     BeginWork,
     CancelWork,
+    InputStatus,
     LedgerView,
     MakeModel,
     OwnProgress,
@@ -33,6 +34,7 @@ from node.core.averaging import (
     WorkDone,
     WorkFailed,
     follows,
+    may_rejoin,
 )
 from node.core.averaging import Effect as RoundEffect
 from node.core.averaging import Input as RoundInput
@@ -45,6 +47,7 @@ from node.engine.training.isolation import JobTasks
 from node.engine.training.report import Report
 from node.engine.training.retention import ModelRetention
 from node.engine.training.round_data import RoundData, RunningRound
+from node.engine.training.sitting_out import input_status, why_sitting_out
 from node.engine.training.task import Member, Task
 from node.engine.training.threads import return_freed_memory
 from node.engine.training.work import Worker
@@ -55,6 +58,7 @@ from node.ledger.contracts.training import (
     JobState,
     JobView,
     Phase,
+    Present,
     TrainingRound,
     training_round,
 )
@@ -99,6 +103,8 @@ class Rounds:
         self._on_work_done = on_work_done
         self._wake = wake
         self._inbox: deque[tuple[RoundKey, RoundInput]] = deque()
+        self._rejoining: Digest | None = None
+        """The job for which a `present` transaction is due."""
 
     @property
     def has_input(self) -> bool:
@@ -110,8 +116,22 @@ class Rounds:
         while self._inbox:
             self._step(*self._inbox.popleft())
         for key, running in list(self._running.items()):
+            if running.view is not None and running.view.own is not self._input_status(running, running.view):
+                with self._tasks.isolate_errors(key[0]):
+                    self._update_round(key, running.view)
             if running.machine.wake_at is not None and running.machine.wake_at <= now_ms:
                 self._step(key, Tick())
+        if self._rejoining is not None:
+            self._submit_present(self._rejoining)
+
+    def rejoin(self, job_id: Digest) -> None:
+        """Submit `present` as soon as that cannot make the round wait for an input that this member will not send."""
+        self._rejoining = job_id
+
+    def why_sitting_out(self, job: JobView) -> str:
+        """Why this member contributes nothing to the job's open round; empty if it can contribute."""
+        running = self._running.get((job.id, job.training_round))
+        return "" if running is None or running.view is None else why_sitting_out(running.view, running.data.own_input)
 
     def on_heard(self, peer: OrgId, heard: TrainingProgress) -> None:
         """Record a peer's progress report."""
@@ -169,10 +189,29 @@ class Rounds:
         running = self._running[key]
         if ledger_view.closing is None and (running.view is None or running.view.closing is not None):
             self._tasks.spawn(key[0], self._retention.prune, ledger_view.job, key[1])
+        ledger_view = replace(ledger_view, own=self._input_status(running, ledger_view))
+        is_changed = running.view is None or running.view.own is not ledger_view.own
+        if is_changed and (why := why_sitting_out(ledger_view, running.data.own_input)):
+            self._member.log(why)
         running.view = ledger_view
         self._step(key, ledger_view)
         if ledger_view.round.phase is Phase.CLOSED and running.applied.is_set() and running.data.release():
             self._tasks.spawn(key[0], return_freed_memory, ledger_view.job.length)
+
+    def _input_status(self, running: RunningRound, ledger_view: LedgerView) -> InputStatus:
+        return input_status(self._member.org, ledger_view, running.data.own_input)
+
+    def _submit_present(self, job_id: Digest) -> None:
+        for (id_, number), running in self._running.items():
+            ledger_view = running.view
+            if id_ != job_id or ledger_view is None or ledger_view.closing or number != ledger_view.job.training_round:
+                continue
+            if self._member.org in ledger_view.job.absent:
+                if not may_rejoin(ledger_view, has_rejoined=running.has_rejoined):
+                    return
+                running.has_rejoined = True
+                self._tasks.spawn(job_id, self._submit_call, "present", encode(Present(job_id)))
+        self._rejoining = None
 
     def _view_of(self, job_view: JobView, record: TrainingRound) -> LedgerView:
         members, counted = self._members(), {*record.cohort, *job_view.waiting_for}

@@ -18,6 +18,7 @@ from typing import Any
 from node.base.codec import encode
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId
+from node.core.averaging import statistics_digest
 from node.engine.exchange import PIECE_BYTES, Chunks, Served
 from node.engine.training.access import why_no_access, why_no_start
 from node.engine.training.files import TrainingFiles
@@ -78,6 +79,8 @@ class Server:
         """Serve any candidate's statistics. The whole cohort may read them, and their owner may be offline."""
         if request.owner == self._org:
             statistics = await asyncio.to_thread(self._store.statistics, request.job)
+            if statistics is not None and not self._is_committed(request.job, 0, statistics_digest(statistics)):
+                raise BulkRefused("the serving member's stored statistics do not match its commitment")
         else:
             running = self._running.get((request.job, 0))
             statistics = None if running is None else running.data.statistics.get(request.owner)
@@ -104,8 +107,7 @@ class Server:
         own = await running.data.own() if running is not None else None
         if own is None:
             raise BulkRefused(f"the serving member has no stored model update for round {request.training_round}")
-        record = self._record(request.job, request.training_round)
-        if record is None or (self._org, own.root) not in ((entry.org, entry.root) for entry in record.commitments):
+        if not self._is_committed(request.job, request.training_round, own.root):
             # A second update from the same data would reveal more than the job's privacy terms account for.
             raise BulkRefused("the serving member's stored update does not match its commitment")
         for start, stop in own.layout.chunks(request.have, request.stop):
@@ -160,6 +162,10 @@ class Server:
         """Whether the request is for the job's initial model."""
         start = self._start_of(job_view.terms.recipe)
         return start is not None and start[0] == request.model
+
+    def _is_committed(self, id_: Digest, number: int, root: Digest) -> bool:
+        record = self._record(id_, number)
+        return record is not None and any((entry.org, entry.root) == (self._org, root) for entry in record.commitments)
 
     def _job(self, id_: Digest) -> JobView | None:
         return job(view(self._state, CONTRACT), id_)

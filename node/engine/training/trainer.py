@@ -23,7 +23,7 @@ from node.core.averaging.leaves import SEED_BYTES
 from node.core.scheduling import retry_after_ms
 from node.engine.training.loading import Loader
 from node.engine.training.models import Model, Models
-from node.engine.training.round_data import RunningRound
+from node.engine.training.round_data import OwnInput, RunningRound
 from node.engine.training.secure import SecureAggregation
 from node.engine.training.task import Member, Task, leaves_request
 from node.engine.training.threads import to_thread_if_large
@@ -104,7 +104,7 @@ class Trainer:
         if own is None or (own.base, own.exponent) != (record.base, record.exponent):
             own = await self._train(task, previous)
         encoded = own.encoded
-        task.running.data.keep(encoded.update)
+        task.running.data.keep(OwnInput(record.base, encoded.update.root), encoded.update)
         shares = await self._secure.deal(task, encoded.update.seed) if job.aggregation.secure else None
         self._prefetch_leaves(task)
         evaluation = (await asyncio.to_thread(store.metrics, job.id)).get(record.training_round - 1)
@@ -122,7 +122,9 @@ class Trainer:
             )
             statistics = SaltedStatistics(self._member.entropy.bytes(SEED_BYTES), summary.blob)
             await asyncio.to_thread(self._member.store.write_statistics, task.job.id, statistics)
-        return TrainOutcome(statistics_digest(statistics), EXPONENT_MIN, 0)
+        root = statistics_digest(statistics)
+        task.running.data.keep(OwnInput(task.record.base, root))
+        return TrainOutcome(root, EXPONENT_MIN, 0)
 
     async def _train(self, task: Task, previous: RunningRound | None) -> OwnUpdate:
         job, number, learner = task.job, task.record.training_round, self._member.learner

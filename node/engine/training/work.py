@@ -7,7 +7,9 @@ worker threads.
 from dataclasses import dataclass
 from typing import assert_never
 
+from node.base.types import OrgId
 from node.core.averaging import (
+    CheckInput,
     FetchLeaves,
     FetchResult,
     FetchStatistics,
@@ -23,6 +25,7 @@ from node.engine.training.all_reduce import AllReduce
 from node.engine.training.preparation import Preparation
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import SecureAggregation
+from node.engine.training.sitting_out import InputChecker
 from node.engine.training.task import Task
 from node.engine.training.trainer import Trainer
 
@@ -31,6 +34,8 @@ from node.engine.training.trainer import Trainer
 class Worker:
     """Runs one member's work items."""
 
+    org: OrgId
+    checker: InputChecker
     preparation: Preparation
     trainer: Trainer
     all_reduce: AllReduce
@@ -48,8 +53,12 @@ class Worker:
 
     async def _perform(self, task: Task, previous: RunningRound | None) -> WorkOutcome:
         match task.work:
+            case CheckInput():
+                await self.checker.check(task, previous)
             case Train():
                 return await self.trainer.train(task, previous)
+            case FetchStatistics(owner) if owner == self.org:
+                await self.checker.recover_statistics(task)
             case FetchStatistics(owner):
                 await self.preparation.fetch_statistics(task, owner)
             case Prepare(candidates):

@@ -83,6 +83,10 @@ class _Run:
         world, job = self._world, self._world.job
         if self._violations:
             raise self._violations[0]
+        restored = [fault.victims for fault in self._scenario.faults if fault.action == "restore"]
+        if job.waiting_for in restored and len(world.orgs) == job.terms.minimum:
+            await self._check_pause()
+            return
         require(not job.active, f"the job did not resume: {job.current}, absent: {job.absent}")
         require(job.state is JobState.DONE, f"the job failed: {job.reason}")
         blamed = {false.org for false in job.false_sums} | {left.org for left in job.left_out}
@@ -95,6 +99,17 @@ class _Run:
             check_models(world, await world.models())
         except TimeoutError:
             raise Violation("a running member never got the final model") from None
+
+    async def _check_pause(self) -> None:
+        """The round needs a restored member. It must have lost a committed update, and the ledger must be idle."""
+        world = self._world
+        (org,) = world.job.waiting_for
+        record = world.record(world.job.training_round)
+        require(any(entry.org == org for entry in record.commitments), f"{org} sits out without a commitment")
+        transactions = len(world.blocks) + len(world.rejected)
+        await asyncio.sleep(RESUME_S)
+        require(len(world.blocks) + len(world.rejected) == transactions, "a paused job produces transactions")
+        self._reached["paused for a restored member"] += 1
 
     def _on_change(self, job: JobView) -> None:
         record = job.current
@@ -135,9 +150,13 @@ class _Run:
         world.blocked = {(asker, org) for org in world.orgs if self._outages["block", org] for asker in world.orgs}
         async with self._switching:
             for org, member in world.members.items():
-                if member.alive and self._outages["kill", org]:
+                is_down = self._outages["kill", org] or self._outages["restore", org]
+                if member.alive and is_down:
                     await member.stop()
-                elif not member.alive and not self._outages["kill", org]:
+                if self._outages["restore", org]:
+                    for path in (member.folder / "inputs").glob("*.sealed"):
+                        path.unlink()
+                if not member.alive and not is_down:
                     member.start()
                 member.follow()
 

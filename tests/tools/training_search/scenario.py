@@ -26,7 +26,8 @@ class Fault:
     """Begins `delay_s` after the job first reaches the stage, and lasts `duration_s`.
 
     `kill` restarts the victims afterwards, `partition` separates them from the ledger and the other members, and
-    `block` makes only their bulk data unavailable.
+    `block` makes only their bulk data unavailable. `restore` is a `kill` that also loses their statistics, updates,
+    shares and sums, like a restore from a backup taken at the approval.
     """
 
     stage: tuple[int, Phase]
@@ -71,7 +72,12 @@ def draw(seed: int) -> Scenario:
     faults = [_fault(rng, orgs) for _ in range(rng.randint(1, 5))]
     if not liars and count > max(minimum, quorum(count)) and rng.random() < 0.4:
         faults.append(Fault(rng.choice(STAGES), rng.uniform(0, 0.1), "kill", (rng.choice(orgs),), None))
-    return Scenario(seed, kind, count, minimum, aggregation, tuple(faults), liars, rng.choice((0.005, 0.05, 0.2)))
+    latency_s = rng.choice((0.005, 0.05, 0.2))
+    if not liars and faults[-1].duration_s is not None and rng.random() < 0.5:
+        faults.append(
+            Fault(rng.choice(STAGES), rng.uniform(0, 0.1), "restore", (rng.choice(orgs),), rng.choice((0.1, 4)))
+        )
+    return Scenario(seed, kind, count, minimum, aggregation, tuple(faults), liars, latency_s)
 
 
 def _fault(rng: random.Random, orgs: list[OrgId]) -> Fault:

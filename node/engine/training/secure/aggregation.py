@@ -80,6 +80,12 @@ class SecureAggregation:
             max_update=job.aggregation.max_update_billionths / BILLION,
         )
 
+    async def own_unmasker(self, task: Task, seed: bytes) -> Unmasker:
+        """An unmasker for this member's own update with the secret `seed`."""
+        org = self._member.org
+        seeds = await asyncio.to_thread(self._holdings.own_seeds, task.job, task.record, seed)
+        return Unmasker({org: seeds}, task.job.weight(org))
+
     async def deal(self, task: Task, seed: bytes) -> Digest:
         """Split the seeds of the update with the secret `seed`, and return the commitment to the shares."""
         job, record = task.job, task.record

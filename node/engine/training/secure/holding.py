@@ -71,6 +71,9 @@ class Holdings:
 
     async def revealed(self, job: JobView, record: TrainingRound, data: RoundData) -> tuple[RevealedShares, ...]:
         """The shares that this member reveals. The contributors in `record` must be final. Raises `OSError`."""
+        if self._org in record.candidates and (data.own_input is None or data.own_input.is_withheld):
+            # The sum contains an update that this member's egress policy forbids, or may forbid.
+            return ()
         round_ = secure_round(job, record)
         return tuple(
             [

@@ -10,13 +10,13 @@ import pytest
 from node.base.codec import decode, encode
 from node.base.ports import BulkRefused
 from node.base.types import Digest, OrgId
-from node.core.averaging import SaltedStatistics
+from node.core.averaging import SaltedStatistics, statistics_digest
 from node.edge.storage.sealed import FileSealer
 from node.engine.exchange import Server
 from node.engine.exchange.requests import ask_for
 from node.engine.training.files import MODELS_KEPT, TrainingFiles, file_digest
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
-from node.engine.training.round_data import RoundData, RunningRound
+from node.engine.training.round_data import OwnInput, RoundData, RunningRound
 from node.engine.training.serving import Server as TrainingServer
 from node.ledger.contracts.training import TRAINING, Approve, Commit, Have, JobTerms, Prepared, Reduced
 from node.testing.contract_bench import ContractBench
@@ -58,7 +58,7 @@ class Desk:
         self.store.write_statistics(self.id, SaltedStatistics(bytes(32), b"counts"))
         self.data = data = RoundData(self.store, self.id, 1, LEAF)
         self.own = update_of(np.arange(LENGTH, dtype=np.int32))
-        data.keep(self.own)
+        data.keep(OwnInput(Digest(bytes(32)), self.own.root), self.own)
         self.result = data.fetched[0, 2] = result_of(np.arange(512, dtype=np.int32))
         self.model = self.store.write_model(self.id, 1, b"the model")
         self.preparation = RoundData(self.store, self.id, 0, LEAF)
@@ -76,7 +76,7 @@ class Desk:
 
     def _preparing(self):
         for org in ORGS:
-            self.bench.call(org, "commit", Commit(self.id, 0, Digest(bytes(32)), 0, 0))
+            self.bench.call(org, "commit", Commit(self.id, 0, statistics_digest(self.store.statistics(self.id)), 0, 0))
 
     def _committing(self):
         for org in ORGS[:3]:
@@ -133,7 +133,8 @@ async def test_leaves_go_to_the_reducer_of_their_range_alone(desk):
 
 async def test_leaves_of_another_update_than_the_committed_one_are_not_served(desk):
     desk.to("reducing")
-    desk.data.keep(update_of(np.ones(LENGTH, dtype=np.int32)))
+    other = update_of(np.ones(LENGTH, dtype=np.int32))
+    desk.data.keep(OwnInput(Digest(bytes(32)), other.root), other)
     assert "does not match its commitment" in await desk.refused(M1, desk.leaves(1))
 
 

@@ -52,3 +52,17 @@ async def test_the_end_of_an_unapproved_job_deletes_no_update_of_its_twin(tmp_pa
         await asyncio.sleep(1)
 
         assert (world.members[M1].folder / "inputs" / input_name(world.id, 1)).exists()
+
+
+async def test_the_models_of_an_unapproved_job_cannot_be_removed_or_restored(tmp_path):
+    async with TrainingWorld(tmp_path, 3, length=100) as world:
+        twin, engine = add_twin(world), world.members[M1].engine
+        world.approve()
+        await world.finished()
+
+        with pytest.raises(PermissionError, match="did not approve"):
+            await engine.remove_model(twin, 2)
+        with pytest.raises(PermissionError, match="did not approve"):
+            await engine.restore_model(job(world.bench.view, twin), 2, world.record(1).model)
+
+        assert engine.result_path(world.job) is not None

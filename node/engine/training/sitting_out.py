@@ -1,0 +1,135 @@
+"""Decides whether this member must sit a round out, and explains why.
+
+A member makes one input for a round: its update, or in round 0 its statistics. A second update would have the same
+pairwise masks in a secure job, and spend privacy twice in a private one. So if it loses an input to which it has
+committed, or its egress policy forbids a stored one, it contributes nothing until the next round.
+"""
+
+import asyncio
+
+from node.base.ports import LearnerError
+from node.base.types import Digest, OrgId
+from node.core.averaging import InputStatus, LedgerView, RuleError, flat, statistics_digest
+from node.core.averaging.norms import least_norm
+from node.engine.training.files import input_name
+from node.engine.training.models import Models
+from node.engine.training.pieces import StatisticsPiece
+from node.engine.training.round_data import OwnInput, RunningRound
+from node.engine.training.secure import SecureAggregation
+from node.engine.training.task import Member, Task, root_of
+from node.engine.training.updates import OwnUpdate
+from node.ledger.contracts.training import JobView, Phase
+
+
+class InputChecker:
+    """Runs `CheckInput`, and recovers lost statistics. Methods raise `OSError`."""
+
+    def __init__(self, member: Member, models: Models, secure: SecureAggregation) -> None:
+        self._member = member
+        self._models = models
+        self._secure = secure
+
+    async def check(self, task: Task, previous: RunningRound | None) -> None:
+        """Record in the round's data what this member has stored for it."""
+        task.running.data.keep(await self._stored(task, previous))
+
+    async def recover_statistics(self, task: Task) -> None:
+        """Fetch this member's own statistics from a peer that has them. Raises `LearnerError`."""
+        member, record = self._member, task.record
+        piece = StatisticsPiece(task.job.id, member.org, root_of(record, member.org))
+        await member.fetch(task.job, piece, member.others(record.cohort), task.watch)
+        assert piece.statistics is not None
+        await asyncio.to_thread(member.store.write_statistics, task.job.id, piece.statistics)
+        task.running.data.keep(OwnInput(record.base, piece.root))
+
+    async def _stored(self, task: Task, previous: RunningRound | None) -> OwnInput:
+        job, record, store = task.job, task.record, self._member.store
+        if record.training_round == 0:
+            statistics = await asyncio.to_thread(store.statistics, job.id)
+            return OwnInput(record.base, None if statistics is None else statistics_digest(statistics))
+        own = await asyncio.to_thread(store.update, job.id, record.training_round, job.leaf_values)
+        if own is None or (own.base, own.exponent) != (record.base, record.exponent):
+            # An early update of another model never counted, so it was never served and may be replaced.
+            return OwnInput(record.base)
+        try:
+            if job.aggregation.secure:
+                await self._secure.require_key(job)
+            violation = await self._violation(task, previous, own)
+        except (LearnerError, RuleError) as error:
+            return OwnInput(record.base, problem=str(error))
+        if violation:
+            return OwnInput(record.base, problem=violation, is_withheld=True)
+        return OwnInput(record.base, own.encoded.update.root)
+
+    async def _violation(self, task: Task, previous: RunningRound | None, own: OwnUpdate) -> str:
+        """How the update violates `norm_max`, which may have changed since it was stored; empty if it complies."""
+        job, update, norm_max = task.job, own.encoded.update, self._member.egress.norm_max
+        if norm_max is None:
+            return ""
+        base, layout = await self._models.base(task, previous)
+        unmasker = await self._secure.own_unmasker(task, update.seed) if job.aggregation.secure else None
+        weight = job.weight(self._member.org)
+        async with self._member.heartbeat("checking its stored update", task):
+            norm = await asyncio.to_thread(
+                least_norm, layout, update, flat(base.parameters), own.exponent, weight, unmasker
+            )
+        if norm <= norm_max:
+            return ""
+        return (
+            f"Its stored update has a norm of {norm:.3g}, but egress.norm_max is {norm_max:g}. To send it anyway, "
+            "raise the limit in node.toml"
+        )
+
+
+def input_status(org: OrgId, view: LedgerView, own: OwnInput | None) -> InputStatus:
+    """Compare what the member `org` has stored for a round with what it has committed to."""
+    if view.round.training_round > view.job.terms.rounds:
+        # The evaluation round has no input.
+        return InputStatus.USABLE
+    if own is None or own.base != view.round.base:
+        return InputStatus.UNCHECKED
+    if own.is_withheld:
+        return InputStatus.WITHHELD
+    return InputStatus.USABLE if _committed_root(org, view) in (None, own.root) else InputStatus.LOST
+
+
+def why_sitting_out(view: LedgerView, own: OwnInput | None) -> str:
+    """Why this member contributes nothing to an open round, and what its operator can do; empty if it contributes."""
+    job, record = view.job, view.round
+    is_too_late = record.phase is Phase.CLOSED or (record.phase is Phase.CLOSING and view.own is InputStatus.LOST)
+    if own is None or view.own not in (InputStatus.LOST, InputStatus.WITHHELD) or is_too_late:
+        return ""
+    name = input_name(job.id, record.training_round)
+    problem = own.problem or (
+        f"The {'update' if record.training_round else 'statistics file'} to which it committed is missing or damaged, "
+        f"as after a restore from a backup. If you have a copy, restore inputs/{name}"
+    )
+    return (
+        f"This member sits out round {record.training_round}, because it may commit only once per round. "
+        f"{problem.rstrip('.')}. Such a change takes effect when you restart the daemon. Otherwise it rejoins in the "
+        f"next round; if the job cannot get there without it, run: lepton job leave {job.id.hex()[:16]}"
+    )
+
+
+def pause_notes(job: JobView) -> tuple[str, ...]:
+    """Explain a round that is paused for members that have committed. It follows from the ledger alone."""
+    commitments = () if job.current is None else job.current.commitments
+    names = ", ".join(sorted(commitment.org for commitment in commitments if commitment.org in job.waiting_for))
+    if not names:
+        return ()
+    return (
+        f"Round {job.training_round} is paused: {names} committed but did not deliver. A member that is offline "
+        "delivers when it returns. One that has lost its update, or whose egress policy forbids it, cannot make "
+        "another for this round; `lepton status` at that member says what to do. To end the job, "
+        f"{job.proposer} can run: lepton job stop {job.id.hex()[:16]}",
+    )
+
+
+def _committed_root(org: OrgId, view: LedgerView) -> Digest | None:
+    record = view.round
+    roots = [commitment.root for commitment in record.commitments if commitment.org == org]
+    if view.closing is not None:
+        roots += [
+            early.asked.commit.root for early in view.job.early if (early.org, early.asked.base) == (org, record.base)
+        ]
+    return roots[0] if roots else None
