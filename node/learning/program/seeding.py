@@ -62,7 +62,7 @@ def seed_secretly() -> None:
         finally:
             loader.worker_init_fn = own
 
-    DataLoader.__iter__ = iterate  # type: ignore[method-assign, assignment]
+    DataLoader.__iter__ = iterate  # type: ignore[method-assign]
 
 
 def _seed_worker(key: bytes, worker_init_fn: Callable[[int], None] | None, worker_id: int) -> None:
