@@ -111,7 +111,7 @@ def predict_warnings(preprocessing: Preprocessing, parameters: bytes, rows: Rows
     if preprocessing.recipe.label is not None or program_function(preprocessing.recipe, "predict") is None:
         return []
     try:
-        next(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)))
+        next(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)), None)
     except NoPredictionsError:
         return []
     except LearnerError as error:
