@@ -27,6 +27,7 @@ def why_inconsistent(job: JobView) -> str | None:
     proposer chooses both.
     """
     settings = _privacy_of(job.terms.recipe)
+    problem: str | None
     if _is_ambiguous(job.terms.recipe):
         problem = "its recipe has a duplicate key or is not plain UTF-8 JSON, so it cannot be shown as it would be run"
     elif settings is None:
