@@ -240,8 +240,10 @@ async def vote_without_the_laggard(network: MixedNetwork) -> None:
     assert f"wait for {LAGGARD} to run" in await network.doctor("protocol")
     for org in ORGS[:-1]:
         assert {status["protocol"] for status in (await site.same_head()).values()} == {RELEASE_PROTOCOL}
-        async with Member(site.folder(org)) as member:
+        warnings: list[str] = []
+        async with Member(site.folder(org), say=warnings.append) as member:
             await member.network.upgrade()
+        assert f"another release of Lepton: {LAGGARD}." in warnings[0]
     before = await site.same_head()
     assert {status["protocol"] for status in before.values()} == {LATEST}
     assert "install a newer Lepton" in before[LAGGARD]["unfit_because"]
