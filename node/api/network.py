@@ -159,7 +159,8 @@ class Network:
         """
         status = await self._session.client.status()
         motions = (await self.members())["motions"]
-        versions = [each["about"]["protocol"] for each in motions if each["kind"] == "upgrade" and not each["run_out"]]
+        upgrades = (each for each in motions if each["kind"] == "upgrade" and not each["run_out"])
+        versions: list[int] = [each["about"]["protocol"] for each in upgrades]
         if _other_releases(status):
             versions.append(protocol.SUPPORTED_BY_PEERS)
         return min([protocol.LATEST, *(version for version in versions if version > status["protocol"])])
