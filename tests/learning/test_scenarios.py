@@ -11,12 +11,13 @@ from sklearn.linear_model import LogisticRegressionCV
 
 from node.base.types import OrgId
 from node.learning.data.features import features_of, statistics_of, training_data
-from node.learning.data.ranges import distribution_warnings, outside_recipe
+from node.learning.data.ranges import outside_recipe
 from node.learning.data.split import split, write_table
 from node.learning.data.table import read_rows, read_table
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.metrics import evaluate
 from node.learning.evaluation.predict import score
+from node.learning.spec.distribution import distribution_warnings
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.recipe import canonical_json, parse_recipe
 from node.learning.spec.statistics import combine

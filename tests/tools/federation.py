@@ -18,8 +18,9 @@ from node.learning.data.features import statistics_of, training_data
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
+from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
-from node.learning.training.start_model import prepare_from, with_start_file
+from node.learning.training.start_model import with_start_file
 from node.ledger.contracts.training.phases import exponent_after
 from node.ledger.contracts.training.types import LEAF_VALUES_MAX, leaf_values, leaf_width
 from node.ledger.contracts.training.weights import weights_of

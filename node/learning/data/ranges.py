@@ -3,28 +3,18 @@
 The checks apply to whole columns. Individual outliers are clipped during preprocessing.
 """
 
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from statistics import median
 from typing import Final
 
 import numpy as np
 
-from node.base.types import OrgId
-from node.learning.data.table import Floats, Rows, transformed, untransformed
+from node.learning.data.table import Floats, Rows, transformed
 from node.learning.spec.columns import Numeric
+from node.learning.spec.distribution import differs, format_value
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.statistics import SPREAD_MIN, Moments, read_blob
 
 ROWS_MIN: Final = 10
 """Smaller samples can be far from the training distribution by chance."""
-SHIFT_MAX: Final = 3.0
-"""Largest accepted shift of the mean, in standard deviations. In the built-in scenarios it is at most 1.4."""
-RATIO_MAX: Final = 16.0
-"""Largest accepted ratio between standard deviations. In the built-in scenarios it is at most 2."""
-NOTES_MAX: Final = 10
-"""Keeps a member with bad statistics for hundreds of columns from flooding everyone's output."""
 
 
 def outside_recipe(recipe: Recipe, rows: Rows) -> dict[str, str]:
@@ -52,53 +42,9 @@ def outside_model(preprocessing: Preprocessing, rows: Rows) -> dict[str, str]:
                 float(np.median(values)), float(np.std(values)), scaling.mean, scaling.scale
             ):
                 bounds = scaling.mean - 2 * scaling.scale, scaling.mean + 2 * scaling.scale
-                expected = _format_range(*(_format_value(column, end) for end in bounds))
+                expected = _format_range(*(format_value(column, end) for end in bounds))
                 reasons[column.name] = _describe(column, values, expected, "the model was trained on about")
     return reasons
-
-
-def distribution_warnings(recipe: Recipe, blobs: Mapping[OrgId, bytes]) -> list[str]:
-    """Return warnings about columns in which a member's statistics differ from those of most other members."""
-    reported = {}
-    for org, blob in sorted(blobs.items()):
-        # `combine` reports invalid statistics.
-        with suppress(ValueError):
-            reported[org] = read_blob(recipe, blob).numeric
-    notes = []
-    for column in recipe.numeric:
-        # A spread of 0 means that the member withheld its moments.
-        by_member = {org: numeric[column.name] for org, numeric in reported.items() if column.name in numeric}
-        notes += _outlier_warning(column, {org: moments for org, moments in by_member.items() if moments.spread})
-    if len(notes) > NOTES_MAX:
-        notes[NOTES_MAX:] = [f"other columns that differ between members: {len(notes) - NOTES_MAX}"]
-    return notes
-
-
-def _outlier_warning(column: Numeric, by_member: Mapping[OrgId, Moments]) -> list[str]:
-    """Return a list with one warning if some members are outliers in this column, otherwise an empty list."""
-    outliers = [
-        org
-        for org in by_member
-        if _differs_from_most(by_member[org], [by_member[other] for other in by_member if other != org])
-    ]
-    if not outliers:
-        return []
-    descriptions = [f"about {_format_value(column, by_member[org].mean)} at {org}" for org in outliers]
-    if rest := [moments.mean for org, moments in by_member.items() if org not in outliers]:
-        descriptions.append(f"about {_format_value(column, median(rest))} at the others")
-    return [f"column {column.name}: the mean is {', '.join(descriptions)}; check that all members use the same unit"]
-
-
-def _differs_from_most(own: Moments, others: Sequence[Moments]) -> bool:
-    return 2 * sum(differs(own.mean, own.spread, other.mean, other.spread) for other in others) > len(others)
-
-
-def differs(mean: float, spread: float, usual_mean: float, usual_spread: float) -> bool:
-    """Whether the shift or the ratio of spreads suggests a different unit."""
-    low, high = sorted((spread, usual_spread))
-    shift = abs(mean - usual_mean) / max(high, SPREAD_MIN)
-    # Zero spread alone suggests a filtered sample, such as patients of one age, rather than another unit.
-    return shift > SHIFT_MAX or (shift > 1 and 0 < low < high / RATIO_MAX)
 
 
 def _present(values: Floats) -> Floats:
@@ -106,17 +52,9 @@ def _present(values: Floats) -> Floats:
 
 
 def _describe(column: Numeric, values: Floats, expected: str, expectation: str) -> str:
-    typical = _format_range(*(_format_value(column, end) for end in np.quantile(values, (0.1, 0.9)).tolist()))
+    typical = _format_range(*(format_value(column, end) for end in np.quantile(values, (0.1, 0.9)).tolist()))
     return f"most values are {typical}, but {expectation} {expected}" + (f" {column.unit}" if column.unit else "")
 
 
 def _format_range(low: str, high: str) -> str:
     return low if low == high else f"{low} to {high}"
-
-
-def _format_value(column: Numeric, value: float) -> str:
-    """Format a value in the file's units, with two significant digits and no exponent: 7400 rather than 7.4e+03."""
-    # The mean is untrusted, so inverting a log transform may overflow.
-    with np.errstate(over="ignore"):
-        original = untransformed(column, np.array([value]))[0]
-    return f"{float(f'{original:.2g}'):.15g}"

@@ -12,8 +12,9 @@ from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import Preprocessing, write_preprocessing
 from node.learning.spec.recipe import Recipe, parse_recipe
 from node.learning.spec.statistics import combine
+from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
-from node.learning.training.start_model import prepare_from, with_start_file
+from node.learning.training.start_model import with_start_file
 
 
 def train_baseline(recipe_json: bytes, data: Sequence[Path], rounds: int) -> bytes:

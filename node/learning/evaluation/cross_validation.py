@@ -18,7 +18,8 @@ from node.learning.program.seeding import needs_secret_seeds
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.recipe import SECRET_SEEDS_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
-from node.learning.training.start_model import prepare_from, with_start_file
+from node.learning.training.initial_model import prepare_from
+from node.learning.training.start_model import with_start_file
 
 
 def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds: int) -> Evaluation:

@@ -34,8 +34,9 @@ from node.learning.spec.preprocessing import pooled_layers, prepare, write_prepr
 from node.learning.spec.privacy import delta_warnings
 from node.learning.spec.recipe import Program, Recipe, parse_recipe
 from node.learning.spec.statistics import Blob, Scaling, categories_of, combine, read_blob
+from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import check_private_program, predict_each
-from node.learning.training.start_model import prepare_from, with_start_file
+from node.learning.training.start_model import with_start_file
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,7 +22,6 @@ from node.learning.data.datasets import PARTITION_VARIABLE
 from node.learning.data.examples import read_rows
 from node.learning.data.features import Features, training_data
 from node.learning.data.holdout import split_holdout
-from node.learning.data.ranges import distribution_warnings
 from node.learning.data.summary import summarize
 from node.learning.data.table import Floats, Rows
 from node.learning.evaluation import outputs
@@ -36,12 +35,11 @@ from node.learning.export.state_dict import write_state_dict
 from node.learning.program.loader import ProgramError
 from node.learning.program.seeding import needs_secret_seeds, round_secret
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.preprocessing import Preprocessing, read_preprocessing, write_preprocessing
+from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe, parse_recipe
-from node.learning.spec.statistics import combine
 from node.learning.training.model import check_private_program, train
 from node.learning.training.parallel import Rank, join
-from node.learning.training.start_model import build_start_file, prepare_from
+from node.learning.training.start_model import build_start_file
 from node.learning.worker.launch import WORKERS_VARIABLE
 from node.learning.worker.messages import JSON_BYTES_MAX, EvaluationMessage
 from node.learning.worker.ranks import Ranks, use_own_gpu
@@ -93,8 +91,6 @@ class Worker:
                     self._reply({**summary, "notes": [*summary["notes"], *self._ranks.describe(recipe)]}, body)
                 case "start":
                     self._reply({"kind": "done"}, [build_start_file(parse_recipe(parts[0]))])
-                case "prepare":
-                    self._prepare(parts[0], parts[1], dict(zip(header["orgs"], parts[2:], strict=True)))
                 case "load":
                     self._load_on_all_ranks(header, parts[0])
                     self._reply({"kind": "done"}, [])
@@ -124,20 +120,6 @@ class Worker:
             if isinstance(error, ProgramError) and cause is not None and not is_retried:
                 traceback.print_exception(cause)
             self._reply({"kind": "error", "reason": str(error)}, [])
-
-    def _prepare(self, recipe_json: bytes, start: bytes, blobs: dict[Any, bytes]) -> None:
-        recipe = parse_recipe(recipe_json)
-        scaling = combine(recipe, blobs)
-        preprocessing, initial = prepare_from(recipe, scaling, start)
-        parts = [write_preprocessing(preprocessing), initial]
-        self._reply(
-            {
-                "kind": "done",
-                "length": preprocessing.length,
-                "notes": [*scaling.notes, *distribution_warnings(recipe, blobs)],
-            },
-            parts,
-        )
 
     def _load_on_all_ranks(self, header: dict[str, Any], preprocessing_json: bytes) -> _Dataset:
         with self._ranks.loading(header, preprocessing_json):

@@ -61,7 +61,8 @@ def median_seconds() -> dict[str, float]:
     from node.learning.program.loader import build
     from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
     from node.learning.spec.statistics import combine
-    from node.learning.training.start_model import prepare_from, with_start_file
+    from node.learning.training.initial_model import prepare_from
+    from node.learning.training.start_model import with_start_file
 
     os.environ[FILES_VARIABLE] = os.curdir
     torch.set_num_threads(1)

@@ -14,7 +14,7 @@ from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
-from node.learning.training.start_model import prepare_from
+from node.learning.training.initial_model import prepare_from
 
 RECORDING = """
 from torch import nn

@@ -12,7 +12,7 @@ from node.learning.data.table import Rows
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
-from node.learning.training.start_model import prepare_from
+from node.learning.training.initial_model import prepare_from
 
 ROWS = BLOCK_ROWS + 500
 RECIPE = {

@@ -18,7 +18,7 @@ from node.learning.spec.open_categories import ADDED_PER_JOB_MAX, ADDED_PER_MEMB
 from node.learning.spec.preprocessing import prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import canonical_json, parse_recipe
 from node.learning.spec.statistics import combine, read_blob
-from node.learning.training.start_model import prepare_from
+from node.learning.training.initial_model import prepare_from
 
 TOWN = {"kind": "categorical", "name": "town", "categories": ["York"], "open": True}
 

@@ -10,13 +10,15 @@ import pytest
 
 from node.base.ports import LearnerError
 from node.base.types import OrgId
-from node.learning.data.ranges import NOTES_MAX, distribution_warnings, outside_model, outside_recipe
+from node.learning.data.ranges import outside_model, outside_recipe
 from node.learning.data.table import Rows, transformed
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
+from node.learning.spec.distribution import NOTES_MAX, distribution_warnings
 from node.learning.spec.preprocessing import Preprocessing, prepare
 from node.learning.spec.recipe import Recipe, canonical_json, parse_recipe
 from node.learning.spec.statistics import Scaling, write_blob
+from node.learning.worker.output_checks import prepared_model
 from node.learning.worker.process import Worker
 
 A, B, C, D = (OrgId(name) for name in "abcd")
@@ -184,10 +186,11 @@ def test_members_are_told_before_the_first_training_round(tmp_path: Path):
     for org, values in members.items():
         child.serve({"do": "statistics", "data": str(write(tmp_path / f"{org}.csv", values))}, [declared])
 
-    child.serve({"do": "prepare", "orgs": list(members)}, [declared, b"", *(parts[0] for _, parts in answers)])
+    blobs = {org: parts[0] for org, (_, parts) in zip(members, answers, strict=True)}
+    prepared = prepared_model(declared, blobs, b"")
 
-    assert [list(header["outside"]) for header, _ in answers[:-1]] == [[], [], ["income"], []]
-    (note,) = answers[-1][0]["notes"]
+    assert [list(header["outside"]) for header, _ in answers] == [[], [], ["income"], []]
+    (note,) = prepared.notes
     assert " at c, about " in note
 
 

@@ -19,8 +19,9 @@ from node.learning.spec.modelfile import open_model, open_start, start_of
 from node.learning.spec.preprocessing import pooled_layers, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, RECIPE_BYTES_MAX, THREADS_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
+from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import load
-from node.learning.training.start_model import build_start_file, prepare_from, with_start_file
+from node.learning.training.start_model import build_start_file, with_start_file
 
 ADAPTED = """
 from torch import nn

@@ -18,8 +18,9 @@ from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
+from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import load, predictions
-from node.learning.training.start_model import prepare_from, with_start_file
+from node.learning.training.start_model import with_start_file
 
 TEMPLATE = """
 import copy, os, random

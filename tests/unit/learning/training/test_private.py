@@ -19,9 +19,9 @@ from node.learning.evaluation.dry_run import try_job
 from node.learning.spec.privacy import describe_privacy
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
+from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
 from node.learning.training.private import gaussian_noise
-from node.learning.training.start_model import prepare_from
 from tests.tools.averaging import SEED, values_of
 
 NORM, ROWS = 0.5, 40

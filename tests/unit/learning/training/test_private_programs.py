@@ -14,10 +14,11 @@ from node.learning.spec.preprocessing import write_preprocessing
 from node.learning.spec.privacy import describe_privacy
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
+from node.learning.training.initial_model import prepare_from
 from node.learning.training.losses import loss_function
 from node.learning.training.model import train
 from node.learning.training.private import ExampleGradients, opacus_hooks
-from node.learning.training.start_model import prepare_from, with_start_file
+from node.learning.training.start_model import with_start_file
 
 FEATURES = np.random.default_rng(0).standard_normal((12, 2), np.float32)
 LABELS = np.arange(12) % 2.0
