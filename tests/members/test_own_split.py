@@ -5,10 +5,6 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from node.app.jobs.partitions import partition_notes
-from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import TRAINING
-from node.ledger.contracts.training import job as read_job
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 
@@ -70,8 +66,7 @@ async def test_a_program_keeps_its_partition_and_its_split_after_an_early_start(
         async def notes_on_continuing(**changes):
             continued = await m2.jobs.continue_from(proposed.id, **changes)
             await cluster.until_height(continued.height)
-            state = cluster["m3"].up.store.state
-            return partition_notes(state, read_job(view(state, TRAINING.name), continued.transaction), "m3")
+            return (await m3.jobs.get(continued.id))["notes"]
 
         (note,) = await notes_on_continuing()
         assert "partition-id 2 of 3" in note

@@ -34,6 +34,7 @@ def terms(source):
         "model": {"kind": "program", "source": source},
         "training": {"epochs": 5, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.01},
         "seed": 0,
+        "reproducible": True,
     }
     return JobTerms("Illness", "tests", (), ROUNDS, 2, json.dumps(recipe).encode())
 

@@ -13,6 +13,7 @@ from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data,
 from node.app.folder.data_links import folder_in
 from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.settings import Folder
+from node.app.jobs.partitions import partition_notes
 from node.app.tasks.allowlist import ProgramRefused, Programs
 from node.base.ports import Entropy, Learner, LearnerError, StateReader, Statistics
 from node.base.types import Digest, OrgId, data_owner
@@ -144,14 +145,16 @@ class Approvals:
         return PreparedApproval(Approve(job.id, version.root, statistics.rows, used), self._notes(statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
-        """Return the data notes and why the job is paused or, before an approval, why the egress policy forbids it."""
+        """Return the data notes and why the job is paused or, before an approval, what speaks against it."""
         return (*self._data_notes(job), *pause_notes(job))
 
     def _data_notes(self, job: JobView) -> tuple[str, ...]:
         approved = next((approval.data for approval in job.approvals if approval.org == self._org), None)
         if approved is None:
-            is_asked = job.state is JobState.PROPOSED and self._org in job.terms.participants
-            return (why,) if is_asked and (why := self._egress.why_not(job)) else ()
+            if job.state is not JobState.PROPOSED or self._org not in job.terms.participants:
+                return ()
+            why = self._egress.why_not(job)
+            return (*([why] if why else []), *partition_notes(self._state, job, self._org))
         try:
             selection = read_selection(self._folder.approvals, job.id, approved)
         except LearnerError as error:
@@ -188,7 +191,8 @@ class Approvals:
             raise OperatorRefusal(str(error)) from error
         except LearnerError as error:
             raise OperatorRefusal(f"{name} does not fit the job: {error}") from error
-        return replace(statistics, notes=(*statistics.notes, *delta_warnings(job.terms.recipe, statistics.rows)))
+        warnings = (*delta_warnings(job.terms.recipe, statistics.rows), *partition_notes(self._state, job, self._org))
+        return replace(statistics, notes=(*statistics.notes, *warnings))
 
     def _latest_local_version(self, data: str, registered: Mapping[Digest, int]) -> Version:
         """Return the latest registered version in the vault, or the latest if none is registered. Blocking."""
