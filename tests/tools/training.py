@@ -60,6 +60,7 @@ from node.testing.contract_bench import ContractBench
 from tests.tools.virtual_time import VirtualLoop
 
 WAIT_S = 30.0
+FORGED_STATISTICS = b"rows of the table"
 
 
 class FakeLearner:
@@ -101,6 +102,11 @@ class FakeLearner:
             self.loads += 1
             await _pause(self.load_s)
             self._is_loaded = True
+
+    def check_statistics(self, recipe: bytes, blob: bytes) -> None:
+        """See `Learner`."""
+        if blob == FORGED_STATISTICS:
+            raise LearnerError("Refusing to share the statistics.")
 
     def start_of(self, recipe: bytes) -> tuple[Digest, int] | None:
         """See `Learner`."""

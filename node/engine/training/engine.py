@@ -131,7 +131,9 @@ class TrainingEngine(Capability):
         member = Member(org, state, learner, self._store, fetcher, clock, entropy, egress, log)
         self._models = Models(member, self._stay_out)
         self._starts = StartFiles(member, models, self._tasks, on_work_done)
-        self._server = Server(org, state, self._store, self._running, learner.start_of, self._starts.path)
+        self._server = Server(
+            org, state, self._store, self._running, learner.start_of, self._starts.path, learner.check_statistics
+        )
         self.job_keys = JobKeyStore(inputs, sealer, entropy)
         self._secure = SecureAggregation(member, self.job_keys, self._running)
         self._worker = Worker(

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any
 
 from node.base.codec import encode
-from node.base.ports import BulkRefused, StateReader
+from node.base.ports import BulkRefused, LearnerError, StateReader
 from node.base.types import Digest, OrgId
-from node.core.averaging import statistics_digest
+from node.core.averaging import SaltedStatistics, statistics_digest
 from node.engine.exchange import PIECE_BYTES, Chunks, Served
 from node.engine.training.access import why_no_access, why_no_start
 from node.engine.training.files import TrainingFiles
@@ -49,6 +49,7 @@ class Server:
         running: Mapping[tuple[Digest, int], RunningRound],
         start_of: Callable[[bytes], tuple[Digest, int] | None],
         start_path: Callable[[Digest], Path],
+        check_statistics: Callable[[bytes, bytes], None],
     ) -> None:
         """`start_of` returns the digest and size of the start file that a recipe names, `start_path` a job's copy."""
         self._org = org
@@ -57,6 +58,7 @@ class Server:
         self._running = running
         self._start_of = start_of
         self._start_path = start_path
+        self._check_statistics = check_statistics
 
     def served(self) -> tuple[Served[Any], ...]:
         """The request types, each with its access check and handler."""
@@ -78,7 +80,7 @@ class Server:
     async def _statistics(self, peer: OrgId, request: StatisticsRequest) -> Chunks:
         """Serve any candidate's statistics. The whole cohort may read them, and their owner may be offline."""
         if request.owner == self._org:
-            statistics = await asyncio.to_thread(self._store.statistics, request.job)
+            statistics = await self._own_statistics(request.job)
             if statistics is not None and not self._is_committed(request.job, 0, statistics_digest(statistics)):
                 raise BulkRefused("the serving member's stored statistics do not match its commitment")
         else:
@@ -87,6 +89,17 @@ class Server:
         if statistics is None:
             raise BulkRefused(f"this member does not have the statistics of {request.owner}")
         yield encode(statistics)
+
+    async def _own_statistics(self, id_: Digest) -> SaltedStatistics | None:
+        """None unless they may be shared: releases before 0.4.0 stored whatever the worker returned."""
+        statistics, job_view = await asyncio.to_thread(self._store.statistics, id_), self._job(id_)
+        if statistics is None or job_view is None:
+            return None
+        try:
+            await asyncio.to_thread(self._check_statistics, job_view.terms.recipe, statistics.blob)
+        except LearnerError:
+            return None
+        return statistics
 
     def _why_no_leaves(self, peer: OrgId, request: LeavesRequest) -> str | None:
         """Only a range's reducer and backup reducer may see its inputs."""

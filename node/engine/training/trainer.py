@@ -122,6 +122,9 @@ class Trainer:
             )
             statistics = SaltedStatistics(self._member.entropy.bytes(SEED_BYTES), summary.blob)
             await asyncio.to_thread(self._member.store.write_statistics, task.job.id, statistics)
+        else:
+            # Releases before 0.4.0 stored whatever the worker returned.
+            await asyncio.to_thread(self._member.learner.check_statistics, task.job.terms.recipe, statistics.blob)
         root = statistics_digest(statistics)
         task.running.data.keep(OwnInput(task.record.base, root))
         return TrainOutcome(root, EXPONENT_MIN, 0)

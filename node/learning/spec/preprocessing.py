@@ -16,7 +16,7 @@ from node.base.errors import describe_errors
 from node.base.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
 from node.base.ports import LearnerError
 from node.learning.spec.columns import PART_SIZES, Categorical, Column, Date, Numeric
-from node.learning.spec.fields import VALUE_MAX, StrictModel
+from node.learning.spec.fields import DIMENSIONS_MAX, VALUE_MAX, StrictModel
 from node.learning.spec.open_categories import are_valid_additions
 from node.learning.spec.recipe import PARAMETERS_MAX, Logistic, Program, Recipe, Sha256, canonical_json
 from node.learning.spec.statistics import Scaling, categories_of
@@ -124,6 +124,8 @@ def _check_tensors(recipe: Recipe, tensors: Shapes) -> None:
     names = [name for name, _ in tensors]
     if not names or names != sorted(set(names)):
         raise ValueError("tensors: must be non-empty, unique and sorted by name")
+    if any(len(shape) > DIMENSIONS_MAX for _, shape in tensors):
+        raise ValueError(f"tensors: may have at most {DIMENSIONS_MAX} dimensions")
     if any(size < 1 for _, shape in tensors for size in shape):
         raise ValueError("tensors: every dimension must be at least 1")
     if recipe.start is None or recipe.start.values != sum(math.prod(shape) for _, shape in tensors):

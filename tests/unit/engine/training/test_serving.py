@@ -21,6 +21,7 @@ from node.engine.training.serving import Server as TrainingServer
 from node.ledger.contracts.training import TRAINING, Approve, Commit, Have, JobTerms, Prepared, Reduced
 from node.testing.contract_bench import ContractBench
 from tests.tools.averaging import result_of, update_of
+from tests.tools.training import FORGED_STATISTICS, FakeLearner, TrainingWorld
 
 ORGS = [OrgId(f"m{at}") for at in range(4)]
 M0, M1, M2, M3 = ORGS
@@ -64,8 +65,9 @@ class Desk:
         self.preparation = RoundData(self.store, self.id, 0, LEAF)
         running = {(self.id, 0): RunningRound(None, self.preparation), (self.id, 1): RunningRound(None, data)}
         self.server = Server(M0, NoTransport(), lambda org: None)
+        check = FakeLearner(M0, LENGTH).check_statistics
         self.server.register(
-            TrainingServer(M0, self.bench.state, self.store, running, lambda recipe: None, None).served()
+            TrainingServer(M0, self.bench.state, self.store, running, lambda recipe: None, None, check).served()
         )
 
     def to(self, phase):
@@ -259,3 +261,20 @@ async def test_private_files_are_sealed_on_disk(desk, tmp_path):
     assert b"counts" not in path.read_bytes()
     path.write_bytes(path.read_bytes()[:-1] + b"x")
     assert desk.store.statistics(desk.id) is None
+
+
+async def test_forged_statistics_that_an_older_release_committed_to_are_not_served(tmp_path):
+    desk = Desk(tmp_path).to("preparing")
+    desk.store.write_statistics(desk.id, SaltedStatistics(bytes(32), FORGED_STATISTICS))
+
+    assert "does not have the statistics" in await desk.refused(M1, StatisticsRequest(desk.id, M0))
+
+
+@pytest.mark.virtual_time
+async def test_a_member_does_not_commit_to_forged_statistics_that_an_older_release_stored(tmp_path):
+    async with TrainingWorld(tmp_path, 4) as world:
+        world.members[M1].engine._store.write_statistics(world.id, SaltedStatistics(bytes(32), FORGED_STATISTICS))
+        world.approve()
+        await world.until(lambda job: job.training_round > 0 or M1 in [c.org for c in job.current.commitments])
+
+        assert M1 not in [commitment.org for commitment in world.record(0).commitments]

@@ -7,8 +7,9 @@ import random
 import pytest
 
 from node.base.ports import LearnerError
-from node.learning.spec.recipe import canonical_json
-from node.learning.spec.statistics import write_blob
+from node.learning.spec.preprocessing import prepare
+from node.learning.spec.recipe import canonical_json, parse_recipe
+from node.learning.spec.statistics import Scaling, write_blob
 from node.learning.worker.output_checks import check_statistics, prepared_model
 
 AGE = {"kind": "numeric", "name": "age", "range": [0, 120]}
@@ -97,3 +98,10 @@ def test_a_hostile_start_file_is_refused(header):
 
     with pytest.raises(LearnerError, match=r"dimensions|metadata"):
         prepared_model(canonical_json(recipe), {"a": EMPTY}, start)
+
+
+def test_a_preprocessing_has_a_limited_number_of_dimensions():
+    recipe = parse_recipe(canonical_json({**NO_COLUMNS, "start": {"sha256": "0" * 64, "values": 1}}))
+
+    with pytest.raises(LearnerError, match="at most 64 dimensions"):
+        prepare(recipe, Scaling({}, {}), (("weight", (1,) * 65),))
