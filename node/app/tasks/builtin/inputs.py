@@ -1,14 +1,13 @@
 """Helpers for the built-in programs: finding their inputs, and rounding what they disclose about a dataset."""
 
 from collections.abc import Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
 from node.app.formats.jobfile import read_job_file
 from node.app.formats.program_table import source_fields
 from node.base.errors import ExplainedError
-from node.base.metrics import STEPS, Evaluation
+from node.base.metrics import Evaluation
 from node.base.selection import selection_of
 from node.base.table_formats import TABLE_KINDS
 from node.programs.extra_files import digest_of
@@ -105,14 +104,7 @@ def metrics(evaluation: Evaluation, recipe: Mapping[str, Any], data: str | None)
     """
     selection, value = selection_of(recipe), evaluation.headline
     if data is not None and value is not None:
-        if evaluation.told is None:
-            value = None
-        elif selection.bounds == (0, 1):
-            value = evaluation.told / STEPS
-        else:
-            # Not the job's range: the task's owner could narrow it to read the exact value.
-            scale = replace(selection, bounds=None)
-            value = scale.value_of(scale.steps_of(value))
+        value = selection.rounded(value) if evaluation.has_enough_rows else None
     score = value if selection.maximize or not value else -value
     others = {"accuracy": evaluation.accuracy, "rows": evaluation.rows} if data is None else {}
     return {"score": score, **others}

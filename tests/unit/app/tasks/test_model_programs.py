@@ -191,3 +191,11 @@ def test_a_narrow_range_does_not_reveal_the_exact_score_on_data():
     scores = {inputs.metrics(Evaluation(auc, None, 50, 50), recipe, "rows.csv")["score"] for auc in (0.7001, 0.7009)}
 
     assert len(scores) == 1
+
+
+def test_a_proportion_without_a_range_is_rounded_to_the_default_grid_on_data():
+    recipe = {"metric": {"name": "auc", "direction": "maximize"}}
+
+    scores = {inputs.metrics(Evaluation(auc, None, 50, 50), recipe, "rows.csv")["score"] for auc in (0.091, 0.109)}
+
+    assert scores == {0.1}
