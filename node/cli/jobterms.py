@@ -42,7 +42,7 @@ def _terms(job: Job) -> list[tuple[str, object]]:
         ("final model", job["model"] and f"from round {job['model_round']}"),
         ("model SHA-256", job["model"]),
         ("model file", job["model_path"]),
-        *(("note on your data", note) for note in (*job["notes"], unused_rows(job))),
+        *(("note", note) for note in (*job["notes"], unused_rows(job))),
     ]
 
 

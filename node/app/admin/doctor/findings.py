@@ -279,7 +279,5 @@ def waiting(snapshot: Snapshot) -> Iterator[Finding]:
 def training(snapshot: Snapshot) -> Iterator[Finding]:
     """Running jobs in which this member cannot train."""
     for job, reason in {} if snapshot.daemon is None else snapshot.daemon.failing_jobs.items():
-        advice = (
-            f"fix the cause, and it rejoins within a minute; or leave the job: {snapshot.lepton} job leave {job[:16]}"
-        )
+        advice = f"fix the cause so that it can rejoin, or leave the job: {snapshot.lepton} job leave {job[:16]}"
         yield Finding("training", Severity.PROBLEM, f"this member cannot train in job {job[:16]}: {reason}", advice)
