@@ -4,19 +4,22 @@ import asyncio
 import json
 import os
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
 
 import pytest
 
 from node.api import InvalidArgument, Member
 from node.app.daemon.work_metrics import latest_score, leases_by_role, pending_approvals
 from node.app.formats.invites import code_of
-from node.base.ports import LinkError
+from node.base.ports import LearnerError, LinkError
 from node.base.types import Digest
 from node.core.transfer import ChunkSource
 from node.edge.storage import write_card
 from node.engine.exchange import PIECE_BYTES, Served
 from node.engine.tasks.requests import TaskInput, TaskResult
 from node.engine.training.requests import ModelRequest
+from node.learning.spec.modelfile import open_model, write_model
 from node.operator import OperatorServer
 from node.testing.cluster import Cluster, ClusterMember
 from tests.members.test_figures import RECIPE, shown, write_rows
@@ -71,6 +74,20 @@ async def test_a_job_starts_without_a_silent_member_who_gets_no_model_until_it_i
 
         continued = await jobs.get((await jobs.continue_from(job.hex(), rounds=1, participants=["m3"])).id)
         assert (continued["participants"], continued["start_with"]) == (["m1", "m2", "m3"], 2)
+
+        # Earlier releases stored any file that a quorum agreed on.
+        path, models = Path(ended["model_path"]), clients[0].models
+        preprocessing, parameters = open_model(await asyncio.to_thread(path.read_bytes))
+        await asyncio.to_thread(path.write_bytes, write_model(preprocessing.replace(b'"ill"', b'"hiv"'), parameters))
+        for use in (
+            partial(models.predict, data="rows.csv"),
+            partial(models.export, out=tmp_path / "model.pt"),
+            models.evaluate,
+            models.finetune,
+            models.show,
+        ):
+            with pytest.raises(LearnerError, match="differs from the approved one in: label"):
+                await use(job.hex())
 
 
 async def test_a_provider_enforces_bandwidth_and_lease_errors_give_the_real_reason(tmp_path):

@@ -12,7 +12,7 @@ from node.ledger.contracts.training import TRAINING, JobView, jobs_of
 def proposed_participants(participants: Iterable[str], left_out: Iterable[str]) -> tuple[OrgId, ...]:
     """A job's participants as they were proposed, in the order of their partitions.
 
-    An early start moves members from `participants` to `left_out`. Whoever else is left out remains a participant.
+    An early start moves members from `participants` to `left_out`. Any other that is left out remains a participant.
     """
     return tuple(map(OrgId, sorted({*participants, *left_out})))
 

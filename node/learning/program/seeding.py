@@ -1,6 +1,6 @@
 """Seeds the global random number generators: from a known seed, or secretly.
 
-Custom code may add noise to what it sends, as Opacus and Flower's `LocalDpMod` do. Whoever can replay the generators
+Custom code may add noise to what it sends, as Opacus and Flower's `LocalDpMod` do. Anyone who can replay the generators
 can subtract that noise, so such code gets secret seeds.
 """
 

@@ -7,6 +7,7 @@ import pytest
 
 from node.app.folder.settings import Folder
 from node.app.jobs.continuation import ContinuationError, continued, participants_after
+from node.base.ports import LearnerError
 from node.learning.data.examples import read_rows
 from node.learning.data.features import training_data
 from node.learning.evaluation.baseline import train_baseline, train_rounds
@@ -64,6 +65,14 @@ def test_a_continued_private_job_spreads_the_same_epsilon_over_its_own_rounds(da
 
     privacy = parse_recipe(terms.recipe).privacy
     assert (privacy.epsilon, privacy.rounds, terms.rounds) == (4, 10, 10)
+
+
+def test_a_model_with_another_recipe_is_not_continued(data):
+    approved = recipe({"kind": "logistic"})
+    model = train_baseline(approved, [data], 1)
+
+    with pytest.raises(LearnerError, match="not a model of the approved job"):
+        terms_after(model, 1, data, recipe=json.loads(approved) | {"label": "hiv"})
 
 
 def train_on(model, model_round, data, rounds):
