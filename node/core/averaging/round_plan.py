@@ -70,7 +70,7 @@ class RoundPlan:
         """The work and the transactions that the current phase requires of this member."""
         job, record = view.job, view.round
         self._forget_stale(record)
-        if job.is_left_out(self._org) and self._org not in (*record.cohort, *record.candidates):
+        if has_left(job, record, self._org):
             # The others serve it nothing of this round.
             return [], []
         match view.own:
@@ -310,6 +310,11 @@ def may_rejoin(view: LedgerView, *, has_rejoined: bool) -> bool:
         return False
     # In `REDUCING`, a robust job is short of signers, who need no update of their own.
     return phase is Phase.REDUCING if job.shortfall else not has_rejoined
+
+
+def has_left(job: JobView, record: Record | None, org: OrgId) -> bool:
+    """Whether this member has left the job, and took no part in this round."""
+    return job.is_left_out(org) and (record is None or org not in (*record.cohort, *record.candidates))
 
 
 def has_early_commit(org: OrgId, job: JobView) -> bool:

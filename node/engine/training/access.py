@@ -1,6 +1,7 @@
 """Who may fetch a job's start file, and the statistics, sums, revealed shares and model of a round."""
 
 from node.base.types import OrgId
+from node.core.averaging.round_plan import has_left
 from node.ledger.contracts.training import JobView, TrainingRound
 
 NOT_A_PARTICIPANT = "only the job's participants may fetch this, once they have approved it"
@@ -26,6 +27,4 @@ def why_no_access(job: JobView | None, record: TrainingRound | None, org: OrgId,
     if not has_approved(job, org):
         # Anyone can write the rounds of a job of its own, and name other jobs' models in them.
         return f"{org} takes no part in this job"
-    if job.is_left_out(peer) and (record is None or peer not in (*record.cohort, *record.candidates)):
-        return HAS_LEFT
-    return None
+    return HAS_LEFT if has_left(job, record, peer) else None

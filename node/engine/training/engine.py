@@ -152,7 +152,7 @@ class TrainingEngine(Capability):
             AllReduce(member, self._models),
             self._secure,
         )
-        self._retention = ModelRetention(self._store, self._models, log)
+        self._retention = ModelRetention(org, state, self._store, self._models, log)
         self._schedule: deque[ScheduleInput] = deque()
         self._ready = asyncio.Event()
         self._behind = behind

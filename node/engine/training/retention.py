@@ -5,25 +5,38 @@ from collections.abc import Callable
 from itertools import count
 from pathlib import Path
 
-from node.base.ports import LearnerError
-from node.base.types import Digest
+from node.base.ports import LearnerError, StateReader
+from node.base.types import Digest, OrgId
+from node.core.averaging.round_plan import has_left
 from node.engine.exchange import Watch
 from node.engine.training.files import TrainingFiles, disk_pause_s
 from node.engine.training.models import Models
 from node.engine.training.round_data import RunningRound
-from node.ledger.contracts.training import JobView
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import CONTRACT, JobView
+from node.ledger.contracts.training import training_round as round_record
 
 
 class ModelRetention:
     """Fetches and prunes one member's model files."""
 
-    def __init__(self, store: TrainingFiles, models: Models, log: Callable[[str], None]) -> None:
+    def __init__(
+        self, org: OrgId, state: StateReader, store: TrainingFiles, models: Models, log: Callable[[str], None]
+    ) -> None:
+        self._org = org
+        self._state = state
         self._store = store
         self._models = models
         self._log = log
 
     async def restore(self, job: JobView, training_round: int, model: Digest) -> Path:
         """Fetch a round's model unless it is on disk. Raises `LearnerError` if no peer has it, and `OSError`."""
+        record = round_record(view(self._state, CONTRACT), job.id, training_round)
+        if has_left(job, record, self._org) and not self._store.path(job.id, training_round).exists():
+            raise LearnerError(
+                f"this member left the job before round {training_round} ended, so it does not get that model; "
+                f"for the rounds that it has, run: lepton model list {job.id.hex()[:16]}"
+            )
         failure = asyncio.get_running_loop().create_future()
 
         def unobtainable(reason: str) -> None:
@@ -68,6 +81,10 @@ class ModelRetention:
         """Delete the files that are obsolete once this round has opened, or the job has ended with the previous one."""
         best = None if job.best is None else job.best.training_round
         try:
+            if job.is_left_out(self._org):
+                # It gets no newer models to replace those that it has.
+                await asyncio.to_thread(self._store.forget_inputs, job.id, training_round if job.active else None)
+                return
             # FedAvgM needs the last two models, whatever the operator's limit is.
             needed = 2 if job.active and job.aggregation.momentum_millionths else 1
             await asyncio.to_thread(

@@ -6,8 +6,9 @@ import random
 import pytest
 
 from node.base.codec import encode
-from node.base.ports import Writes
+from node.base.ports import LearnerError, Writes
 from node.base.types import Height, MemberSet, OrgId
+from node.engine.training.files import MODELS_KEPT
 from node.ledger.contracts.training import Leave, Phase
 from tests.tools.training import TrainingWorld
 
@@ -179,6 +180,19 @@ async def test_a_participant_that_leaves_the_job_in_any_phase_does_not_stop_the_
         assert world.members[gone].engine.result_path(world.job) is None
         # It was asked for nothing more that the ledger refuses.
         assert not [one for one in world.rejected if one[0] == gone and one[1] in ("present", "leave")]
+
+
+async def test_a_member_that_left_keeps_its_models_and_is_told_that_it_gets_no_later_ones(tmp_path):
+    async with TrainingWorld(tmp_path, 3, length=600, rounds=MODELS_KEPT + 4) as world:
+        engine = world.members["m2"].engine
+        world.approve()
+        await world.until(lambda job: job.training_round == 3)
+        world.take("m2", "leave", encode(Leave(world.id, "")))
+        await world.finished()
+
+        assert await engine.restore_model(world.job, 2, world.record(2).model) == engine.path_of(world.id, 2)
+        with pytest.raises(LearnerError, match="this member left the job before round"):
+            await engine.restore_model(world.job, world.terms.rounds, world.job.model)
 
 
 async def test_a_member_that_is_silent_from_the_start_is_left_out(tmp_path):
