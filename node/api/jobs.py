@@ -19,8 +19,9 @@ from node.app.formats.jobfile import JobProposal, check_proposal, read_job_file,
 from node.app.formats.protection_tables import UPGRADE, max_update_of, read_aggregation
 from node.app.jobs.protections import aggregation_from_json
 from node.app.tasks.allowlist import local_learner
-from node.learning.spec.recipe import custom_program_in
+from node.learning.spec.recipe import custom_program_in, parse_recipe
 from node.ledger.contracts import training
+from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
 from node.operator import Outcome, topics
 
 if TYPE_CHECKING:
@@ -232,6 +233,8 @@ class Jobs:
             warn=session.say,
         )
         terms = proposal.terms
+        if protocol < PROPOSE_JOB_SINCE and parse_recipe(terms.recipe).reproducible:
+            session.say("Only members with Lepton 0.4.0 or later can approve a job with `reproducible = true`.")
         if custom_program_in(terms.recipe) is not None:
             # Imported lazily: loads torch.
             from node.app.jobs.proposal import ready_to_propose

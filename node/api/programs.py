@@ -105,7 +105,7 @@ class Programs:
         except FileNotFoundError as error:
             raise InvalidArgument(
                 f"this member has not received the task's program: {task['owner']} shares it only while the task "
-                "runs, with members that offer compute or own the data"
+                "runs, with members that offer compute or own the data. If it has just started, try again shortly"
             ) from error
         if inputs.program.digest != task["program"]:
             raise InvalidArgument(f"{task['owner']} sent a program that doesn't match the task's digest on the ledger")

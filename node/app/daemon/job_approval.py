@@ -154,7 +154,7 @@ class Approvals:
             if job.state is not JobState.PROPOSED or self._org not in job.terms.participants:
                 return ()
             why = self._egress.why_not(job)
-            return (*([why] if why else []), *partition_notes(self._state, job, self._org))
+            return (*([why] if why else self._egress.warnings(job)), *partition_notes(self._state, job, self._org))
         try:
             selection = read_selection(self._folder.approvals, job.id, approved)
         except LearnerError as error:
@@ -192,7 +192,7 @@ class Approvals:
         except LearnerError as error:
             raise OperatorRefusal(f"{name} does not fit the job: {error}") from error
         warnings = (*delta_warnings(job.terms.recipe, statistics.rows), *partition_notes(self._state, job, self._org))
-        return replace(statistics, notes=(*statistics.notes, *warnings))
+        return replace(statistics, notes=(*statistics.notes, *warnings, *self._egress.warnings(job)))
 
     def _latest_local_version(self, data: str, registered: Mapping[Digest, int]) -> Version:
         """Return the latest registered version in the vault, or the latest if none is registered. Blocking."""

@@ -76,6 +76,15 @@ class EgressPolicy:
             "propose a job that complies, or change node.toml and restart the daemon"
         )
 
+    def warnings(self, job: JobView) -> tuple[str, ...]:
+        """What may make the job violate the policy only after it has started, for an operator who approves it."""
+        if self.values_max is None or not has_open_columns(job.terms.recipe):
+            return ()
+        return (
+            f"the job's open columns make its model larger in round 0; if it then exceeds egress.values_max = "
+            f"{self.values_max:,}, this member stays out of the job",
+        )
+
     def check_job(self, job: JobView) -> None:
         """Raise `LearnerError` unless the job complies."""
         if (why := self.why_not(job)) is not None:

@@ -89,14 +89,17 @@ class StartFiles:
         """The job's start file; None if its recipe names none. Raises `LearnerError` and `OSError`."""
         if self._digest(job) is None:
             return None
+        note = (
+            f"{job.name} is waiting for its initial model from {job.proposer}, which must be online. "
+            f"To stop waiting, run: lepton job leave {job.id.hex()[:16]}"
+        )
+        if not self.path(job.id).exists():
+            self._notes[job.id] = note
         try:
-            while (file := await self._get(job, watch)) is None:
-                if job.id not in self._notes:
-                    self._notes[job.id] = (
-                        f"{job.name} is waiting for its initial model from {job.proposer}, which is offline or "
-                        f"does not have it. To stop waiting, run: lepton job leave {job.id.hex()[:16]}"
-                    )
-                    self._member.log(self._notes[job.id])
+            if (file := await self._get(job, watch)) is None:
+                self._member.log(note)
+            while file is None:
+                file = await self._get(job, watch)
         finally:
             self._notes.pop(job.id, None)
         return file

@@ -136,3 +136,4 @@ def test_open_columns_can_be_forbidden(is_open, is_allowed):
     violations = EgressPolicy(allow_open_columns=is_allowed).violations(job)
 
     assert [text.split()[0] for text in violations] == ["egress.allow_open_columns"] * (is_open and not is_allowed)
+    assert (len(EgressPolicy(values_max=9).warnings(job)), EgressPolicy().warnings(job)) == (is_open, ())

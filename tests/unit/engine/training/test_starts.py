@@ -55,11 +55,11 @@ async def test_a_job_waits_for_an_offline_proposer_without_blocks_and_says_why(t
         await world.members["m0"].stop()
         await approve(world, "m1", "m2", "m3")
         blocks = len(world.blocks)
+        assert "waiting for its initial model from m0" in world.members["m1"].engine.status()["notes"][0]
 
         await asyncio.sleep(120)
 
         assert (world.job.state, len(world.blocks)) == (JobState.PREPARING, blocks)
-        assert "waiting for its initial model from m0" in world.members["m1"].engine.status()["notes"][0]
         world.members["m0"].start()
         await world.until(lambda job: job.state is JobState.DONE)
         assert world.members["m1"].engine.status()["notes"] == []
