@@ -314,12 +314,18 @@ class Models:
         if isinstance(model, Path) or str(model).endswith(".safetensors"):
             return Path(model), None
         _, version = await self._find(model)
+        job = await self._job_of(model)
         if version["path"] is None:
+            if (await self._session.client.status())["org"] in job["left_out"]:
+                raise InvalidArgument(
+                    "this member left the job, and gets no later models; name an earlier round, such as "
+                    f"{job['id'][:16]}/1, and restore it with lepton model restore if it is missing"
+                )
             raise InvalidArgument(
                 f"the model is not in the member's folder; restore it with: lepton model restore {model}"
             )
         path = Path(version["path"])
-        await run_in_thread(partial(require_job_model, await self._job_of(model), path))
+        await run_in_thread(partial(require_job_model, job, path))
         return path, version
 
     async def _find(self, model: str) -> tuple[Digest, ModelVersion]:

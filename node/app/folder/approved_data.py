@@ -133,7 +133,10 @@ class ApprovedRows:
         selection = read_selection(self._folder.approvals, job, approved)
         match selection:
             case None:
-                raise LearnerError("no data is selected for this job: approve the job with a data file or data set")
+                raise LearnerError(
+                    "no data is selected for this job: approve the job with a data file or data set. If you have "
+                    f"approved it, restore approvals/{job.hex()}.json, or run: lepton job leave {job.hex()[:16]}"
+                )
             case FileCommitment():
                 return self._verified_path(job, selection)
             case SelectedDataSet():
