@@ -229,13 +229,19 @@ async def test_a_form_leads_to_no_other_site():
 
 
 async def test_a_task_is_stopped_and_a_program_allowed_by_their_buttons():
-    recipe = {**read_scenario("heart").recipe, "model": {"kind": "program", "source": f"# {EVIL}\u202e"}}
+    recipe = {**read_scenario("heart").recipe, "model": {"kind": "program", "source": f"# {EVIL}"}}
+    hidden = {**recipe, "model": {"kind": "program", "source": "# \u202e"}}
     job = JobTerms("Illness", "tests", (), 1, 2, json.dumps(recipe).encode())
     waits = Propose("too large", bytes(32), bytes(32), 1, (), "", Amount(10_000, 1), HOUR_MS, HOUR_MS)
     async with served() as (member, _, browser):
         task_id = (await member.submit("tasks", "propose", encode(waits))).receipt.transaction.hex()
         job_id = (await member.submit("training", "propose", encode(job))).receipt.transaction.hex()
-        assert f"# {html.escape(EVIL)}\N{REPLACEMENT CHARACTER}" in (await browser.open(f"/jobs/{job_id}"))[2]
+        assert f"# {html.escape(EVIL)}</pre>" in (await browser.open(f"/jobs/{job_id}"))[2]
+        unreviewable = JobTerms("Hidden", "tests", (), 1, 2, json.dumps(hidden).encode())
+        other_id = (await member.submit("training", "propose", encode(unreviewable))).receipt.transaction.hex()
+        assert "/do/programs.allow" not in (await browser.open(f"/jobs/{other_id}"))[2]
+        await browser.open("/do/programs.allow", {"which": other_id})
+        assert not list(member.folder.programs.glob("*.py"))
 
         for page, action, fields in (
             ("/resources", "/do/tasks.stop", {"task": task_id}),

@@ -12,7 +12,7 @@ from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 from typer.testing import CliRunner
 
-from node.api.tasks import Tasks
+from node.api.tasks import Tasks, Waiting
 from node.app.folder.settings import SettingsError, Web
 from node.app.folder.web_users import WebUsers
 from node.base.codec import encode
@@ -111,7 +111,7 @@ async def test_a_read_only_user_can_change_nothing_and_reaches_no_model_or_new_r
 
 
 async def test_read_only_pages_have_no_forms_and_nothing_that_may_quote_data(monkeypatch):
-    monkeypatch.setattr(Tasks, "waiting", lambda _: [{"task": "ab" * 32, "results": ["Jane Doe"]}])
+    monkeypatch.setattr(Tasks, "waiting", lambda _: [Waiting("ab" * 32, [{"value": "Jane Doe"}])])
     async with served() as (member, login, owner):
         job, reader = await proposed(member), await signed_in(member, login, "alice")
         status = member.up.backend.status

@@ -27,6 +27,7 @@ JOB = {
     "awaited": [],
     "protections": {"privacy": "On.", "budget": "It depends."},
     "recipe": None,
+    "notes": [],
     "start_with": None,
     "queued_behind": [],
 }

@@ -11,6 +11,7 @@ from node.learning.program.catalog import builtin_programs
 from node.learning.program.instance import restart_program
 from node.learning.spec.recipe import FILES_VARIABLE, canonical_json, parse_recipe
 from node.learning.training.start_model import with_start_file
+from node.learning.worker.output_checks import prepared_model
 from node.learning.worker.process import Worker
 
 pytestmark = pytest.mark.filterwarnings("ignore:This DataLoader will create", "ignore:.*fork:DeprecationWarning")
@@ -143,13 +144,13 @@ def first_rounds(fields, data, attempts=1):
     worker = Worker(lambda header, parts: replies.append((header, parts)))
 
     def ask(do, *parts):
-        worker.serve({"do": do, "data": str(data), "org": "a", "orgs": ["a"], "training_round": 1}, list(parts))
+        worker.serve({"do": do, "data": str(data), "org": "a", "training_round": 1}, list(parts))
         assert replies[-1][0]["kind"] == "done", replies[-1][0]
         return replies[-1]
 
     _, (statistics,) = ask("statistics", encoded)
-    _, plan = ask("prepare", encoded, start, statistics)
-    rounds = [ask("train", *plan) for _ in range(attempts)]
+    model = prepared_model(encoded, {"a": statistics}, start)
+    rounds = [ask("train", model.preparation, model.initial) for _ in range(attempts)]
     return [(np.frombuffer(parts[0], "<f4"), (header["metrics"] or {}).get("metrics")) for header, parts in rounds]
 
 
