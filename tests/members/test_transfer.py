@@ -102,8 +102,13 @@ def received(member: ClusterMember) -> Version:
     return vault(member).received(OrgId("m1")).version("rows")
 
 
+def files_in(folder: Path, suffix: str = "") -> list[Path]:
+    """Unlike `rglob`, this tolerates subfolders that the daemon deletes meanwhile."""
+    return [Path(parent, name) for parent, _, names in os.walk(folder) for name in names if name.endswith(suffix)]
+
+
 def received_chunks(member: ClusterMember) -> list[Path]:
-    return [path for path in Path(vault(member).received(M1).home).rglob("*") if path.is_file()]
+    return files_in(Path(vault(member).received(M1).home))
 
 
 def sealed_keys(member: ClusterMember) -> list[Path]:
@@ -381,7 +386,7 @@ async def test_copies_bring_a_lost_vault_back_and_serve_and_a_holder_that_lies_i
         assert cluster["m4"].up.engine.conduct(OrgId("m2")) is None
 
         await say(cluster, "m1", "replicas", "release", Release(DATA, 1, OrgId("m2")))
-        await cluster.until(lambda: not list((cluster["m2"].folder.vault / "replicas").rglob("*.record")))
+        await cluster.until(lambda: not files_in(cluster["m2"].folder.vault / "replicas", ".record"))
 
 
 async def test_an_owner_that_gives_nothing_holds_up_nobody_elses_data(tmp_path: Path) -> None:
@@ -430,7 +435,7 @@ async def test_a_damaged_record_stops_no_member_when_a_transfer_is_stopped(tmp_p
 
 def copied_chunks(member: ClusterMember) -> list[Path]:
     """Of copies that it keeps for others, whole or not."""
-    return [path for path in (member.folder.vault / "replicas").rglob("*") if path.is_file()]
+    return files_in(member.folder.vault / "replicas")
 
 
 async def test_a_copy_comes_and_brings_the_vault_back_over_relays_alone(tmp_path: Path) -> None:
@@ -472,11 +477,11 @@ async def test_a_copy_stays_whole_when_another_of_the_same_chunks_is_released(tm
         for owner in ("m1", "m2"):
             await say(cluster, owner, "replicas", "replicate", Replicate(f"{owner}/rows", 1, M3))
         records = cluster["m3"].folder.vault / "replicas" / "sets"
-        await cluster.until(lambda: len(list(records.rglob("*.chunks"))) == 2)
+        await cluster.until(lambda: len(files_in(records, ".chunks")) == 2)
 
         await say(cluster, "m2", "replicas", "release", Release("m2/rows", 1, M3))
 
-        await cluster.until(lambda: len(list(records.rglob("*.record"))) == 1)
+        await cluster.until(lambda: len(files_in(records, ".record")) == 1)
         shutil.rmtree(cluster["m1"].folder.vault)
         assert [told async for told in cluster["m1"].up.backend.restore_data("rows", 0)][-1]["done"] == 4
 
