@@ -33,7 +33,7 @@ SHOWN_DIGITS = 12
 """Of an id: enough for every command, and the beginning of the folder of a job's models."""
 PRACTISED = (
     "data",
-    "contracts",
+    "access-rules",
     "training",
     "evaluation",
     "model-cards",

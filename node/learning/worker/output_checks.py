@@ -9,7 +9,7 @@ This module compares its content with the approved recipe:
 - Parameters must be finite.
 - Metrics count only if the recipe holds out rows, and the recipe says which one is selected.
 
-The values themselves cannot be verified without the rows. See docs/trust.md for what a program can still reveal.
+The values themselves cannot be verified without the rows. See docs/threat-model.md for what a program can still reveal.
 """
 
 import math
