@@ -8,8 +8,8 @@ from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session
 from node.app.common.budgets import further_jobs, largest_epsilon
-from node.base.accounting import DEFAULT_DELTA, cost_of, epsilon_of
 from node.ledger.contracts import privacy
+from node.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of
 from node.operator import Outcome, topics
 from node.operator.privacy_shapes import LedgerBudget, PriorUse, PrivacyBudget
 

@@ -17,12 +17,12 @@ from node.app.formats.program_table import source_fields
 from node.app.tasks.allowlist import Programs as Allowed
 from node.app.tasks.allowlist import local_learner
 from node.app.tasks.builtin import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
-from node.base.ports import LearnerError
 from node.base.types import Digest
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
 from node.learning.spec.recipe import WITHOUT_LABEL, Program, parse_recipe
+from node.ml.ports import LearnerError
 from node.operator import topics
 from node.programs.bundle import SOURCE_BYTES_MAX, BundleError, files_in, read_program, require_reviewable
 

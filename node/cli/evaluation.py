@@ -9,12 +9,12 @@ from rich.console import Console
 from rich.text import Text
 
 from node.app.common.units import counted
-from node.base.metrics import C_INDEX, format_metric
 from node.cli.common import Json, call_member, print_json, print_note, print_table, print_text, sanitize
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
 from node.cli.table import ReadAs
 from node.learning.evaluation.reports import MODEL_TITLES, Estimate, ModelComparison, ModelReport
 from node.ledger.contracts.training import ROUNDS_MAX
+from node.ml.metrics import C_INDEX, format_metric
 
 FINE_TUNED_WARNING = (
     "It is not the model that the network agreed on. It is not differentially private, and can reveal the rows that "

@@ -14,13 +14,13 @@ from node.api import Member
 from node.app.common.units import counted
 from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
 from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE
-from node.base.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
-from node.base.selection import resolution_notes
 from node.cli.common import CommandError, Json, call_member, console, print_json, print_note, print_table, write_out
 from node.cli.progress import byte_bar
 from node.cli.table import ReadAs, print_notes
 from node.learning.spec.recipe import privacy_in
 from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
+from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
+from node.ml.selection import resolution_notes
 
 if TYPE_CHECKING:
     # For annotations only: these modules load pyarrow and torch.

@@ -11,10 +11,10 @@ import typer
 from node.api import Member
 from node.app.common.budgets import NOT_CHARGED
 from node.app.jobs.protections import TOPICS
-from node.base.ports import LearnerError
 from node.cli.common import CommandError, interruptible, print_note, print_table
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import waived_protections
+from node.ml.ports import LearnerError
 
 NO_BUDGET = "This data has no budget to charge. If it is a copy of a data set that has one, the approval will fail."
 

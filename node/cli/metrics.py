@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from node.base.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
-from node.base.selection import metric_title, selection_of
 from node.cli.common import console, print_table
+from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
+from node.ml.selection import metric_title, selection_of
 
 _BARS = "▁▂▃▄▅▆▇█"
 CURVE_ROUNDS_MAX = 40

@@ -16,8 +16,6 @@ import node
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import read_proposal
-from node.base.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
-from node.base.selection import metric_title
 from node.learning.spec.recipe import custom_program_in
 from node.ledger.protocol import LATEST
 from node.local.comparison import Comparison, MemberComparison, measure, program_output
@@ -29,6 +27,8 @@ from node.local.protections import Protections, check, protect
 from node.local.run import Ended, allow_unsandboxed_programs, has_scores, propose_and_approve, settle, watch
 from node.local.screen import Screen, counted, print_line, short_path, show_comparison
 from node.local.signals import until_signalled
+from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
+from node.ml.selection import metric_title
 
 NO_EARLY_STOPPING = (
     "`patience` had no effect, because no member published a validation score. A member needs at least "

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import mean
 
-from node.base.ports import LearnerError
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import judge
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.local.plan import Scenario, Share
+from node.ml.ports import LearnerError
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,13 +3,13 @@
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from node.base.ports import LearnerError
 from node.learning.data.ranges import outside_recipe
 from node.learning.data.summary import summarize
 from node.learning.data.table import read_rows
 from node.learning.spec.recipe import parse_recipe
 from node.local.plan import Scenario, Share
 from node.local.processes import ClusterError
+from node.ml.ports import LearnerError
 
 
 def check_files(scenario: Scenario, files: Sequence[str], recipe_json: bytes) -> None:

@@ -12,10 +12,10 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Column, Table
 
-from node.base.metrics import format_metric
-from node.base.selection import metric_title, selection_of
 from node.learning.evaluation.metrics import Evaluation
 from node.local.comparison import Comparison
+from node.ml.metrics import format_metric
+from node.ml.selection import metric_title, selection_of
 from node.operator.shapes import JobSummary, Status
 
 ROUND_LINES_MAX = 4

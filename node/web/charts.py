@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from node.api.shapes import Job
-from node.base.metrics import C_INDEX
-from node.base.selection import LOSS, selection_of
+from node.ml.metrics import C_INDEX
+from node.ml.selection import LOSS, selection_of
 from node.web.i18n import Translations
 from node.web.rounds import Curve, Metrics
 

@@ -13,9 +13,9 @@ from node.api.job_files import format_bytes
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
-from node.base.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
-from node.base.selection import selection_of
 from node.learning.spec.recipe import custom_program_in
+from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
+from node.ml.selection import selection_of
 from node.operator import DaemonRefused
 from node.web import charts
 from node.web.i18n import Translations, language_of

@@ -24,8 +24,8 @@ from node.api import Member
 from node.api.audit_wording import display_text
 from node.app.common.timestamps import iso
 from node.base.errors import ExplainedError
-from node.base.metrics import format_metric
 from node.ledger.contracts.contract import is_text
+from node.ml.metrics import format_metric
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
 from node.web.sessions import is_read_only, user_of
 

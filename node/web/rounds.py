@@ -17,13 +17,13 @@ from statistics import median
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import recipe_for_display
 from node.base.codec import decode
-from node.base.metrics import BUILT_IN_METRICS, Evaluation
-from node.base.selection import selection_of
 from node.base.types import Digest, Height
 from node.edge.storage import SqliteReader
 from node.engine.training.files import read_losses, read_metrics
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
+from node.ml.metrics import BUILT_IN_METRICS, Evaluation
+from node.ml.selection import selection_of
 
 PLOTTED_ROUNDS_MAX = 1_000
 """A longer job is sampled at equal intervals."""

@@ -17,7 +17,6 @@ from node.app.folder.settings import Folder, Settings
 from node.app.tasks.allowlist import Programs, learner_of
 from node.app.tasks.engines import cluster_of
 from node.base.machine import memory_file, seal_memory_file
-from node.base.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.learning.spec.modelfile import start_of
 from node.learning.spec.recipe import custom_program_in
@@ -25,6 +24,7 @@ from node.learning.worker.learner import ProcessLearner
 from node.local.plan import member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ProcessCluster
 from node.local.run import settle
+from node.ml.ports import LearnerError
 from node.programs.sandbox import why_not
 from tests.tools.bench.training import read_records, train_together
 from tests.tools.dask_cluster import dask_cluster

@@ -15,13 +15,13 @@ from torch import nn
 
 from node.app.formats.jobfile import check_proposal
 from node.app.jobs.flower import draft_flower
-from node.base.ports import LearnerError
 from node.learning.data.datasets import PARTITION_VARIABLE
 from node.learning.evaluation.dry_run import try_job
 from node.learning.flower.app import FlowerError, imported
 from node.learning.flower.arrays import ArrayModule
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.batchnorm import adjusted_for_pooling
+from node.ml.ports import LearnerError
 from tests.unit.learning.worker.test_seeds import first_rounds
 
 # Flower uses deprecated functions of its dependencies.

@@ -10,8 +10,6 @@ from functools import partial
 import numpy as np
 import pytest
 
-from node.base.metrics import Evaluation
-from node.base.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.learning.spec.modelfile import start_of, write_start
 from node.learning.spec.preprocessing import read_preprocessing
@@ -21,6 +19,8 @@ from node.learning.worker import one_shot
 from node.learning.worker.host import Host
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.remote import HostSettings, RemoteWorker
+from node.ml.metrics import Evaluation
+from node.ml.ports import LearnerError
 
 pytestmark = pytest.mark.slow
 

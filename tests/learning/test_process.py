@@ -12,13 +12,13 @@ import numpy as np
 import psutil
 import pytest
 
-from node.base.ports import Learner, LearnerError, PreparedModel
 from node.base.types import Digest, OrgId
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.statistics import write_blob
 from node.learning.training.initialization import initial_parameters
 from node.learning.worker.learner import PROCESSES_MAX, ProcessLearner
 from node.learning.worker.output_checks import prepared_model
+from node.ml.ports import Learner, LearnerError, PreparedModel
 from node.programs.process import STDERR_BYTES_MAX
 
 pytestmark = pytest.mark.slow

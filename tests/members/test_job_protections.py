@@ -7,7 +7,7 @@ import pytest
 
 from node.api import Member
 from node.app.formats.jobfile import JobFileError
-from node.base.accounting import cost_of
+from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.tools.sharing import add_rows

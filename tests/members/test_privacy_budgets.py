@@ -8,7 +8,6 @@ import pytest
 
 from node.api import DaemonRefused, InvalidArgument, Member, NotAccepted
 from node.app.folder.settings import Settings, write_settings
-from node.base.accounting import cost_of
 from node.base.codec import encode
 from node.base.ports import LinkError
 from node.base.types import ZERO_DIGEST, OrgId
@@ -21,6 +20,7 @@ from node.ledger.contracts.access import Fetch, store
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Aggregation, AggregationTerms, Approve, JobTerms, LeafTerms, Stop, Used, job
+from node.ml.accounting import cost_of
 from node.operator import OperatorServer
 from node.testing.cluster import WAIT_S, Cluster
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say

@@ -4,11 +4,11 @@ import numpy as np
 import pytest
 
 from node.app.formats.jobfile import read_proposal
-from node.base.accounting import cost_of
 from node.core.averaging import flat
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import JobState
 from node.ledger.protocol import LATEST
+from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import M1, client, job_of
 from tests.tools.sharing import PURPOSE, add_rows

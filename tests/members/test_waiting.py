@@ -12,7 +12,7 @@ import pytest
 from node.api import InvalidArgument, Member
 from node.app.daemon.work_metrics import latest_score, leases_by_role, pending_approvals
 from node.app.formats.invites import code_of
-from node.base.ports import LearnerError, LinkError
+from node.base.ports import LinkError
 from node.base.types import Digest
 from node.core.transfer import ChunkSource
 from node.edge.storage import write_card
@@ -20,6 +20,7 @@ from node.engine.exchange import PIECE_BYTES, Served
 from node.engine.tasks.requests import TaskInput, TaskResult
 from node.engine.training.requests import ModelRequest
 from node.learning.spec.modelfile import open_model, write_model
+from node.ml.ports import LearnerError
 from node.operator import OperatorServer
 from node.testing.cluster import Cluster, ClusterMember
 from tests.members.test_figures import RECIPE, shown, write_rows

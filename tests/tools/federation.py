@@ -8,7 +8,6 @@ import numpy as np
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from node.app.formats.jobfile import read_proposal
-from node.base.metrics import Evaluation
 from node.base.types import ZERO_DIGEST
 from node.core.averaging import Layout, apply_sums, encode_update, flat, reduce_range
 from node.core.averaging.masking import Masker, Unmasker
@@ -26,6 +25,7 @@ from node.ledger.contracts.training.types import LEAF_VALUES_MAX, leaf_values, l
 from node.ledger.contracts.training.weights import weights_of
 from node.ledger.protocol import LATEST
 from node.local.plan import Scenario, Share, job_of
+from node.ml.metrics import Evaluation
 from tests.tools.poisoning import Attack
 
 

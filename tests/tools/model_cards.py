@@ -7,7 +7,6 @@ from dataclasses import replace
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from node.app.formats.modelcard import OwnResults, write_card
-from node.base.accounting import cost_of
 from node.base.types import CertifiedHeader, Digest
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import prepare, write_preprocessing
@@ -17,6 +16,7 @@ from node.ledger.contracts import access, agreements, privacy, sharing
 from node.ledger.contracts import training as t
 from node.ledger.contracts.contract import view
 from node.ledger.protocol import LATEST
+from node.ml.accounting import cost_of
 from node.testing.signing import verify_hash
 from tests.tools.society import Society
 

@@ -18,19 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from numpy.typing import NDArray
 
 from node.base.codec import decode
-from node.base.metrics import Evaluation
-from node.base.normalization import NormLayer, Span
-from node.base.ports import (
-    BulkRefused,
-    Learner,
-    LearnerError,
-    LinkError,
-    PeerRefused,
-    PreparedModel,
-    Statistics,
-    Trained,
-    Writes,
-)
+from node.base.ports import BulkRefused, LinkError, PeerRefused, Writes
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.edge.storage.sealed import FileSealer
 from node.edge.telemetry import SystemEntropy
@@ -56,6 +44,9 @@ from node.ledger.contracts.training import (
 from node.ledger.contracts.training.types import LEAF_VALUES
 from node.ledger.memory import MemoryState
 from node.ledger.protocol import LATEST
+from node.ml.metrics import Evaluation
+from node.ml.normalization import NormLayer, Span
+from node.ml.ports import Learner, LearnerError, PreparedModel, Statistics, Trained
 from node.testing.contract_bench import ContractBench
 from tests.tools.virtual_time import VirtualLoop
 

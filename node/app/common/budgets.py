@@ -2,7 +2,7 @@
 
 import math
 
-from node.base.accounting import cost_of, epsilon_of
+from node.ml.accounting import cost_of, epsilon_of
 
 NOT_CHARGED = "Nothing is charged for this job"
 """How the summary of a charge starts if the data has no budget."""

@@ -22,7 +22,7 @@ from node.app.folder.settings import Folder
 from node.app.formats.jobfile import recipe_for_display
 from node.app.jobs.protections import aggregation_as_json, describe, privacy_as_json
 from node.base.codec import DecodeError, decode, encode
-from node.base.ports import LearnerError, StateReader, Store
+from node.base.ports import StateReader, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
 from node.engine.loop import Engine, SubmissionRefused
 from node.engine.replica import EndSilence, HaltAt
@@ -41,6 +41,7 @@ from node.ledger.contracts.training import (
 )
 from node.ledger.contracts.training import job as read_job
 from node.ledger.messages import refusal_message
+from node.ml.ports import LearnerError
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, shapes
 from node.programs.sandbox import sandbox_failure
 

@@ -15,7 +15,7 @@ from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.settings import Folder
 from node.app.jobs.partitions import partition_notes
 from node.app.tasks.allowlist import ProgramRefused, Programs
-from node.base.ports import Entropy, Learner, LearnerError, StateReader, Statistics
+from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault, VaultError, Version
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
@@ -30,6 +30,7 @@ from node.ledger.contracts.training import Approve, JobState, JobView, Used, why
 from node.ledger.contracts.training.early_start import NOT_APPROVED
 from node.ledger.messages import refusal_message
 from node.ledger.system import head
+from node.ml.ports import Learner, LearnerError, Statistics
 from node.operator import OperatorRefusal
 
 DASK_NOTE = "this job trains on your Dask cluster, whose scheduler and worker see your rows"

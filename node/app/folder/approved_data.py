@@ -20,7 +20,7 @@ from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsi
 from node.app.folder.settings import Folder
 from node.base.documents import read_object
 from node.base.machine import memory_file, seal_memory_file
-from node.base.ports import Clock, Entropy, LearnerError, StateReader
+from node.base.ports import Clock, Entropy, StateReader
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest, OrgId
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
@@ -29,6 +29,7 @@ from node.ledger.contracts import privacy, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView, why_not_used
 from node.ledger.system import later_ms
+from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError
 
 OPEN_BYTES_MAX = 2 << 30

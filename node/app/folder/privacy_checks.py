@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import BinaryIO
 
 from node.base.documents import read_object
-from node.base.ports import LearnerError
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import IMAGES
 from node.learning.spec.recipe import Privacy, parse_recipe
 from node.ledger.contracts.training import JobView
+from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
 
 CHUNK_BYTES = 1 << 20

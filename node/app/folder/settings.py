@@ -38,13 +38,13 @@ from typing import Annotated, Literal, Self
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError, model_validator
 
-from node.base.accounting import DEFAULT_DELTA
 from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId, is_org_id
 from node.edge.compute.settings import Compute
 from node.edge.storage import NewerFormat, is_address
 from node.edge.storage.formats import check_tag
 from node.ledger.contracts.training import PARTICIPANTS_MAX
+from node.ml.accounting import DEFAULT_DELTA
 from node.operator import whose
 
 MODELS_KEPT_MIN = 4

@@ -29,13 +29,13 @@ from node.app.jobs.draft_leakage import with_leakage_warnings
 from node.app.jobs.draft_settings import choose_settings
 from node.app.jobs.draft_text import job_text
 from node.base.errors import ExplainedError
-from node.base.ports import LearnerError
 from node.base.text import unsafe_character
 from node.learning.data.survival import times_and_events
 from node.learning.data.table import survival_labels
 from node.learning.spec.columns import Survival
 from node.learning.spec.recipe import SURVIVAL_NOT_PRIVATE
 from node.ledger.contracts.schemas import SchemaColumn
+from node.ml.ports import LearnerError
 from node.tables import (
     NA_VALUES,
     DraftColumn,

@@ -4,12 +4,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from node.base.accounting import DEFAULT_DELTA, epsilon_of
 from node.base.text import unsafe_character
 from node.learning.spec.open_categories import ADDED_PER_COLUMN_MAX
 from node.learning.spec.recipe import privacy_in
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.ledger.contracts.training import Aggregation, JobView, Rule
+from node.ml.accounting import DEFAULT_DELTA, epsilon_of
 from node.operator import shapes
 
 TOPICS: Final = {

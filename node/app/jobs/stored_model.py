@@ -4,10 +4,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from node.base.ports import LearnerError
 from node.learning.spec.approval import require_approved
 from node.learning.spec.modelfile import preprocessing_of
 from node.learning.spec.recipe import canonical_json
+from node.ml.ports import LearnerError
 
 
 def require_job_model(job: Mapping[str, Any], path: Path) -> None:

@@ -10,13 +10,14 @@ from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA
 from node.app.tasks.model_programs import wrapped_kind
-from node.base.ports import LearnerError, StateReader
+from node.base.ports import StateReader
 from node.base.types import Digest
 from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import Task
+from node.ml.ports import LearnerError
 
 
 class OwnDataSets:

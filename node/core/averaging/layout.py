@@ -20,11 +20,11 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import accumulate
 
-from node.base.normalization import NormLayer, Span
 from node.core.averaging.moments import added_values
 from node.ledger.contracts.training import JobView
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.types import LEAF_VALUES
+from node.ml.normalization import NormLayer, Span
 
 BLOCK_VALUES = 1 << 16
 """Slots processed at a time. Their float64 copies fit in the CPU cache, which halves the run time."""

@@ -15,7 +15,7 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.base.normalization import STATISTICS_SCALE, NormLayer
+from node.ml.normalization import STATISTICS_SCALE, NormLayer
 
 LIMB_BITS: Final = 21
 MEAN_LIMBS: Final = 3

@@ -11,9 +11,9 @@ from typing import Final
 
 import numpy as np
 
-from node.base.normalization import STATISTICS_SCALE, NormLayer
 from node.core.averaging.integers import VALUE_MAX, Float32s, Int32s
 from node.core.averaging.moments import VALUES_PER_CHANNEL
+from node.ml.normalization import STATISTICS_SCALE, NormLayer
 
 _MEAN_STEPS: Final = [2.0 ** (6 * at - 28) for at in range(VALUES_PER_CHANNEL - 1)]
 """Each is 64 times the one before, so a change keeps about 15 bits. The last reaches 2^35."""

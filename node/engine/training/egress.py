@@ -10,8 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
-from node.base.accounting import DEFAULT_DELTA, cost_of, epsilon_of
-from node.base.ports import LearnerError, StateReader
+from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.core.averaging import flat, limit_norm
 from node.engine.exchange import Served
@@ -22,6 +21,8 @@ from node.learning.spec.recipe import parse_recipe
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import JobState, JobView
+from node.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of
+from node.ml.ports import LearnerError
 
 NOT_SERVED = "this member's egress policy does not allow this job"
 

@@ -17,8 +17,7 @@ import structlog
 from structlog.contextvars import bind_contextvars
 
 from node.base.codec import encode
-from node.base.metrics import Evaluation
-from node.base.ports import Clock, Entropy, Learner, LearnerError, Sealer, StateReader, Transport, Writes
+from node.base.ports import Clock, Entropy, Sealer, StateReader, Transport, Writes
 from node.base.types import Digest, Height, OrgId, Tick, TrainingProgress
 from node.core.scheduling import Effect as ScheduleEffect
 from node.core.scheduling import (
@@ -70,6 +69,8 @@ from node.ledger.contracts.training import (
     job,
     jobs_of,
 )
+from node.ml.metrics import Evaluation
+from node.ml.ports import Learner, LearnerError
 
 CATCH_UP_MS = 500
 """While catching up, wait for the next block before acting, but at most this long: a peer may lie about its height."""

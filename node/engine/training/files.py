@@ -15,7 +15,6 @@ from pathlib import Path
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.documents import read_object
-from node.base.metrics import Evaluation
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics
@@ -31,6 +30,7 @@ from node.edge.storage.files import (
 )
 from node.engine.training.records import read_record, record
 from node.engine.training.updates import OwnUpdate, open_update, seal_update
+from node.ml.metrics import Evaluation
 
 MODELS_KEPT = 20
 """The default number of rounds whose models are kept for each job."""

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
-from node.base.ports import LearnerError
 from node.base.types import Digest
+from node.ml.ports import LearnerError
 
 T = TypeVar("T")
 

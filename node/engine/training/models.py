@@ -11,7 +11,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.base.ports import LearnerError
 from node.base.types import Digest
 from node.core.averaging import (
     Layout,
@@ -25,6 +24,7 @@ from node.engine.training.task import Member, Task
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, TrainingRound
 from node.ledger.contracts.training import training_round as round_record
+from node.ml.ports import LearnerError
 
 POLL_S = 0.1
 

@@ -4,7 +4,6 @@ import asyncio
 import hashlib
 from collections.abc import Callable, Sequence
 
-from node.base.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.core.averaging import (
     PrepareOutcome,
@@ -15,6 +14,7 @@ from node.engine.training.models import Model, Models
 from node.engine.training.pieces import StatisticsPiece
 from node.engine.training.starts import StartFiles
 from node.engine.training.task import Member, Task, root_of
+from node.ml.ports import LearnerError
 
 
 class Preparation:

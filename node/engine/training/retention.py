@@ -5,7 +5,7 @@ from collections.abc import Callable
 from itertools import count
 from pathlib import Path
 
-from node.base.ports import LearnerError, StateReader
+from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging.round_plan import has_left
 from node.engine.exchange import Watch
@@ -15,6 +15,7 @@ from node.engine.training.round_data import RunningRound
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView
 from node.ledger.contracts.training import training_round as round_record
+from node.ml.ports import LearnerError
 
 
 class ModelRetention:

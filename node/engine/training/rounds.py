@@ -14,7 +14,7 @@ from typing import assert_never
 from structlog.contextvars import bound_contextvars
 
 from node.base.codec import encode
-from node.base.ports import LearnerError, Transport
+from node.base.ports import Transport
 from node.base.types import Digest, OrgId, PeerMessage, Tick, TrainingProgress
 from node.core.averaging import (
     Announce,
@@ -62,6 +62,7 @@ from node.ledger.contracts.training import (
     TrainingRound,
     training_round,
 )
+from node.ml.ports import LearnerError
 
 DETAIL_CHARACTERS_MAX = 200
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from node.base.codec import encode
-from node.base.ports import BulkRefused, LearnerError, StateReader
+from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics, statistics_digest
 from node.engine.exchange import PIECE_BYTES, Chunks, Served
@@ -36,6 +36,7 @@ from node.ledger.contracts.training import (
     training_round,
     why_not_leaves,
 )
+from node.ml.ports import LearnerError
 
 
 class Server:

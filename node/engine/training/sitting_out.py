@@ -7,7 +7,6 @@ committed, or its egress policy forbids a stored one, it contributes nothing unt
 
 import asyncio
 
-from node.base.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.core.averaging import InputStatus, LedgerView, RuleError, flat, statistics_digest
 from node.core.averaging.norms import least_norm
@@ -19,6 +18,7 @@ from node.engine.training.secure import SecureAggregation
 from node.engine.training.task import Member, Task, root_of
 from node.engine.training.updates import OwnUpdate
 from node.ledger.contracts.training import JobView, Phase
+from node.ml.ports import LearnerError
 
 
 class InputChecker:

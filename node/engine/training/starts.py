@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from node.base.ports import LearnerError
 from node.base.types import Digest
 from node.edge.storage.files import PUBLIC_MODE, make_private_folder, write_atomically
 from node.engine.exchange import File, Watch
@@ -26,6 +25,7 @@ from node.engine.training.task import Member
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView
+from node.ml.ports import LearnerError
 
 STARTS = "starts"
 STAGED_S_MAX = 24 * 3600

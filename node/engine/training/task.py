@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from node.base.ports import Clock, Entropy, Learner, LearnerError, StateReader
+from node.base.ports import Clock, Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging import FetchLeaves, Work
 from node.engine.exchange import CorruptSources, Fetcher, Piece, Search, Watch
@@ -14,6 +14,7 @@ from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.requests import LeavesRequest
 from node.engine.training.round_data import RunningRound
 from node.ledger.contracts.training import JobView, TrainingRound
+from node.ml.ports import Learner, LearnerError
 
 REFUSED_MS = 1_000
 """How long all peers may refuse a sum, or data already reported missing, before it counts as lost."""

@@ -6,9 +6,6 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar, cast
 
-from node.base.ports import LearnerError
-from node.base.precision import precision_notes, precision_report
-from node.base.selection import published_steps
 from node.base.types import ZERO_DIGEST, Digest
 from node.core.averaging import (
     Layout,
@@ -31,6 +28,9 @@ from node.engine.training.updates import OwnUpdate
 from node.ledger.contracts.training import JobView, plan_ranges
 from node.ledger.contracts.training.aggregation import BILLION
 from node.ledger.contracts.training.types import EXPONENT_MIN
+from node.ml.ports import LearnerError
+from node.ml.precision import precision_notes, precision_report
+from node.ml.selection import published_steps
 
 T = TypeVar("T")
 

@@ -10,7 +10,6 @@ from typing import Any, Final
 
 import numpy as np
 
-from node.base.ports import LearnerError
 from node.learning.data.additions import additions_of
 from node.learning.data.binning import merge_sparse_bins, merge_sparse_bins_of
 from node.learning.data.datasets import Examples, Indices, TargetScaling
@@ -21,6 +20,7 @@ from node.learning.spec.columns import PART_SIZES, Date, Numeric, Survival
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, categories_of, write_blob
+from node.ml.ports import LearnerError
 
 WEIGHT_MAX: Final = 10.0
 """Cap on sample weights, after normalizing their mean to 1."""

@@ -15,10 +15,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from node.base.ports import LearnerError
 from node.learning.data.split import split_groups
 from node.learning.data.table import Rows
 from node.learning.spec.recipe import Latest, Recipe
+from node.ml.ports import LearnerError
 from node.tables import TableError, as_text, column_names, file_source, open_rows, plain, with_types
 
 HOLDOUT_DIVISOR: Final = 5

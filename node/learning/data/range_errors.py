@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Collection, Mapping
 
-from node.base.ports import LearnerError
+from node.ml.ports import LearnerError
 
 
 def require_ranges(outside: Mapping[str, str], accepted: Collection[str]) -> None:

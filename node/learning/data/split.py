@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from node.base.ports import LearnerError
+from node.ml.ports import LearnerError
 from node.tables import open_writer
 
 

@@ -16,13 +16,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from node.base.ports import LearnerError
 from node.learning.data.survival import signed_times
 from node.learning.data.undeclared import Undeclared, number_undeclared
 from node.learning.spec.columns import Boolean, Categorical, Date, Numeric, Survival
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES, categories_of
+from node.ml.ports import LearnerError
 from node.tables import TableError, cause_of, file_source, open_rows, parse_read_as, plain, typed, with_categories
 
 if TYPE_CHECKING:

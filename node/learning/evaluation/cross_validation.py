@@ -6,8 +6,6 @@ from typing import Any
 
 import numpy as np
 
-from node.base.metrics import Evaluation
-from node.base.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.data.examples import read_rows
 from node.learning.data.features import statistics_of, training_data
@@ -20,6 +18,8 @@ from node.learning.spec.recipe import SECRET_SEEDS_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.start_model import with_start_file
+from node.ml.metrics import Evaluation
+from node.ml.ports import LearnerError
 
 
 def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds: int) -> Evaluation:

@@ -14,8 +14,6 @@ import numpy as np
 import torch
 from pydantic import TypeAdapter
 
-from node.base.ports import LearnerError
-from node.base.precision import TensorPrecision, precision_notes, precision_report
 from node.base.types import OrgId
 from node.learning.data.additions import max_growth
 from node.learning.data.examples import read_rows
@@ -37,6 +35,8 @@ from node.learning.spec.statistics import Blob, Scaling, categories_of, combine,
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import check_private_program, predict_each
 from node.learning.training.start_model import with_start_file
+from node.ml.ports import LearnerError
+from node.ml.precision import TensorPrecision, precision_notes, precision_report
 
 
 @dataclass(frozen=True, slots=True)

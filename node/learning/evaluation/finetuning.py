@@ -13,7 +13,6 @@ from typing import Final
 import numpy as np
 import torch
 
-from node.base.ports import LearnerError
 from node.learning.data.examples import read_rows
 from node.learning.data.features import features_of, labels_of, weights_of
 from node.learning.data.holdout import group_hashes, tuning_mask
@@ -35,6 +34,7 @@ from node.learning.spec.modelfile import open_model, write_fine_tuned
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.start_model import with_start_file
+from node.ml.ports import LearnerError
 
 RATE_FACTORS: Final = (1.0, 3.0, 0.2)
 """Multiples of the job's learning rate to try. The smallest also helps if a single round already overfits."""

@@ -5,8 +5,8 @@ from typing import Any
 
 import numpy as np
 
-from node.base.metrics import Evaluation
-from node.base.ports import LearnerError
+from node.ml.metrics import Evaluation
+from node.ml.ports import LearnerError
 
 __all__ = ["Evaluation", "evaluate", "evaluate_classes", "evaluate_numbers"]
 

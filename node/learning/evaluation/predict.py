@@ -9,7 +9,6 @@ from typing import Any, Final
 import numpy as np
 import pyarrow
 
-from node.base.ports import LearnerError
 from node.learning.data.additions import notes_on_unseen
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import lazy_features_of
@@ -25,6 +24,7 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.model import predict_each, predictions
+from node.ml.ports import LearnerError
 from node.tables import TableError, file_source, open_rows, open_writer, parse_read_as, with_output_types
 
 _SUSPECT_ROWS_MIN: Final = 10

@@ -8,8 +8,8 @@ from typing import Annotated, Final, Literal
 
 from pydantic import ConfigDict, Field, StringConstraints, TypeAdapter, with_config
 
-from node.base.metrics import BUILT_IN_METRICS, METRICS_MAX
-from node.base.selection import METRIC_NAME
+from node.ml.metrics import BUILT_IN_METRICS, METRICS_MAX
+from node.ml.selection import METRIC_NAME
 
 ROC_POINTS_MAX: Final = 201
 NOTES_MAX: Final = 2048

@@ -14,9 +14,6 @@ from typing import Final
 
 import numpy as np
 
-from node.base.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
-from node.base.ports import LearnerError
-from node.base.selection import Selection, selection_of
 from node.learning.data.additions import notes_on_unseen
 from node.learning.data.examples import read_rows
 from node.learning.data.holdout import Hashes, Mask, group_hashes, held_out_mask
@@ -30,6 +27,9 @@ from node.learning.program.loader import ProgramError
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
+from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
+from node.ml.ports import LearnerError
+from node.ml.selection import Selection, selection_of
 
 BLOCKS: Final = 20
 T_95: Final = 2.093

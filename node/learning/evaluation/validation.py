@@ -11,8 +11,6 @@ import numpy as np
 import torch
 from torch import nn
 
-from node.base.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX
-from node.base.selection import LOSS, METRIC_NAME
 from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
 from node.learning.data.table import Floats, Rows, untransformed
@@ -32,6 +30,8 @@ from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.forward import scores_of
 from node.learning.training.losses import class_indices, loss_function
 from node.learning.training.model import chunk_rows, load, predictions_from
+from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX
+from node.ml.selection import LOSS, METRIC_NAME
 
 ELEMENTS_MAX: Final = 2**20
 """The built-in metrics of masks and other tensor targets use a random sample of about this many elements."""

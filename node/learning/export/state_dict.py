@@ -5,11 +5,11 @@ import io
 import safetensors.torch
 import torch
 
-from node.base.ports import LearnerError
 from node.learning.program.loader import ProgramError, format_names, wrap_program_errors
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.training.model import load
+from node.ml.ports import LearnerError
 from node.programs.framing import BODY_BYTES_MAX
 
 

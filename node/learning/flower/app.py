@@ -10,7 +10,7 @@ from functools import reduce
 from pathlib import Path
 from typing import Any, Final
 
-from node.base.ports import LearnerError
+from node.ml.ports import LearnerError
 
 REQUIREMENT: Final = "flwr>=1.42,<1.43"
 """One minor version, because `runtime` uses private names. The `flower` extra has the same bounds."""

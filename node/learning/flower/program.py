@@ -14,7 +14,6 @@ import safetensors.numpy
 import torch
 from blake3 import blake3
 
-from node.base.ports import LearnerError
 from node.learning.data.datasets import PARTITION_VARIABLE, Placeholders
 from node.learning.flower import runtime
 from node.learning.flower.app import (
@@ -28,6 +27,7 @@ from node.learning.flower.app import (
 )
 from node.learning.flower.arrays import ArrayModule
 from node.learning.program.loader import NoPredictionsError, ProgramError
+from node.ml.ports import LearnerError
 
 _NETWORK_EVENTS: Final = frozenset(("socket.getaddrinfo", "socket.gethostbyname", "urllib.Request"))
 

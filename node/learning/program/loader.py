@@ -16,13 +16,13 @@ import torch
 from torch import nn
 from torch.nn.parameter import is_lazy
 
-from node.base.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SUFFIX
-from node.base.ports import LearnerError
 from node.learning.program.catalog import source_to_run
 from node.learning.program.helpers import is_helper
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.preprocessing import Preprocessing, width_of
 from node.learning.spec.recipe import FILES_VARIABLE, Program, Recipe
+from node.ml.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SUFFIX
+from node.ml.ports import LearnerError
 from node.programs.source import TOP_LEVEL, run_source, why_it_failed
 
 _VARIANCE: Final = "running_var"
@@ -147,7 +147,7 @@ def averaged_tensors(module: nn.Module) -> Iterator[tuple[str, torch.Tensor]]:
 
 
 def shared_tensors(module: nn.Module) -> Mapping[str, torch.Tensor]:
-    """Return the averaged tensors as stored in a model file, with buffers encoded per `node.base.normalization`."""
+    """Return the averaged tensors as stored in a model file, with buffers encoded per `node.ml.normalization`."""
     tensors = {}
     for name, value in averaged_tensors(module):
         if isinstance(value, nn.Parameter):

@@ -6,10 +6,10 @@ columns a worker reads and which code it runs.
 
 from functools import lru_cache
 
-from node.base.ports import LearnerError
 from node.learning.spec.preprocessing import prepare, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe, canonical_json, parse_recipe
 from node.learning.spec.statistics import combine
+from node.ml.ports import LearnerError
 
 
 @lru_cache(maxsize=4)

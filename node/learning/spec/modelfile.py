@@ -14,8 +14,6 @@ import numpy as np
 import safetensors.numpy
 
 from node.base.documents import read_object
-from node.base.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
-from node.base.ports import LearnerError
 from node.learning.spec.fields import DIMENSIONS_MAX
 from node.learning.spec.preprocessing import (
     PREPROCESSING_BYTES_MAX,
@@ -27,6 +25,8 @@ from node.learning.spec.preprocessing import (
     write_preprocessing,
 )
 from node.learning.spec.recipe import PARAMETERS_MAX, Start
+from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
+from node.ml.ports import LearnerError
 
 METADATA_KEY: Final = "lepton"
 FROZEN_KEY: Final = "frozen"

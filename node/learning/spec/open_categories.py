@@ -9,9 +9,9 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
-from node.base.ports import LearnerError
 from node.learning.spec.columns import Categorical
 from node.learning.spec.recipe import Program, Recipe, parse_recipe
+from node.ml.ports import LearnerError
 
 ADDED_PER_COLUMN_MAX: Final = 64
 """Limit on the categories that one member adds to one column."""

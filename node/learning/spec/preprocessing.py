@@ -13,13 +13,13 @@ from typing import Annotated, Final, Literal, Self
 from pydantic import Field, ValidationError, model_validator
 
 from node.base.errors import describe_errors
-from node.base.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
-from node.base.ports import LearnerError
 from node.learning.spec.columns import PART_SIZES, Categorical, Column, Date, Numeric
 from node.learning.spec.fields import DIMENSIONS_MAX, VALUE_MAX, StrictModel
 from node.learning.spec.open_categories import are_valid_additions
 from node.learning.spec.recipe import PARAMETERS_MAX, Logistic, Program, Recipe, Sha256, canonical_json
 from node.learning.spec.statistics import Scaling, categories_of
+from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
+from node.ml.ports import LearnerError
 
 PREPROCESSING_BYTES_MAX: Final = 4 * 1024 * 1024
 POOLED_CHANNELS_MAX: Final = 2**20

@@ -16,13 +16,13 @@ from pydantic import (
     model_validator,
 )
 
-from node.base.accounting import DEFAULT_DELTA, cost_of
 from node.base.errors import describe_errors
-from node.base.metrics import BUILT_IN_METRICS, C_INDEX
-from node.base.ports import LearnerError
-from node.base.selection import LOSS, METRIC_NAME
 from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric, Survival
 from node.learning.spec.fields import Number, StrictModel, Text
+from node.ml.accounting import DEFAULT_DELTA, cost_of
+from node.ml.metrics import BUILT_IN_METRICS, C_INDEX
+from node.ml.ports import LearnerError
+from node.ml.selection import LOSS, METRIC_NAME
 from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
 from node.programs.extra_files import CODE_SUFFIXES
 

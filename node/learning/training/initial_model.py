@@ -6,12 +6,12 @@ The daemon does this itself, so this module must not import torch or pyarrow.
 from pydantic import ValidationError
 
 from node.base.errors import describe_errors
-from node.base.ports import LearnerError
 from node.learning.spec.modelfile import is_model, open_model, open_start, require_start
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.spec.statistics import Scaling
 from node.learning.training.initialization import initial_parameters
+from node.ml.ports import LearnerError
 
 
 def prepare_from(recipe: Recipe, scaling: Scaling, start: bytes) -> tuple[Preprocessing, bytes]:

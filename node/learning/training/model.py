@@ -14,7 +14,6 @@ import numpy as np
 import torch
 from torch import nn
 
-from node.base.ports import LearnerError
 from node.learning.data.batches import Batches, inputs_in_order
 from node.learning.data.collation import tensors_in
 from node.learning.data.datasets import Examples
@@ -45,6 +44,7 @@ from node.learning.training.losses import loss_function
 from node.learning.training.optimizers import Adam, MasterWeights, Optimizer, Sgd
 from node.learning.training.parallel import Rank, parallel_loop
 from node.learning.training.proximal import ProximalTerm
+from node.ml.ports import LearnerError
 
 PROBE_ROWS_MAX: Final = 32
 """Number of rows used to test whether a program's predictions depend on unsaved state."""

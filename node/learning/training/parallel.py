@@ -17,13 +17,13 @@ from torch import distributed, nn
 from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.parallel import DistributedDataParallel
 
-from node.base.ports import LearnerError
 from node.learning.data.batches import Batch, Batches
 from node.learning.program.loader import averaged_tensors, program_function
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.columns import Survival
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.losses import loss_function
+from node.ml.ports import LearnerError
 
 _IGNORED_CLASS: Final = -100
 """The default `ignore_index` of torch's cross-entropy."""

@@ -16,9 +16,6 @@ import torch
 from opacus import GradSampleModule
 from torch import nn
 
-from node.base.accounting import noise_multiplier
-from node.base.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
-from node.base.ports import LearnerError
 from node.learning.data.batches import Batches
 from node.learning.data.holdout import HOLDOUT_DIVISOR
 from node.learning.program.loader import program_function, wrap_program_errors
@@ -26,6 +23,9 @@ from node.learning.program.seeding import seed_secretly
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import Loss
+from node.ml.accounting import noise_multiplier
+from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
+from node.ml.ports import LearnerError
 
 CHUNK_VALUES_MAX: Final = 2**21
 """Limit on the per-example gradient values in memory at once, unless a single example has more."""

@@ -6,12 +6,12 @@ proposer runs that initialization, and it distributes the result as a start file
 
 import numpy as np
 
-from node.base.ports import LearnerError
 from node.learning.program.instance import build_reproducibly
 from node.learning.program.loader import format_names, frozen_digests, shared_tensors
 from node.learning.spec.modelfile import start_of, write_start
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.model import check_private_program
+from node.ml.ports import LearnerError
 
 
 def build_start_file(recipe: Recipe) -> bytes:

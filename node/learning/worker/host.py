@@ -25,10 +25,10 @@ from typing import Any, BinaryIO, Final
 
 import node
 from node.base.machine import memory_file, seal_memory_file
-from node.base.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.learning.worker import messages
 from node.learning.worker.learner import ProcessLearner
+from node.ml.ports import LearnerError
 from node.programs.extra_files import ExtraFiles
 from node.programs.framing import FrameError, read_request
 from node.programs.serving import Answer, take_stdout

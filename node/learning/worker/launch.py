@@ -12,8 +12,8 @@ from typing import Final
 
 from node.base.environment import child_environment
 from node.base.machine import gpu_devices
-from node.base.ports import LearnerError
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, canonical_json, custom_program_in
+from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
 from node.programs.output import Output, printable
 from node.programs.process import ChildProcess

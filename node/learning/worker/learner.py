@@ -14,9 +14,6 @@ from typing import Any, Final, Protocol
 
 import psutil
 
-from node.base.metrics import Evaluation
-from node.base.normalization import NormLayer, Span
-from node.base.ports import LearnerError, PreparedModel, Statistics, Trained
 from node.base.types import Digest, OrgId
 from node.learning.program.catalog import is_builtin
 from node.learning.spec import approval, modelfile
@@ -31,6 +28,9 @@ from node.learning.spec.recipe import (
 from node.learning.worker import messages, output_checks
 from node.learning.worker.launch import WORKERS_VARIABLE, Launch, StartedWorker, with_source
 from node.learning.worker.messages import FinalReply
+from node.ml.metrics import Evaluation
+from node.ml.normalization import NormLayer, Span
+from node.ml.ports import LearnerError, PreparedModel, Statistics, Trained
 from node.programs.background import command as in_background
 from node.programs.bundle import BundleError
 from node.programs.extra_files import ExtraFileError, ExtraFiles

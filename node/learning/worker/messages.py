@@ -11,14 +11,14 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 from pydantic import AfterValidator, Field, StringConstraints, TypeAdapter, ValidationError
 
 from node.base.errors import describe_errors
-from node.base.metrics import METRICS_MAX, Evaluation
-from node.base.selection import METRIC_NAME
 from node.base.text import unsafe_character
 from node.learning.evaluation.reports import NOTES_MAX
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX
 from node.learning.spec.recipe import COLUMNS_MAX, PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX
+from node.ml.metrics import METRICS_MAX, Evaluation
+from node.ml.selection import METRIC_NAME
 from node.programs.framing import BODY_BYTES_MAX, FrameError
 from node.programs.output import LINE_CHARACTERS_MAX, printable
 

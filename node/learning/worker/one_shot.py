@@ -12,7 +12,6 @@ from pydantic import ConfigDict, TypeAdapter, ValidationError
 
 from node.base.documents import read_object
 from node.base.errors import describe_errors
-from node.base.ports import LearnerError
 from node.base.types import Digest
 from node.learning.evaluation import outputs
 from node.learning.evaluation.dry_run import TRIAL, Trial
@@ -29,6 +28,7 @@ from node.learning.spec.modelfile import open_model, write_fine_tuned
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import ExportReply, FinetuneReply, JsonReply, safe_line
+from node.ml.ports import LearnerError
 
 _PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(
     list[float] | list[dict[str, float]] | list[np.ndarray] | list[dict[str, np.ndarray]],

@@ -21,8 +21,6 @@ from typing import Final
 
 import numpy as np
 
-from node.base.metrics import Evaluation
-from node.base.ports import LearnerError, PreparedModel, Trained
 from node.base.types import OrgId
 from node.learning.spec.distribution import distribution_warnings
 from node.learning.spec.preprocessing import read_preprocessing, write_preprocessing
@@ -40,6 +38,8 @@ from node.learning.spec.statistics import (
 )
 from node.learning.training.initial_model import prepare_from
 from node.learning.worker.messages import EvaluationMessage, TrainReply, safe_line
+from node.ml.metrics import Evaluation
+from node.ml.ports import LearnerError, PreparedModel, Trained
 
 _EPOCH: Final = re.compile("epoch ([0-9]{1,4}) of [0-9]{1,4}")
 

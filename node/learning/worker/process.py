@@ -17,7 +17,6 @@ from typing import Any, Final
 
 import torch
 
-from node.base.ports import LearnerError
 from node.learning.data.datasets import PARTITION_VARIABLE
 from node.learning.data.examples import read_rows
 from node.learning.data.features import Features, training_data
@@ -43,6 +42,7 @@ from node.learning.training.start_model import build_start_file
 from node.learning.worker.launch import WORKERS_VARIABLE
 from node.learning.worker.messages import JSON_BYTES_MAX, EvaluationMessage
 from node.learning.worker.ranks import Ranks, use_own_gpu
+from node.ml.ports import LearnerError
 from node.programs.framing import FrameError
 from node.programs.serving import Answer, connect, limit_memory
 

@@ -15,10 +15,10 @@ from typing import Any, BinaryIO, Final, TypeVar, cast
 
 import torch
 
-from node.base.ports import LearnerError
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import DEVICE_VARIABLE, Program, Recipe
 from node.learning.training.parallel import Rank, leave, why_one_process
+from node.ml.ports import LearnerError
 from node.programs.framing import FrameError, frame_head, read_request
 
 T = TypeVar("T")

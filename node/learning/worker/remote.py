@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 import node
-from node.base.ports import LearnerError
 from node.base.work import WorkError
 from node.learning.worker import messages
 from node.learning.worker.launch import Launch
 from node.learning.worker.messages import FinalReply
+from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
 from node.programs.extra_files import digest_of
 from node.programs.framing import FrameError, cut_body, read_header

@@ -7,7 +7,6 @@ texts in this module must never change.
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from node.base.accounting import DEFAULT_DELTA, epsilon_of
 from node.base.codec import decode
 from node.base.types import Digest, Header, OrgId, header_digest
 from node.ledger.audit.proof import Audit
@@ -16,6 +15,7 @@ from node.ledger.contracts import access, agreements, privacy, sharing
 from node.ledger.contracts.access import AccessEvent
 from node.ledger.contracts.training import JobEvent, ProposeJob
 from node.ledger.inclusion import ProvenTransaction
+from node.ml.accounting import DEFAULT_DELTA, epsilon_of
 
 _DECIDED = ("granted", "refused")
 _GRANT_CALLS = ("access.request", "sharing.authorize")

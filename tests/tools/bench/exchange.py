@@ -23,7 +23,6 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from node.app.daemon.allocator import tune_allocator
 from node.app.daemon.main import SWITCH_INTERVAL_S
 from node.base.codec import decode, encode
-from node.base.ports import Trained
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.edge.storage import FileSealer, make_private_folder
 from node.edge.storage.identity import make_tls_secret
@@ -48,6 +47,7 @@ from node.ledger.contracts.training import (
     job,
     training_round,
 )
+from node.ml.ports import Trained
 from node.testing.contract_bench import ContractBench
 from tests.tools.bench.bare import BareButterfly
 from tests.tools.bench.crew import Message, Worker

@@ -5,7 +5,7 @@ import pytest
 from node.api import Member
 from node.api.programs import functions_in
 from node.app.jobs.flower import _ENTRY
-from node.base.ports import LearnerError
+from node.ml.ports import LearnerError
 
 SOURCE = """
 import torch

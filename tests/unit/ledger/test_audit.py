@@ -13,7 +13,6 @@ from typer.testing import CliRunner
 from node.app.admin.audit import gather
 from node.app.formats.auditfile import audit_in, audit_text, check_readable, readable_audit
 from node.app.formats.prooffile import ProofFileError, read_proof_json
-from node.base.accounting import cost_of, epsilon_of
 from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId, Transaction
@@ -33,6 +32,7 @@ from node.ledger.contracts.training import Approve, JobTerms, Used
 from node.ledger.errors import Untrusted
 from node.ledger.genesis import genesis_writes
 from node.ledger.protocol import LATEST
+from node.ml.accounting import cost_of, epsilon_of
 from node.testing.signing import verify_hash
 from tests.tools.founding import GENESIS_TIME_MS, Founding, MemoryChain
 

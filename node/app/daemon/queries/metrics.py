@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Any
 
 from node.app.formats.jobfile import recipe_for_display
-from node.base.metrics import Evaluation
-from node.base.selection import selection_of
 from node.base.types import OrgId
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobView, Phase, metrics_of, training_round
+from node.ml.metrics import Evaluation
+from node.ml.selection import selection_of
 from node.operator import shapes
 
 ROUNDS_SHOWN_MAX = 200

@@ -7,12 +7,12 @@ from itertools import chain, islice
 from node.app.common.budgets import NOT_CHARGED, further_jobs, largest_epsilon
 from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
 from node.app.daemon.queries.ids import resolve_id
-from node.base.accounting import epsilon_of
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts import access, privacy, sharing, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
+from node.ml.accounting import epsilon_of
 from node.operator import LISTED_MAX, OperatorRefusal
 from node.operator.privacy_shapes import JobUse, LedgerBudget, LedgerCharge, PriorUse
 

@@ -16,13 +16,14 @@ from node.app.formats.modelcard.page import render
 from node.base import crypto
 from node.base.codec import decode, encode
 from node.base.errors import ExplainedError
-from node.base.ports import ChainReader, LearnerError, StateReader, Verifier
+from node.base.ports import ChainReader, StateReader, Verifier
 from node.base.types import Digest, Genesis, chain_id
 from node.learning.spec.approval import has_recipe
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
 from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
 from node.ledger.audit.job_record import JobRecord, read_job
 from node.ledger.errors import Unprovable, Untrusted
+from node.ml.ports import LearnerError
 
 FORMAT: Final = 1
 FILE_BYTES_MAX: Final = 32 << 20

@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from node.app.formats.modelcard.charts import COLOURS, GREY, Series, axis, line_chart, participation_chart
 from node.app.formats.modelcard.markup import Html, badge, digest, join, note, quoted, rounds_text, section, table, tag
-from node.base.selection import selection_of
 from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.audit.job_record import DataUse, JobRecord
 from node.ledger.contracts.training import TrainingRound
+from node.ml.selection import selection_of
 
 METRIC_TITLES: Final = {
     "auc": "AUC",

@@ -21,10 +21,10 @@ from node.app.formats.modelcard.markup import (
     table,
     tag,
 )
-from node.base.accounting import cost_of, epsilon_of
 from node.base.documents import read_object
 from node.ledger.audit.job_record import DataUse, JobRecord
 from node.ledger.contracts.training import Rule
+from node.ml.accounting import cost_of, epsilon_of
 
 USUAL_DELTA: Final = 1e-5
 EPSILON_MAX: Final = 1000

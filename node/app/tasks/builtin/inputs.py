@@ -7,9 +7,9 @@ from typing import Any, Final
 from node.app.formats.jobfile import read_job_file
 from node.app.formats.program_table import source_fields
 from node.base.errors import ExplainedError
-from node.base.metrics import Evaluation
-from node.base.selection import selection_of
 from node.base.table_formats import TABLE_KINDS
+from node.ml.metrics import Evaluation
+from node.ml.selection import selection_of
 from node.programs.extra_files import digest_of
 
 COUNT_STEP: Final = 5

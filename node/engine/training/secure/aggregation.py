@@ -5,7 +5,6 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from node.base.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.core.averaging.masking import Masker, Unmasker
 from node.core.averaging.shares import SeedRecovery
@@ -21,6 +20,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView
 from node.ledger.contracts.training import job as read_job
 from node.ledger.contracts.training.aggregation import BILLION
+from node.ml.ports import LearnerError
 
 
 class SecureAggregation:

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import suppress
 
 from node.base.codec import DecodeError, decode, encode
-from node.base.ports import BadChunk, LearnerError
+from node.base.ports import BadChunk
 from node.base.types import OrgId
 from node.core.averaging.shares import (
     Dealing,
@@ -21,6 +21,7 @@ from node.engine.training.files import TrainingFiles, input_name
 from node.engine.training.round_data import RoundData
 from node.engine.training.secure.keys import JobKeyStore
 from node.ledger.contracts.training import JobView, TrainingRound
+from node.ml.ports import LearnerError
 
 
 def secure_round(job: JobView, record: TrainingRound) -> SecureRound:

@@ -6,8 +6,6 @@ they start training from, so each model is evaluated in the round after its own.
 
 from collections.abc import Mapping
 
-from node.base.metrics import STEPS
-from node.base.selection import LOG_STEPS
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.store import (
@@ -20,6 +18,8 @@ from node.ledger.contracts.training.store import (
     patience_key,
 )
 from node.ledger.contracts.training.types import Patience, ReportedMetric, RoundMetrics, Version
+from node.ml.metrics import STEPS
+from node.ml.selection import LOG_STEPS
 
 TRIMMED_MIN = 4
 """With at least this many members, the mean change is trimmed by one at each end, so that no single member decides."""

@@ -11,7 +11,7 @@ from node.app.folder.approved_data import ApprovedRows, read_selection
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.settings import Folder
 from node.base.codec import encode
-from node.base.ports import Statistics, Writes
+from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId
 from node.engine.training.egress import EgressPolicy
 from node.ledger.contracts.access import ACCESS, Ask, Grant
@@ -19,6 +19,7 @@ from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
 from node.ledger.contracts.training import TRAINING, JobTerms, Start, job
 from node.ledger.system import HEAD_KEY, Head
+from node.ml.ports import Statistics
 from node.operator import OperatorRefusal
 from node.testing.contract_bench import ContractBench
 from tests.unit.ledger.contracts.test_training_early_start import proposed

@@ -3,7 +3,7 @@
 import pytest
 
 from node.app.daemon.queries.privacy import charge_summary
-from node.base.accounting import cost_of
+from node.ml.accounting import cost_of
 from node.operator import OperatorRefusal
 from tests.unit.ledger.contracts.test_privacy import ADA, CID, DATA, Ledger
 

@@ -10,11 +10,11 @@ from node.app.folder.approved_data import ApprovedRows, SelectedDataSet
 from node.app.folder.commitments import commit_file, keep
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of
-from node.base.ports import LearnerError
 from node.base.types import Digest, Instant, OrgId
 from node.edge.storage import KeyName, held_key
 from node.edge.vault import open_source
 from node.ledger.memory import MemoryState
+from node.ml.ports import LearnerError
 
 ORG, JOB = OrgId("ada"), Digest(b"j" * 32)
 ROWS = b"age,ill\n" + b"".join(b"%d,%d\n" % (30 + at % 60, at % 2) for at in range(5_000))

@@ -14,7 +14,6 @@ from typer.testing import CliRunner
 
 from node.app.formats.modelcard import ModelCardError, own_results_of, verify_card
 from node.app.formats.modelcard.file import FILE_BYTES_MAX, PROOF_BYTES_MAX, Embedded
-from node.base.accounting import cost_of, epsilon_of
 from node.base.codec import decode, encode
 from node.base.types import Genesis
 from node.cli.main import lepton
@@ -22,6 +21,7 @@ from node.learning.evaluation.reports import Difference, Estimate, ModelComparis
 from node.ledger.audit.excerpt import prove_query
 from node.ledger.contracts import sharing, training
 from node.ledger.errors import Unprovable
+from node.ml.accounting import cost_of, epsilon_of
 from node.testing.signing import verify_hash
 from tests.tools.founding import Founding
 from tests.tools.model_cards import ORGS, OWN, RECIPE, Story, eventful_job, model_file, private_job

@@ -9,9 +9,9 @@ import pytest
 from node.app.formats.jobfile import JobFileError, check_proposal, read_proposal, terms_from_file
 from node.app.tasks.builtin.inputs import InputError, job_in
 from node.base.codec import decode
-from node.base.ports import LearnerError
 from node.learning.spec.recipe import parse_recipe
 from node.ledger.contracts.training import TRAINING, Aggregation, AggregationTerms, Rule, job
+from node.ml.ports import LearnerError
 from node.testing.contract_bench import ContractBench
 
 JOB = """

@@ -7,7 +7,6 @@ import pytest
 
 from node.app.folder.settings import Folder
 from node.app.jobs.continuation import ContinuationError, continued, participants_after
-from node.base.ports import LearnerError
 from node.learning.data.examples import read_rows
 from node.learning.data.features import training_data
 from node.learning.evaluation.baseline import train_baseline, train_rounds
@@ -16,6 +15,7 @@ from node.learning.spec.preprocessing import read_preprocessing, write_preproces
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
+from node.ml.ports import LearnerError
 
 RECORDING = """
 from torch import nn

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from node.app.jobs.protections import aggregation_as_json, aggregation_from_json, describe, privacy_as_json
-from node.base.accounting import cost_of
 from node.ledger.contracts.training import Aggregation, Rule
+from node.ml.accounting import cost_of
 
 PLAIN = Aggregation()
 SECURE = Aggregation(secure=True, max_update_billionths=4 * 10**9)

@@ -22,9 +22,9 @@ from node.app.tasks.builtin import (
     validate,
 )
 from node.app.tasks.builtin.inputs import InputError
-from node.base.ports import LearnerError
 from node.base.work import WorkProgram
 from node.learning.evaluation.baseline import train_baseline
+from node.ml.ports import LearnerError
 from node.tables import file_source, open_rows, with_types
 
 HEART = Path(__file__).parents[4] / "node/local/scenarios/heart"

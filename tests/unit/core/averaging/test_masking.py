@@ -5,11 +5,11 @@ from itertools import pairwise
 import numpy as np
 import pytest
 
-from node.base.normalization import STATISTICS_SCALE, NormLayer
 from node.core.averaging import RuleError
 from node.core.averaging.masking import STEPS_MAX, Unmasker
 from node.core.averaging.moments import Moments
 from node.core.averaging.shares import UnmaskError
+from node.ml.normalization import STATISTICS_SCALE, NormLayer
 from tests.tools.secure_round import Participants, secret
 
 WEIGHTS = (191, 127, 101, 89, 3)

@@ -5,11 +5,11 @@ import hashlib
 import numpy as np
 import pytest
 
-from node.base.normalization import STATISTICS_SCALE, NormLayer
 from node.core.averaging import Layout, RuleError, encode_update
 from node.core.averaging.integers import VALUE_MAX, VALUE_MIN
 from node.core.averaging.layout import BLOCK_VALUES
 from node.core.averaging.moments import added_values
+from node.ml.normalization import STATISTICS_SCALE, NormLayer
 from tests.tools import averaging
 from tests.tools.averaging import SEED, applied, result_of
 

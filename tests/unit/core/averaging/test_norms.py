@@ -3,7 +3,6 @@
 import numpy as np
 import pytest
 
-from node.base.normalization import NormLayer, Span
 from node.base.types import Digest, OrgId
 from node.core.averaging import Layout, encode_update, limit_norm
 from node.core.averaging.masking import Masker, Unmasker
@@ -11,6 +10,7 @@ from node.core.averaging.moments import added_values
 from node.core.averaging.norms import least_norm
 from node.core.averaging.shares import SecureRound
 from node.ledger.contracts.training import Aggregation, Rule
+from node.ml.normalization import NormLayer, Span
 
 ORGS = (OrgId("a"), OrgId("b"), OrgId("c"))
 SIZE, WEIGHT = 2_000, 37

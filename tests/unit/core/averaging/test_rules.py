@@ -3,10 +3,10 @@
 import numpy as np
 import pytest
 
-from node.base.normalization import STATISTICS_SCALE, NormLayer, Span
 from node.core.averaging import CommittedUpdate, Layout, apply_sums, encode_update, open_update_chunk
 from node.core.averaging.reduction import trimmed_sum
 from node.ledger.contracts.training import Aggregation, Rule
+from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
 from tests.tools.averaging import SEED, applied, averaged, reduced, values_of
 
 

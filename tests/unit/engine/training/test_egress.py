@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from node.base.accounting import cost_of
 from node.core.averaging import RuleError, flat
 from node.engine.training import EgressPolicy
 from node.ledger.contracts.training import Aggregation, JobState
+from node.ml.accounting import cost_of
 
 BASE = np.array([1.0, -2.0, 0.5], dtype="<f4")
 

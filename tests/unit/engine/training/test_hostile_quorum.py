@@ -6,7 +6,6 @@ import json
 
 import pytest
 
-from node.base.ports import LearnerError, PreparedModel, Statistics
 from node.base.types import Digest
 from node.engine.exchange import Served
 from node.engine.training.requests import ModelRequest, StatisticsRequest
@@ -27,6 +26,7 @@ from node.learning.spec.recipe import (
 from node.learning.spec.statistics import combine, write_blob
 from node.learning.worker.learner import ProcessLearner
 from node.ledger.contracts.training import Aggregation, JobState, Rule
+from node.ml.ports import LearnerError, PreparedModel, Statistics
 from tests.tools.training import FakeLearner, TrainingWorld
 
 pytestmark = pytest.mark.virtual_time

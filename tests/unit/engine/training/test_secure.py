@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from node.base.codec import encode
-from node.base.ports import BulkRefused, LearnerError
+from node.base.ports import BulkRefused
 from node.base.types import Digest
 from node.edge.storage.sealed import FileSealer
 from node.edge.telemetry import SystemEntropy
@@ -14,6 +14,7 @@ from node.engine.training.requests import ResultRequest
 from node.engine.training.secure import JobKeyStore
 from node.engine.training.secure.pieces import RevealRequest
 from node.ledger.contracts.training import Approve, ApproveSecure, Phase, Withdraw
+from node.ml.ports import LearnerError
 from tests.tools.secure_world import ROWS, assert_weighted_mean, in_phase, secure_world
 
 pytestmark = pytest.mark.virtual_time

@@ -3,9 +3,9 @@
 import pyarrow as pa
 import pytest
 
-from node.base.ports import LearnerError
 from node.learning.data.split import deal, split, write_table
 from node.learning.data.table import read_table
+from node.ml.ports import LearnerError
 
 
 def table(negatives: int = 40, positives: int = 13) -> pa.Table:

@@ -10,12 +10,12 @@ import pyarrow as pa
 import pyarrow.parquet
 import pytest
 
-from node.base.ports import LearnerError
 from node.learning.data.features import features_of, statistics_of
 from node.learning.data.table import MISSING, UNKNOWN, Rows, read_rows
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.recipe import Recipe, parse_recipe
 from node.learning.spec.statistics import combine
+from node.ml.ports import LearnerError
 
 COLUMNS = [
     {"kind": "numeric", "name": "age", "missing": [0, "?"]},

@@ -13,7 +13,6 @@ from typer.testing import CliRunner
 from node.api import InvalidArgument, Member
 from node.api.approved_rows import approved_rows
 from node.app.tasks.allowlist import local_learner
-from node.base.ports import LearnerError
 from node.cli.main import lepton
 from node.learning.data.examples import read_rows
 from node.learning.data.features import features_of
@@ -31,6 +30,7 @@ from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, canonical_json, parse_recipe
 from node.learning.training.model import predictions
 from node.learning.worker import one_shot
+from node.ml.ports import LearnerError
 
 KEY = b"a member's split key"
 LABELS = {

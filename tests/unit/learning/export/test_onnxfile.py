@@ -10,7 +10,6 @@ import pytest
 
 import node.local
 from node.api import Member
-from node.base.ports import LearnerError
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.export.onnxfile import write_onnx
@@ -18,6 +17,7 @@ from node.learning.program.catalog import builtin_programs
 from node.learning.program.loader import program_function
 from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
 from node.local.plan import read_scenario
+from node.ml.ports import LearnerError
 
 pytestmark = pytest.mark.slow
 

@@ -5,7 +5,6 @@ import json
 import numpy as np
 import pytest
 
-from node.base.ports import LearnerError
 from node.learning.data.examples import read_rows
 from node.learning.data.holdout import split_holdout
 from node.learning.data.summary import summarize
@@ -15,6 +14,7 @@ from node.learning.evaluation.predict import judge, predict
 from node.learning.program.instance import restart_program
 from node.learning.program.loader import unload_program, variables_of
 from node.learning.spec.recipe import FILES_VARIABLE, Start, parse_recipe
+from node.ml.ports import LearnerError
 
 HEADER = """
 import numpy as np

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from node.base.ports import LearnerError
 from node.learning.spec.recipe import RECIPE_BYTES_MAX, canonical_json, parse_recipe
+from node.ml.ports import LearnerError
 
 GOOD: dict[str, Any] = {
     "label": "ill",

@@ -8,8 +8,6 @@ import pytest
 import torch
 from opacus.accountants import PRVAccountant
 
-from node.base.accounting import cost_of, epsilon_of, noise_multiplier
-from node.base.ports import LearnerError
 from node.core.averaging import Layout, encode_update, flat
 from node.learning.data.examples import read_rows
 from node.learning.data.features import training_data
@@ -22,6 +20,8 @@ from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
 from node.learning.training.private import gaussian_noise
+from node.ml.accounting import cost_of, epsilon_of, noise_multiplier
+from node.ml.ports import LearnerError
 from tests.tools.averaging import SEED, values_of
 
 NORM, ROWS = 0.5, 40

@@ -6,7 +6,6 @@ import numpy as np
 import pytest
 import torch
 
-from node.base.ports import LearnerError
 from node.learning.data.batches import Batches
 from node.learning.data.datasets import Examples, Pairs
 from node.learning.spec.modelfile import write_model
@@ -19,6 +18,7 @@ from node.learning.training.losses import loss_function
 from node.learning.training.model import train
 from node.learning.training.private import ExampleGradients, opacus_hooks
 from node.learning.training.start_model import with_start_file
+from node.ml.ports import LearnerError
 
 FEATURES = np.random.default_rng(0).standard_normal((12, 2), np.float32)
 LABELS = np.arange(12) % 2.0

@@ -10,8 +10,6 @@ import torch
 
 from node.app.formats.jobfile import terms_from_file
 from node.app.jobs.draft import JobDraftError, draft_from_rows
-from node.base.ports import LearnerError
-from node.base.selection import metric_title, published_steps
 from node.base.types import OrgId
 from node.learning.data.examples import read_rows
 from node.learning.data.features import statistics_of, training_data
@@ -27,6 +25,8 @@ from node.learning.spec.preprocessing import prepare
 from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.cox import cox_loss
+from node.ml.ports import LearnerError
+from node.ml.selection import metric_title, published_steps
 
 RECIPE = {
     "label": {"kind": "survival", "name": "T", "event": "E"},

@@ -11,7 +11,6 @@ import torch
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.base.ports import LearnerError
 from node.learning.data.features import features_of, statistics_of, training_data
 from node.learning.data.table import Rows, read_rows
 from node.learning.evaluation.baseline import train_baseline, train_rounds
@@ -24,6 +23,7 @@ from node.learning.spec.statistics import Scaling, combine
 from node.learning.training.embedding import PiecewiseLinear
 from node.learning.training.initialization import initial_parameters
 from node.learning.training.model import predictions
+from node.ml.ports import LearnerError
 
 NUMBER = {"kind": "numeric", "name": "x", "range": [-5, 5]}
 DATE = {"kind": "date", "name": "at", "parts": ["month", "weekday", "hour"]}

@@ -6,13 +6,13 @@ import json
 import pytest
 
 from node.app.jobs.stored_model import require_job_model
-from node.base.ports import LearnerError
 from node.learning.program.catalog import builtin_programs
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import prepare, write_preprocessing
 from node.learning.spec.recipe import canonical_json, parse_recipe
 from node.learning.spec.statistics import Scaling
 from node.learning.worker.learner import ProcessLearner
+from node.ml.ports import LearnerError
 from node.programs.extra_files import ExtraFiles
 
 JOB = bytes(32)

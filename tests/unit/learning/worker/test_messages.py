@@ -7,7 +7,6 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
-from node.base.metrics import Evaluation
 from node.learning.spec.recipe import PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.learning.worker.messages import (
@@ -18,6 +17,7 @@ from node.learning.worker.messages import (
     TrainReply,
     read_reply,
 )
+from node.ml.metrics import Evaluation
 from node.programs.framing import FrameError
 
 GOOD = [

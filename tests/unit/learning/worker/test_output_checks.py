@@ -6,11 +6,11 @@ import random
 
 import pytest
 
-from node.base.ports import LearnerError
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.recipe import canonical_json, parse_recipe
 from node.learning.spec.statistics import Scaling, write_blob
 from node.learning.worker.output_checks import check_statistics, prepared_model
+from node.ml.ports import LearnerError
 
 AGE = {"kind": "numeric", "name": "age", "range": [0, 120]}
 TOWN = {"kind": "categorical", "name": "town", "categories": ["south", "north"]}

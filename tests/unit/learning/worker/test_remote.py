@@ -5,11 +5,11 @@ import json
 
 import pytest
 
-from node.base.ports import LearnerError
 from node.learning.worker.host import Host
 from node.learning.worker.launch import Launch
 from node.learning.worker.messages import StatisticsReply
 from node.learning.worker.remote import HostSettings, RemoteWorker
+from node.ml.ports import LearnerError
 
 
 class Link:

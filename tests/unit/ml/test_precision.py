@@ -2,8 +2,8 @@
 
 import numpy as np
 
-from node.base.normalization import NormLayer
-from node.base.precision import precision_notes, precision_report
+from node.ml.normalization import NormLayer
+from node.ml.precision import precision_notes, precision_report
 
 TENSORS = {
     "fine": [0.1, -3.0, 1e-9, 0.0],

@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from node.base.accounting import cost_of, epsilon_of, noise_multiplier
+from node.ml.accounting import cost_of, epsilon_of, noise_multiplier
 
 
 def delta_by_erfc(cost, epsilon):

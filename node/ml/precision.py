@@ -11,7 +11,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.base.normalization import NormLayer
+from node.ml.normalization import NormLayer
 
 STEP_BITS: Final = 21
 """The scale's step is 2^-21 times `max_update` rounded up to a power of two."""

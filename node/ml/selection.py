@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from node.base.documents import read_object
-from node.base.metrics import C_INDEX, STEPS, Evaluation
+from node.ml.metrics import C_INDEX, STEPS, Evaluation
 
 METRIC_NAME: Final = r"^[A-Za-z0-9_][A-Za-z0-9_ .@/%+()-]{0,63}$"
 LOSS: Final = "loss"

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from node.base.metrics import BUILT_IN_METRICS, STEPS, Evaluation
-from node.base.selection import LOG_STEPS, Selection, metric_title, published_steps, resolution_notes, selection_of
+from node.ml.metrics import BUILT_IN_METRICS, STEPS, Evaluation
+from node.ml.selection import LOG_STEPS, Selection, metric_title, published_steps, resolution_notes, selection_of
 
 DICE = {"metric": {"name": "dice", "direction": "maximize", "range": [0, 1]}}
 UNLABELLED = {"columns": []}

@@ -1,0 +1,142 @@
+"""The interface between the daemon and the process that reads a member's data and trains on it.
+
+A "recipe" is a training job's specification of its columns, model and hyperparameters.
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Protocol
+
+from node.base.errors import ExplainedError
+from node.base.types import Digest, OrgId
+from node.ml.metrics import Evaluation
+from node.ml.normalization import NormLayer, Span
+
+
+@dataclass(frozen=True, slots=True)
+class Statistics:
+    """The statistics that a member shares about its training data, so that all members preprocess it identically."""
+
+    blob: bytes
+    """Canonical JSON: the coarse distribution of each numeric column, and the categories. Small groups are
+    suppressed."""
+    rows: int
+    """The number of this member's training rows."""
+    notes: tuple[str, ...] = ()
+    """Local only: warnings that affect the model, such as rows with unknown categories."""
+    reading: tuple[str, ...] = ()
+    """Local only: notes on how the file was parsed."""
+    outside: Mapping[str, str] = field(default_factory=dict)
+    """Local only: a message for each column whose values are mostly outside the job's stated range."""
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedModel:
+    """The preprocessing and initial model, computed from the recipe and all statistics. Identical at every member."""
+
+    preparation: bytes
+    """Canonical JSON: columns, categories, means, scales, model and layout of its tensors."""
+    length: int
+    """The number of float32 values in the flat model."""
+    initial: bytes
+    """The initial parameters: flat little-endian float32, 4 x `length` bytes."""
+    notes: tuple[str, ...] = ()
+    """Local only: warnings about members whose statistics are unusable."""
+
+
+@dataclass(frozen=True, slots=True)
+class Trained:
+    """The result of a member's local training in one round."""
+
+    parameters: bytes
+    """Flat little-endian float32, with the same length as the base model."""
+    loss: float
+    """Mean training loss over the last local epoch, without the weight decay term."""
+    judged: Evaluation | None = None
+    """The base model's metrics on this member's held-out rows; None if the recipe has no holdout."""
+
+
+class LearnerError(ExplainedError):
+    """The recipe, the data, a member's statistics or the learning process cannot be used; the message says why."""
+
+
+class Learner(Protocol):
+    """Trains on this member's rows in a separate process. Every method can raise `LearnerError`."""
+
+    async def statistics(self, job: Digest, recipe: bytes, data: Path) -> Statistics:
+        """Validate `data` (CSV or Parquet) against the recipe and compute its statistics."""
+        ...
+
+    def check_statistics(self, recipe: bytes, blob: bytes) -> None:
+        """Reject statistics that this member may not share, as `statistics` does. For stored ones. Blocking."""
+        ...
+
+    def start_of(self, recipe: bytes) -> tuple[Digest, int] | None:
+        """The SHA-256 of the file with the initial parameters, and their count, if the recipe names one."""
+        ...
+
+    async def prepare(
+        self, job: Digest, recipe: bytes, blobs: Mapping[OrgId, bytes], start: bytes | None = None
+    ) -> PreparedModel:
+        """Combine the members' statistics; the same blobs give the same bytes on every machine.
+
+        `start` is the file with the initial parameters, if the recipe names one.
+        """
+        ...
+
+    async def load(self, job: Digest, preparation: bytes, data: Path) -> None:
+        """Load `data` if it is not loaded yet, so that `train` and `judge` can start immediately."""
+        ...
+
+    async def train(
+        self,
+        job: Digest,
+        preparation: bytes,
+        data: Path,
+        training_round: int,
+        base: bytes,
+        progress: Callable[[str], None],
+    ) -> Trained:
+        """Train from `base` for the recipe's local epochs, and call `progress` with a short line at least once per
+        epoch.
+
+        Other participants can read these lines, so they must reveal nothing about the rows.
+        """
+        ...
+
+    async def judge(self, job: Digest, preparation: bytes, data: Path, parameters: bytes) -> Evaluation | None:
+        """Evaluate a model on the held-out rows of `data`; None if the recipe has no holdout."""
+        ...
+
+    def model_file(self, preparation: bytes, parameters: bytes) -> bytes:
+        """Serialize a model and its preprocessing as safetensors. The file's SHA-256 is the model's digest."""
+        ...
+
+    def open_model(self, file: bytes) -> tuple[bytes, bytes]:
+        """Parse a model file into (preprocessing, parameters). Rejects any other format."""
+        ...
+
+    def require_approved(self, recipe: bytes, preparation: bytes) -> None:
+        """Reject a model's preprocessing unless it belongs to the approved recipe."""
+        ...
+
+    def pooled_layers(self, preparation: bytes) -> tuple[NormLayer, ...]:
+        """The model's BatchNorm layers, if the job pools their statistics."""
+        ...
+
+    def buffers(self, preparation: bytes) -> tuple[Span, ...]:
+        """The positions of the model's buffers, which are not trained by gradient descent."""
+        ...
+
+    def tensors(self, preparation: bytes) -> tuple[tuple[str, int], ...]:
+        """The name and size of each tensor in the flat model, in order."""
+        ...
+
+    def worked_s(self, job: Digest) -> float | None:
+        """The CPU time that the job's process has used; None if it has none. Blocking."""
+        ...
+
+    async def close(self, job: Digest) -> None:
+        """Stop the job's process and wait for it."""
+        ...
