@@ -1,0 +1,147 @@
+"""`JobSpec`: the only reader of a job's encoded recipe.
+
+The ledger accepts any bytes as a recipe. Code that runs or approves a job uses `JobSpec.parse`, which rejects an
+invalid one. Lists, pages and security checks use `JobSpec.lenient`, which reads each part on its own: an unknown field,
+such as one from a newer release, hides neither the job nor its program and privacy settings.
+"""
+
+import json
+from dataclasses import dataclass
+from functools import cached_property, lru_cache
+from typing import Any, Final, TypeVar
+
+from pydantic import ValidationError
+
+from node.base.documents import read_json
+from node.base.errors import describe_errors
+from node.learning.spec.fields import StrictModel
+from node.learning.spec.recipe import RECIPE_BYTES_MAX, Privacy, Program, Recipe, Start
+from node.ml.ports import LearnerError
+from node.ml.selection import Selection, selection_of
+from node.programs.bundle import SOURCE_BYTES_MAX
+
+FEDAVG: Final = "fedavg"
+"""The algorithm of a recipe that names none."""
+SPECS_CACHED_MAX: Final = 32
+_WITH_SOURCE_BYTES_MAX: Final = 4 * SOURCE_BYTES_MAX
+"""Limit on a recipe that includes an off-ledger source, which JSON escapes."""
+
+_Section = TypeVar("_Section", bound=StrictModel)
+
+
+@dataclass(frozen=True)
+class JobSpec:
+    """A job's recipe. Each part is parsed on first use and shared between callers, who must not modify it."""
+
+    encoded: bytes
+    """The recipe as JSON, which need not be canonical."""
+
+    @staticmethod
+    def parse(recipe: bytes) -> "JobSpec":
+        """Parse a recipe. Raises `LearnerError`, which lists the invalid fields.
+
+        The recipe of another algorithm only has to be an unambiguous JSON object. That algorithm validates its fields.
+        """
+        spec = JobSpec.lenient(recipe)
+        if spec.algorithm == FEDAVG:
+            _ = spec.recipe
+        else:
+            spec._require_size()
+            if spec.is_ambiguous:
+                raise LearnerError("Invalid recipe: it has a duplicate key or is not plain UTF-8 JSON.")
+        return spec
+
+    @staticmethod
+    @lru_cache(maxsize=SPECS_CACHED_MAX)
+    def lenient(recipe: bytes) -> "JobSpec":
+        """Accept any bytes. Only `recipe` raises an error if they are invalid."""
+        return JobSpec(recipe)
+
+    @staticmethod
+    def from_json(recipe: Any) -> "JobSpec":
+        """Like `lenient`, for decoded JSON, such as the `recipe` of `lepton job show --json`."""
+        return JobSpec.lenient(json.dumps(recipe, sort_keys=True, separators=(",", ":")).encode())
+
+    @staticmethod
+    def within(document: bytes) -> "JobSpec":
+        """Like `lenient`, for an encoded preprocessing, which contains its recipe. Also accepts a recipe itself."""
+        try:
+            return JobSpec.from_json(JobSpec(document)._fields["recipe"])
+        except (KeyError, RecursionError):
+            return JobSpec.lenient(document)
+
+    @property
+    def algorithm(self) -> str:
+        """The name of the algorithm that runs the job. It may be one that this release doesn't have."""
+        name = self._fields.get("algorithm")
+        return name if isinstance(name, str) else FEDAVG
+
+    @cached_property
+    def recipe(self) -> Recipe:
+        """The validated recipe of a FedAvg job. Raises `LearnerError`, also for any other algorithm."""
+        self._require_size()
+        if self.algorithm != FEDAVG:
+            raise LearnerError(f"Invalid recipe: the algorithm {self.algorithm[:64]!a} is not supported here.")
+        try:
+            return Recipe.model_validate_json(self.encoded)
+        except ValidationError as error:
+            raise LearnerError(f"Invalid recipe: {describe_errors(error)}.") from error
+
+    @cached_property
+    def start(self) -> Start | None:
+        """The initial model of a FedAvg job; None if it is absent or invalid."""
+        return self._section(Start, "start") if self.algorithm == FEDAVG else None
+
+    @cached_property
+    def program(self) -> Program | None:
+        """The job's program, under any algorithm. None if it is absent, or invalid, in which case it never runs."""
+        return self._section(Program, "model")
+
+    @cached_property
+    def privacy(self) -> Privacy | None:
+        """The privacy settings, under any algorithm. None if they are absent or invalid; see `claims_privacy`."""
+        return self._section(Privacy, "privacy")
+
+    @cached_property
+    def is_ambiguous(self) -> bool:
+        """Whether the recipe is no JSON object, or a person who reviews it could read it differently from a parser."""
+        return not isinstance(self.as_json(), dict) or json.detect_encoding(self.encoded) != "utf-8"
+
+    @property
+    def claims_privacy(self) -> bool:
+        """Whether the recipe has privacy settings, even invalid ones."""
+        return self._fields.get("privacy") is not None
+
+    @property
+    def selection(self) -> Selection:
+        """The metric that selects the best model."""
+        return selection_of(self._fields)
+
+    def as_json(self) -> Any:
+        """A new copy of the decoded recipe, for display. None unless it is valid JSON without duplicate keys."""
+        try:
+            return read_json(self.encoded)
+        except ValueError:
+            return None
+
+    @cached_property
+    def _fields(self) -> dict[str, Any]:
+        # This accepts more than the parser of `recipe`, so that no recipe that runs can hide a section.
+        try:
+            fields = json.loads(self.encoded)
+        except (ValueError, RecursionError):
+            return {}
+        return fields if isinstance(fields, dict) else {}
+
+    def _section(self, model: type[_Section], name: str) -> _Section | None:
+        try:
+            return model.model_validate_json(json.dumps(self._fields[name]))
+        except (KeyError, ValueError, RecursionError):
+            return None
+
+    def _require_size(self) -> None:
+        size = len(self.encoded)
+        program = self.program if RECIPE_BYTES_MAX < size <= _WITH_SOURCE_BYTES_MAX else None
+        off_ledger_bytes = 0 if program is None or program.sha256 is None else len(json.dumps(program.source))
+        if size - off_ledger_bytes > RECIPE_BYTES_MAX:
+            raise LearnerError(f"The recipe has {size} bytes; at most {RECIPE_BYTES_MAX} are allowed.")

@@ -1,0 +1,175 @@
+"""`JobSpec` rejects invalid recipes for running, and tolerates them for display and security checks."""
+
+import json
+import subprocess
+import sys
+from contextlib import suppress
+from dataclasses import FrozenInstanceError
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from node.learning.spec.job import SPECS_CACHED_MAX, JobSpec
+from node.learning.spec.recipe import RECIPE_BYTES_MAX, canonical_json
+from node.ml.ports import LearnerError
+
+PROGRAM = {"kind": "program", "source": "pass"}
+PRIVACY = {"epsilon": 2, "rounds": 3}
+START = {"sha256": "0" * 64, "values": 7}
+PLAIN = {
+    "label": "ill",
+    "columns": [{"kind": "numeric", "name": "age", "range": [0, 120]}],
+    "model": {"kind": "logistic"},
+    "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
+    "seed": 0,
+}
+FULL = PLAIN | {"model": PROGRAM, "privacy": PRIVACY, "start": START}
+NOT_OBJECTS = [b"", b"\xff", b"{", b"[]", b"null", b"[" * 30_000, b"9" * 5_000, b"[NaN]", b'"\\ud800"']
+JSON = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.floats() | st.sampled_from(["program", "numeric", "auc", "\x1b"]),
+    lambda inner: (
+        st.lists(inner, max_size=2)
+        | st.dictionaries(st.sampled_from(["kind", "name", "direction", "range", "latest", "open"]), inner, max_size=3)
+    ),
+    max_leaves=5,
+)
+
+
+def read_every_property(spec: JobSpec) -> None:
+    for name in dir(spec):
+        if name != "recipe":
+            getattr(spec, name)
+    with suppress(LearnerError):
+        _ = spec.recipe
+
+
+def test_recipe_without_algorithm_is_fedavg():
+    encoded = json.dumps(FULL, indent=2).encode()
+
+    spec = JobSpec.parse(encoded)
+
+    assert (spec.encoded, spec.algorithm, spec.start.values) == (encoded, "fedavg", 7)
+    assert (spec.program, spec.privacy, spec.start) == (spec.recipe.model, spec.recipe.privacy, spec.recipe.start)
+    assert b"algorithm" not in canonical_json(spec.recipe.model_dump())
+
+
+def test_absent_sections_are_none():
+    spec = JobSpec.parse(canonical_json(PLAIN))
+
+    assert (spec.program, spec.privacy, spec.start, spec.claims_privacy) == (None, None, None, False)
+
+
+def test_spec_is_frozen_and_cached_up_to_a_limit():
+    spec = JobSpec.parse(canonical_json(PLAIN))
+
+    assert JobSpec.parse(canonical_json(PLAIN)).recipe is spec.recipe
+    with pytest.raises(FrozenInstanceError):
+        spec.encoded = b""
+    for seed in range(SPECS_CACHED_MAX):
+        JobSpec.parse(canonical_json(PLAIN | {"seed": seed + 1}))
+    assert JobSpec.parse(spec.encoded) is not spec
+    assert JobSpec.parse(spec.encoded) == spec
+
+
+def test_changing_the_displayed_copy_does_not_change_the_spec():
+    spec = JobSpec.parse(canonical_json(PLAIN))
+
+    spec.as_json().clear()
+
+    assert spec.as_json() == PLAIN
+
+
+def test_other_algorithm_parses_but_has_no_fedavg_recipe():
+    spec = JobSpec.parse(canonical_json({"algorithm": "exact-sum", "words": 3, "start": START}))
+
+    assert (spec.algorithm, spec.start, spec.as_json()["words"]) == ("exact-sum", None, 3)
+    with pytest.raises(LearnerError, match="the algorithm 'exact-sum' is not supported"):
+        _ = spec.recipe
+
+
+@pytest.mark.parametrize(
+    ("encoded", "message"),
+    [
+        (b'{"algorithm":"a","algorithm":"b"}', "duplicate key"),
+        ('{"algorithm":"a"}'.encode("utf-16"), "UTF-8"),
+        (canonical_json({"algorithm": "a", "padding": " " * RECIPE_BYTES_MAX}), "at most"),
+        (canonical_json(PLAIN | {"algorithm": 5}), "algorithm: there is no such key"),
+        # Released members reject the key, so it must not be accepted here either.
+        (canonical_json(PLAIN | {"algorithm": "fedavg"}), "algorithm: there is no such key"),
+    ],
+    ids=["duplicate", "utf-16", "large", "number", "explicit"],
+)
+def test_invalid_algorithm_recipe_is_rejected(encoded, message):
+    with pytest.raises(LearnerError, match=message):
+        JobSpec.parse(encoded)
+
+
+def test_algorithm_name_is_escaped_in_errors():
+    with pytest.raises(LearnerError) as error:
+        _ = JobSpec.from_json({"algorithm": "\x1b[2J" * 1000}).recipe
+
+    assert str(error.value).isprintable()
+    assert len(str(error.value)) < 200
+
+
+@pytest.mark.parametrize("encoded", NOT_OBJECTS, ids=range(len(NOT_OBJECTS)))
+def test_non_object_is_rejected_but_can_be_displayed(encoded):
+    spec = JobSpec.lenient(encoded)
+
+    read_every_property(spec)
+    assert json.dumps(spec.as_json()) in ("null", "[]")
+    assert JobSpec.within(encoded).program is None
+    with pytest.raises(LearnerError):
+        JobSpec.parse(encoded)
+
+
+@given(st.dictionaries(st.sampled_from([*FULL, "algorithm", "metric", "held_out", "weight"]), JSON, max_size=3))
+def test_lenient_properties_tolerate_any_field_values(changes):
+    read_every_property(JobSpec.from_json(FULL | changes))
+
+
+@pytest.mark.parametrize("change", [{"newer": 1}, {"seed": -1}, {"algorithm": "trees"}, {"recipe": PLAIN}])
+def test_invalid_or_newer_field_hides_neither_program_nor_privacy(change):
+    spec = JobSpec.from_json(FULL | change)
+
+    assert (spec.program.source, spec.privacy.epsilon) == ("pass", 2)
+    with pytest.raises(LearnerError):
+        _ = spec.recipe
+
+
+def test_invalid_privacy_is_still_claimed():
+    spec = JobSpec.from_json(FULL | {"privacy": PRIVACY | {"newer": 1}})
+
+    assert (spec.privacy, spec.claims_privacy) == (None, True)
+    with pytest.raises(LearnerError):
+        _ = spec.recipe
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (b'"model":{"kind":"logistic"},"privacy":null', b'"model":{"kind":"program","source":"a"},"privacy":PRIVACY'),
+        (b'"model":{"kind":"program","source":"a"},"privacy":PRIVACY', b'"model":{"kind":"logistic"},"privacy":null'),
+        (b'"clip":1', b'"model":{"kind":"logistic","kind":"program","source":"a","source":"b"}'),
+    ],
+)
+def test_duplicate_keys_give_checks_the_sections_that_would_run(first, second):
+    others = canonical_json({name: value for name, value in PLAIN.items() if name != "model"})
+    encoded = b"{" + b",".join((first, second, others[1:]))
+    spec = JobSpec.parse(encoded.replace(b"PRIVACY", canonical_json(PRIVACY)))
+
+    assert spec.is_ambiguous
+    assert spec.program == (spec.recipe.model if spec.recipe.model.kind == "program" else None)
+    assert spec.privacy == spec.recipe.privacy
+
+
+def test_recipe_is_found_within_a_preprocessing():
+    assert JobSpec.within(canonical_json({"recipe": FULL})).program.source == "pass"
+    assert JobSpec.within(canonical_json(FULL)).program.source == "pass"
+
+
+def test_import_does_not_load_torch():
+    check = "import sys, node.learning.spec.job; assert 'torch' not in sys.modules"
+
+    subprocess.run([sys.executable, "-c", check], check=True)
