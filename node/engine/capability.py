@@ -18,7 +18,7 @@ class Capability:
     async def run(self) -> None:
         """Work until cancelled. Raises `OSError` if the disk fails, which ends the daemon.
 
-        After any other error it is called again: see `node.engine.supervisor`.
+        So does `FatalError`. After any other error it is called again: see `node.engine.supervisor`.
         """
         await asyncio.Event().wait()
 

@@ -22,6 +22,7 @@ from node.base.codec import decode
 from node.base.ports import ChainReader, StateReader, Writes
 from node.base.types import Card, Height, OrgId, final_votes
 from node.engine.capability import Capability
+from node.engine.containment import FatalError
 from node.engine.tasks import TaskStore
 from node.ledger.contracts.training import JobEvent
 from node.operator import shapes
@@ -44,7 +45,7 @@ class Metrics(Capability):
         self._counts: Counter[str] = Counter()
 
     async def run(self) -> None:
-        """Serve until cancelled. Raises `OSError` if the address cannot be bound."""
+        """Serve until cancelled. Raises `FatalError` if the address cannot be bound."""
         loop = asyncio.get_running_loop()
         registry = CollectorRegistry()
         registry.register(_Reader(lambda: asyncio.run_coroutine_threadsafe(self._read(), loop).result(READ_TIMEOUT_S)))
@@ -53,7 +54,7 @@ class Metrics(Capability):
         try:
             server, _ = start_http_server(int(port), host.strip("[]"), registry)
         except OSError as error:
-            raise OSError(f"cannot serve metrics on {self._listen} (set in node.toml): {error}") from error
+            raise FatalError(f"cannot serve metrics on {self._listen} (set in node.toml): {error}") from error
         try:
             await asyncio.Event().wait()
         finally:

@@ -1,11 +1,13 @@
 """Confines an unexpected error to the job in which it occurred."""
 
 import asyncio
-import contextlib
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
+from functools import partial
 from typing import TypeVarTuple
 
 from node.base.types import Digest
+from node.engine.containment import Attempt, contain_errors
 
 Ts = TypeVarTuple("Ts")
 
@@ -28,10 +30,6 @@ class JobTasks:
         assert self.group is not None, "tasks are spawned only while `run` is active"
         return self.group.create_task(run_isolated())
 
-    @contextlib.contextmanager
-    def isolate_errors(self, job_id: Digest) -> Iterator[None]:
-        """Keep an unexpected error in one job from stopping the daemon, and with it consensus."""
-        try:
-            yield
-        except Exception as error:
-            self._on_error(job_id, error)
+    def isolate_errors(self, job_id: Digest) -> AbstractContextManager[Attempt]:
+        """Pass an error to `on_error` and suppress it, unless the disk has failed."""
+        return contain_errors(partial(self._on_error, job_id))

@@ -227,8 +227,11 @@ class TransferEngine(Capability):
                 self._log(f"downloaded {name} into the vault")
                 return
             self._log(f"stopped downloading {name}: {why}")
-            with isolate_errors(f"deleting {name}"):
+            with isolate_errors(f"deleting {name}") as attempt:
                 await asyncio.to_thread(self._fetcher.discard, download, why)
+            if attempt.has_failed:
+                # If the download could not be marked as stopped, the next pass starts it again.
+                await asyncio.sleep(DISK_PAUSE_S)
         except OSError as error:
             self._log(f"retrying the download of {name} after a disk error: {error}")
             progress.state, progress.doing = "waiting", f"disk error: {error}"

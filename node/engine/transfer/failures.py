@@ -1,9 +1,11 @@
 """Stops an unexpected error in one transfer from affecting other transfers."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
+from functools import partial
 
 import structlog
+
+from node.engine.containment import Attempt, contain_errors
 
 log = structlog.get_logger()
 
@@ -14,12 +16,6 @@ def log_failure(transfer: str, error: Exception) -> str:
     return f"unexpected {type(error).__name__}; the daemon's log has the traceback"
 
 
-@contextmanager
-def isolate_errors(transfer: str) -> Iterator[None]:
-    """Log an error instead of raising it. `OSError` passes, because a failing disk concerns the whole member."""
-    try:
-        yield
-    except OSError:
-        raise
-    except Exception as error:
-        log_failure(transfer, error)
+def isolate_errors(transfer: str) -> AbstractContextManager[Attempt]:
+    """Log an error with its traceback and suppress it, unless the disk has failed."""
+    return contain_errors(partial(log_failure, transfer))

@@ -1,5 +1,7 @@
 """An unexpected error in a capability is logged and contained; a disk error is not."""
 
+import errno
+
 import pytest
 
 from node.engine import supervisor
@@ -30,7 +32,7 @@ async def test_a_failed_capability_is_restarted_and_each_distinct_error_is_logge
 
 
 async def test_a_disk_error_stays_fatal_even_beside_a_bug():
-    error = ExceptionGroup("tasks", [KeyError(), ExceptionGroup("inner", [OSError("disk full")])])
+    error = ExceptionGroup("tasks", [KeyError(), ExceptionGroup("inner", [OSError(errno.ENOSPC, "disk full")])])
 
     with pytest.raises(ExceptionGroup) as raised:
         await Supervisor(lambda part, error: None).run(Flaky(error))
