@@ -32,11 +32,12 @@ from node.ledger import protocol, system
 from node.ledger.block_hooks import begin_block, end_block
 from node.ledger.certificates import verify_final
 from node.ledger.contracts import membership
-from node.ledger.contracts.contract import BUDGET_SPENT, Context, Contract, Frame, Method, Readable, Rejected, View
+from node.ledger.contracts.contract import BUDGET_SPENT, Context, Contract, Frame, Method, Rejected, View
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.errors import InvalidBlock, Unacceptable
 from node.ledger.overlay import Overlay
 from node.ledger.signers import SigningRight, is_other_key, signing_right
+from node.ledger.state import Readable
 from node.ledger.system import Head, NonceWindow
 from node.ledger.tree import updated
 

@@ -3,7 +3,7 @@
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 
-from node.ledger.contracts.contract import Readable
+from node.ledger.state import Readable
 
 
 class Overlay:

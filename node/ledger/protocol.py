@@ -5,13 +5,9 @@ Final blocks must execute the same way forever, so a rule changes only in a new 
 vote (`membership.Upgrade`). `docs/operations.md` lists what each version changed.
 """
 
-from typing import TYPE_CHECKING
-
 from node.base.codec import decode, encode
 from node.base.types import PROTOCOL_VERSION
-
-if TYPE_CHECKING:
-    from node.ledger.contracts.contract import Readable, Writable
+from node.ledger.state import Readable, Writable
 
 FIRST = 1
 LATEST = PROTOCOL_VERSION
@@ -22,7 +18,7 @@ KEY = b"sys/protocol"
 """Absent at the first version, which predates this key."""
 
 
-def in_force(reader: "Readable") -> int:
+def in_force(reader: Readable) -> int:
     """The version of the block that is being executed or, between blocks, of the next one."""
     value = reader.get(KEY)
     return FIRST if value is None else decode(int, value)
@@ -33,7 +29,7 @@ def entries(version: int) -> tuple[tuple[bytes, bytes], ...]:
     return () if version == FIRST else ((KEY, encode(version)),)
 
 
-def activate(state: "Writable", version: int) -> None:
+def activate(state: Writable, version: int) -> None:
     """Make `version` the version of the next block."""
     for key, value in entries(version):
         state.put(key, value)

@@ -5,8 +5,9 @@ from dataclasses import dataclass
 from node.base.ports import Verifier
 from node.base.types import MemberSet, OrgId, PublicKey, Transaction, transaction_signing_bytes
 from node.ledger.contracts import membership
-from node.ledger.contracts.contract import Readable, view
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.membership import State
+from node.ledger.state import Readable
 from node.ledger.system import head, quorums
 
 

@@ -20,7 +20,7 @@ from functools import lru_cache
 
 from node.base.codec import decode
 from node.base.types import NONCE_WINDOW, Digest, Height, MemberSet, OrgId, Parameters
-from node.ledger.contracts.contract import Readable
+from node.ledger.state import Readable
 
 SYSTEM = "sys"
 HEAD_KEY = b"sys/head"

@@ -6,9 +6,10 @@ from dataclasses import dataclass, field
 from node.base.types import Digest, OrgId
 from node.core.tasks.worker import Submission
 from node.ledger.contracts import resources
-from node.ledger.contracts.contract import Readable, view
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.resources import Lease, Lend, Release, Waiting
 from node.ledger.contracts.resources.types import APPLICATIONS_MAX
+from node.ledger.state import Readable
 
 IDLE_MS = 15 * 60_000
 """A compute lease is released after this long without running an item, for example because its holder is gone."""

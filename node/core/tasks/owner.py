@@ -12,9 +12,10 @@ from node.base.types import Digest, OrgId
 from node.core.tasks.pools import Pool
 from node.core.tasks.worker import Submission
 from node.ledger.contracts import tasks
-from node.ledger.contracts.contract import Readable, View, view
+from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.tasks import Due, Judge, RangeId, Stop, Verdict
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX, REPORTS_MAX
+from node.ledger.state import Readable
 
 COLLECTED_MAX = 64
 """The maximum number of results being fetched or verified at once."""

@@ -4,8 +4,9 @@ from dataclasses import dataclass, fields
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import resources
-from node.ledger.contracts.contract import Readable, view
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.resources import Amount, Offer
+from node.ledger.state import Readable
 
 
 @dataclass(frozen=True, slots=True)

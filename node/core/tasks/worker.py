@@ -10,12 +10,13 @@ from typing import Any, NamedTuple
 from node.base.types import Digest, OrgId
 from node.core.tasks.pools import Pool
 from node.ledger.contracts import resources, tasks
-from node.ledger.contracts.contract import Readable, View, view
+from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.resources import Waiting
 from node.ledger.contracts.resources.accounts import CORE_MS_MAX
 from node.ledger.contracts.tasks import Decline, RangeId, Report, Take, Task
 from node.ledger.contracts.tasks.ranges import AHEAD_MS
 from node.ledger.contracts.tasks.types import ITEMS_MAX, REPORTS_MAX, WILLING_MAX
+from node.ledger.state import Readable
 
 MINUTE_MS = 60_000
 DUPLICATE_PREFETCH_DIVISOR = 3

@@ -14,9 +14,9 @@ from node.base.ports import ChainReader, StateReader, Verifier
 from node.base.types import Genesis
 from node.ledger import system
 from node.ledger.audit.proof import ProvenEntry
-from node.ledger.contracts.contract import Readable
 from node.ledger.errors import Untrusted
 from node.ledger.light_client import Trusted, TrustPath, build_path, verify_path
+from node.ledger.state import Readable
 from node.ledger.tree import key_hash, prove_key, verify_key
 
 T = TypeVar("T")

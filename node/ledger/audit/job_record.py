@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import access, privacy, sharing
-from node.ledger.contracts.contract import Readable, View
+from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import store
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.protected_types import FalseSum
@@ -25,6 +25,7 @@ from node.ledger.contracts.training.types import (
     Version,
 )
 from node.ledger.errors import Unprovable
+from node.ledger.state import Readable
 
 
 @dataclass(frozen=True, slots=True)

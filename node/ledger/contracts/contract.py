@@ -12,13 +12,14 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import islice
-from typing import Any, NamedTuple, Protocol, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
 from node.base.codec import decode, encode
 from node.base.ports import Verifier, Writes
 from node.base.types import Digest, Event, Height, MemberSet, OrgId, Parameters
 from node.ledger import protocol
 from node.ledger.errors import Unacceptable
+from node.ledger.state import Readable, Writable
 
 T = TypeVar("T")
 
@@ -103,30 +104,6 @@ class Contract:
 
     `scripts/fuzz` mutates them, so that its inputs get past a method's first check.
     """
-
-
-class Readable(Protocol):
-    """The committed state, or an overlay with uncommitted writes."""
-
-    def get(self, key: bytes) -> bytes | None:
-        """The value at `key`."""
-        ...
-
-    def scan(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Keys with this prefix and their values, ascending by key."""
-        ...
-
-
-class Writable(Readable, Protocol):
-    """An overlay that takes a transaction's writes."""
-
-    def put(self, key: bytes, value: bytes) -> None:
-        """Set the value at `key`."""
-        ...
-
-    def delete(self, key: bytes) -> None:
-        """Remove `key` if it exists."""
-        ...
 
 
 def touches(writes: Writes | None, *contracts: str) -> bool:

@@ -24,7 +24,8 @@ from dataclasses import dataclass, replace
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import sharing
-from node.ledger.contracts.contract import Call, Context, Contract, Examples, Method, Readable, Refusal, Rejected, View
+from node.ledger.contracts.contract import Call, Context, Contract, Examples, Method, Refusal, Rejected, View
+from node.ledger.state import Readable
 
 NAME = "privacy"
 BUDGETS_SINCE = 2

@@ -27,12 +27,12 @@ from node.ledger.contracts.contract import (
     Contract,
     Examples,
     Method,
-    Readable,
     Rejected,
     View,
     require_reason,
     view,
 )
+from node.ledger.state import Readable
 
 NAME = "replicas"
 REPLICAS_MAX = 16

@@ -10,7 +10,8 @@ from node.ledger.contracts import agreements, privacy, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.access.types import Basis, Request, State
 from node.ledger.contracts.agreements import Operation
-from node.ledger.contracts.contract import Readable, Refusal, View
+from node.ledger.contracts.contract import Refusal, View
+from node.ledger.state import Readable
 
 _REFUSALS = {
     State.WAITING: Refusal("not-granted", "The request has not been granted; its owner has to decide first."),

@@ -21,7 +21,7 @@ decisions: refused-by-rule, error-by-rule, rule-undecided.
 
 from node.base.types import Digest
 from node.ledger.contracts import sharing
-from node.ledger.contracts.contract import Call, Contract, Examples, Frame, Method, Readable, View, view
+from node.ledger.contracts.contract import Call, Contract, Examples, Frame, Method, View, view
 from node.ledger.contracts.rules.compiled import (
     UNDECIDED,
     BrokenRules,
@@ -47,6 +47,7 @@ from node.ledger.contracts.rules.types import (
     Version,
     rules_digest,
 )
+from node.ledger.state import Readable
 
 __all__ = [
     "NAME",

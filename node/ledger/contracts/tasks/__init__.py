@@ -27,17 +27,7 @@ from dataclasses import fields, replace
 from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts import access, resources, sharing
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX, Operation
-from node.ledger.contracts.contract import (
-    Call,
-    Context,
-    Contract,
-    Examples,
-    Method,
-    Readable,
-    Refusal,
-    Rejected,
-    is_text,
-)
+from node.ledger.contracts.contract import Call, Context, Contract, Examples, Method, Refusal, Rejected, is_text
 from node.ledger.contracts.resources.types import AMOUNT_MAX
 from node.ledger.contracts.tasks import ranges, store
 from node.ledger.contracts.tasks.ranges import Next, next_range
@@ -85,6 +75,7 @@ from node.ledger.contracts.tasks.types import (
     TaskState,
     Verdict,
 )
+from node.ledger.state import Readable
 
 PERMISSION_CHECK_STEPS = 1_000
 """Steps charged for checking the permission to use one data set."""

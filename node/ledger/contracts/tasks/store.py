@@ -6,8 +6,9 @@ from typing import NamedTuple
 from node.base.codec import decode, encode
 from node.base.ports import Writes
 from node.base.types import Digest, OrgId
-from node.ledger.contracts.contract import Context, Readable, Rejected, View, view
+from node.ledger.contracts.contract import Context, Rejected, View, view
 from node.ledger.contracts.tasks.types import ItemRange, Progress, Runner, Task, TaskEvent, TaskState
+from node.ledger.state import Readable
 
 NAME = "tasks"
 

@@ -12,9 +12,10 @@ from dataclasses import replace
 from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.agreements import Operation
-from node.ledger.contracts.contract import Context, Readable, Refusal, Rejected
+from node.ledger.contracts.contract import Context, Refusal, Rejected
 from node.ledger.contracts.training.store import aggregation_of, emit
 from node.ledger.contracts.training.types import USED_MAX, Job, LeftOut, Used
+from node.ledger.state import Readable
 
 PERMISSION_CHECK_STEPS = 1_000
 """Steps charged for checking one data set, which takes a tenth of a millisecond."""
