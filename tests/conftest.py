@@ -4,6 +4,10 @@ import signal
 
 from hypothesis import HealthCheck, settings
 
+from tests.tools import cheap_keys
+
+cheap_keys.install()
+
 # Both checks measure wall-clock time, so they fail on a loaded machine.
 settings.register_profile("lepton", settings.default, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("lepton")
@@ -11,3 +15,16 @@ settings.load_profile("lepton")
 # A suite in the background is started to ignore Ctrl-C, and what its tests start and then interrupt would inherit that.
 if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_addoption(parser):
+    parser.addoption("--long", action="store_true", help="run the tests marked long, instead of the others")
+
+
+def pytest_collection_modifyitems(config, items):
+    selected, deselected = [], []
+    for item in items:
+        is_long = item.get_closest_marker("long") is not None
+        (selected if is_long == config.getoption("long") else deselected).append(item)
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = selected

@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import struct
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -20,6 +21,7 @@ from node.edge.storage.keys import (
     read_passphrase,
     write_key,
 )
+from tests.tools import cheap_keys
 
 PASSPHRASE = "a long enough one"
 SECRET = bytes(range(32))
@@ -240,10 +242,14 @@ def test_no_passphrase_is_told_by_its_source(tmp_path, monkeypatch):
 
 
 @pytest.mark.timeout(120)
-def test_several_threads_can_read_keys_at_once(tmp_path, written):
-    place(tmp_path, written)
+def test_keys_have_the_full_argon2_cost_and_several_threads_can_read_them_at_once(tmp_path, monkeypatch):
+    for name, value in cheap_keys.PRODUCTION.items():
+        monkeypatch.setattr(f"node.edge.storage.keys.{name}", value)
+    write_key(tmp_path, KeyName.NODE, SECRET, PASSPHRASE)
 
     with ThreadPoolExecutor(4) as pool:
         keys = list(pool.map(lambda _: read_key(tmp_path, KeyName.NODE, PASSPHRASE), range(4)))
 
     assert keys == [SECRET] * 4
+    memory_kib, passes, lanes = struct.unpack_from(">III", key_path(tmp_path, KeyName.NODE).read_bytes(), 12)
+    assert (memory_kib, passes, lanes) == (64 << 10, 3, 4)
