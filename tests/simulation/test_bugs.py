@@ -27,7 +27,7 @@ def test_the_list_is_long_and_names_each_bug_once():
 def test_the_drills_catch_consensus_that_continues_below_a_fetched_block():
     (bug,) = (bug for bug in BUGS if bug.name == "agreement goes on below a fetched block")
 
-    assert "still runs a round at height" in hunt(bug, seeds=0).words
+    assert "still runs a round at height" in hunt(bug, seeds=0).reason
 
 
 @pytest.mark.slow
@@ -36,6 +36,6 @@ def test_the_simulator_catches_the_seeded_bugs():
     results = hunt_all(SEEDS, JOBS, bugs=SAMPLE)
 
     for caught in results:
-        print("caught    " if caught.words else "NOT CAUGHT", caught.bug.name, "|", caught.words or "")
-    missed = [caught.bug.name for caught in results if caught.words is None]
+        print("caught    " if caught.reason else "NOT CAUGHT", caught.bug.name, "|", caught.reason or "")
+    missed = [caught.bug.name for caught in results if caught.reason is None]
     assert len(results) - len(missed) >= CAUGHT_SHARE_MIN * len(results), f"not caught: {missed}"

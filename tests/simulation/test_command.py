@@ -35,15 +35,15 @@ def test_the_report_as_json_names_speed_coverage_and_failures(capsys):
 
 
 @pytest.mark.parametrize(
-    "words",
+    "arguments",
     [
         ["--members", "4-7", "--minutes", "2", "--ed25519", "--byzantine", "1", "--transactions", "9"],
         ["--members", "5"],
         ["--twins", "--members", "4-7"],
     ],
 )
-def test_the_line_that_replays_a_seed_gives_the_same_run(words):
-    campaign = command._campaign(command._parser().parse_args(words))
+def test_the_line_that_replays_a_seed_gives_the_same_run(arguments):
+    campaign = command._campaign(command._parser().parse_args(arguments))
 
     line = campaign.command(12)
 
@@ -59,7 +59,7 @@ def test_a_seeds_members_follow_from_the_seed():
 
 
 @pytest.mark.parametrize(
-    "words",
+    "arguments",
     [
         ["--members", "7-4"],
         ["--members", "0"],
@@ -74,9 +74,9 @@ def test_a_seeds_members_follow_from_the_seed():
         ["--minutes", "nan"],
     ],
 )
-def test_what_makes_no_sense_is_refused_in_words(words, capsys):
+def test_invalid_options_are_rejected_with_a_message(arguments, capsys):
     with pytest.raises(SystemExit):
-        command._parser().parse_args(words)
+        command._parser().parse_args(arguments)
 
     said = capsys.readouterr().err
     assert "usage" in said
@@ -92,9 +92,9 @@ def test_faults_of_every_kind_find_room_in_the_shortest_time():
 
 
 def test_who_stops_a_campaign_is_told_how_far_it_was():
-    words = ["--seed", "7", "--seeds", "100000", "--minutes", f"{FAULTY_MS_MIN / 60_000}", "--jobs", "2"]
+    arguments = ["--seed", "7", "--seeds", "100000", "--minutes", f"{FAULTY_MS_MIN / 60_000}", "--jobs", "2"]
     with subprocess.Popen(
-        [sys.executable, "-c", SEARCH, *words], cwd=ROOT, stderr=subprocess.PIPE, text=True, start_new_session=True
+        [sys.executable, "-c", SEARCH, *arguments], cwd=ROOT, stderr=subprocess.PIPE, text=True, start_new_session=True
     ) as search:
         try:
             assert search.stderr.readline() == f"{TOLD_AFTER} of 100000 seeds\n"

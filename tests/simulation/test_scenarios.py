@@ -155,47 +155,47 @@ def drop_transactions(response: BlocksResponse) -> BlocksResponse:
 def test_a_lying_sync_peer_is_dropped_and_another_serves(lie):
     # CVE-2025-24371, and its kin: false blocks, half certificates, silence.
     simulation = started(seed=12)
-    liar, *honest, away = simulation.founded.orgs
-    simulation.checkers.liars = frozenset({liar})
+    adversary, *honest, away = simulation.founded.orgs
+    simulation.checkers.byzantine = frozenset({adversary})
     simulation.stop(away)
     for height in range(1, 6):
         simulation.submit(honest[0])
-        reach(simulation, height, (liar, *honest))
+        reach(simulation, height, (adversary, *honest))
 
     def lies(sender: OrgId, receiver: OrgId, data: bytes) -> bool:
         message = decode(PeerMessage, data)
         if receiver != away:
             return False
-        if sender != liar:
+        if sender != adversary:
             # The liar is the first that the returned member hears of.
             return isinstance(message, Tip) and not simulation.members[away].faults_seen
         if not isinstance(message, BlocksResponse):
             return False
         if lie is not None:
-            simulation.feed(away, PeerSent(liar, encode(lie(message), PeerMessage)))
+            simulation.feed(away, PeerSent(adversary, encode(lie(message), PeerMessage)))
         return True
 
     simulation.drop = lies
     simulation.start(away)
     reach(simulation, 5)
 
-    assert liar in {fault.peer for fault in simulation.members[away].faults_seen}
+    assert adversary in {fault.peer for fault in simulation.members[away].faults_seen}
 
 
 def test_a_peer_that_claims_a_great_height_and_lowers_it_does_not_hold_the_catch_up():
     simulation = started(seed=13)
-    liar, *honest, away = simulation.founded.orgs
-    simulation.checkers.liars = frozenset({liar})
+    adversary, *honest, away = simulation.founded.orgs
+    simulation.checkers.byzantine = frozenset({adversary})
     simulation.stop(away)
     for height in range(1, 4):
         simulation.submit(honest[0])
-        reach(simulation, height, (liar, *honest))
+        reach(simulation, height, (adversary, *honest))
 
-    simulation.drop = lambda sender, receiver, data: sender == liar and receiver == away
+    simulation.drop = lambda sender, receiver, data: sender == adversary and receiver == away
     simulation.start(away)
     for height in (2**62, 1, 2**62, 0):
         tip = Tip(Height(height), simulation.founded.chain)
-        simulation.at(30, lambda tip=tip: simulation.feed(away, PeerSent(liar, encode(tip, PeerMessage))))
+        simulation.at(30, lambda tip=tip: simulation.feed(away, PeerSent(adversary, encode(tip, PeerMessage))))
 
     reach(simulation, 3)
 
@@ -303,7 +303,7 @@ def test_answers_are_bounded():
 def test_garbage_is_a_fault_and_not_a_crash():
     simulation = started(seed=20)
     org, peer = simulation.founded.orgs[:2]
-    simulation.checkers.liars = frozenset({peer})
+    simulation.checkers.byzantine = frozenset({peer})
     good = encode(Tip(Height(0), simulation.founded.chain), PeerMessage)
     for data in (b"", b"\xff", good[:-1], good + b"\x00", bytes(1_000)):
         simulation.feed(org, PeerSent(peer, data))

@@ -10,25 +10,25 @@ from tests.tools.simulation.twins import run_twins
 
 KEPT = [
     # A member that was a round ahead of the others stayed so for ever, once time-outs were at the cap.
-    Plan(seed=290, liars=1),
+    Plan(seed=290, byzantine=1),
     # A halted member's last block came by catch-up; late commits decided it again, and the daemon died.
-    Plan(seed=155, liars=0),
+    Plan(seed=155, byzantine=0),
     # What a member keeps was asked for before its first height: it had been started halted.
-    Plan(seed=1_073, liars=1),
+    Plan(seed=1_073, byzantine=1),
     # A halt ended beside a row of fetched blocks: a vote was signed before the row was safe.
-    Plan(seed=5_985, members=4, liars=None),
+    Plan(seed=5_985, members=4, byzantine=None),
     # The simulator itself: the end of a crashed member's old link came after its new one was up, and cut that off.
-    Plan(seed=45_061, members=6, transactions=6, liars=None),
-    Plan(seed=46_842, members=9, transactions=6, liars=None),
-    # Who had been removed held what the voters had lost; liars' blocks came so fast that it never said it again.
-    Plan(seed=61_935, members=10, transactions=6, liars=None),
+    Plan(seed=45_061, members=6, transactions=6, byzantine=None),
+    Plan(seed=46_842, members=9, transactions=6, byzantine=None),
+    # Who had been removed held what the voters had lost; Byzantine blocks came so fast that it never said it again.
+    Plan(seed=61_935, members=10, transactions=6, byzantine=None),
 ]
 """Seeds that found something, with what it was."""
 
 
 @pytest.mark.parametrize("first", range(0, 160, 40))
 def test_four_members_agree_under_faults(first):
-    report = run_campaign(Campaign(first, 40, liars=0), jobs=1)
+    report = run_campaign(Campaign(first, 40, byzantine=0), jobs=1)
 
     assert report.failures == ()
     # The faults must bite: a run that meets none of them checks nothing.
@@ -38,11 +38,11 @@ def test_four_members_agree_under_faults(first):
 
 
 @pytest.mark.parametrize("first", range(1_000, 1_100, 50))
-def test_four_members_agree_with_a_liar_among_them(first):
-    report = run_campaign(Campaign(first, 50, liars=1), jobs=1)
+def test_four_members_agree_with_one_byzantine_member(first):
+    report = run_campaign(Campaign(first, 50, byzantine=1), jobs=1)
 
     assert report.failures == ()
-    assert report.with_liars == 50
+    assert report.with_byzantine == 50
 
 
 @pytest.mark.parametrize("members", [1, 2, 3, 5, 6, 7, 10])
@@ -57,7 +57,7 @@ def test_twins_split_nobody(members):
     report = run_campaign(Campaign(3_000, 25, (members, members), twins=True), jobs=1)
 
     assert report.failures == ()
-    assert report.with_liars == 25
+    assert report.with_byzantine == 25
 
 
 @pytest.mark.parametrize("plan", KEPT, ids=lambda plan: f"{plan.seed}")
@@ -67,7 +67,7 @@ def test_seeds_that_found_something(plan):
 
 def test_every_seed_replays_to_the_same_head_and_trace():
     def run(seed: int) -> list[RunOutcome]:
-        return [run_seed(Plan(seed=seed, liars=None)), run_twins(Plan(seed=seed))]
+        return [run_seed(Plan(seed=seed, byzantine=None)), run_twins(Plan(seed=seed))]
 
     outcomes = [run(seed) for seed in range(10)]
 
@@ -77,7 +77,7 @@ def test_every_seed_replays_to_the_same_head_and_trace():
 
 def test_real_signatures_decide_as_the_hashes_do():
     for seed in range(3):
-        run_seed(Plan(seed=seed, liars=1, real_signatures=True))
+        run_seed(Plan(seed=seed, byzantine=1, real_signatures=True))
 
 
 def test_a_member_behind_loses_what_it_took_over_unsynced_and_comes_to_the_head():

@@ -271,7 +271,7 @@ def test_a_silent_member_tells_nobody_how_far_it_is():
 def test_a_lying_tip_neither_shortens_nor_prolongs_the_silence():
     simulation = started()
     grow(simulation, 5)
-    liar, *_, lost = simulation.founded.orgs
+    adversary, *_, lost = simulation.founded.orgs
     stop(simulation, lost)
     simulation.members[lost].disk.wipe_votes()
     heights = signed_heights(simulation, lost)
@@ -280,7 +280,7 @@ def test_a_lying_tip_neither_shortens_nor_prolongs_the_silence():
     def lie(sender: OrgId, receiver: OrgId, data: bytes) -> bool:
         watch(sender, receiver, data)
         # Its answers come from an earlier moment: another start's nonce.
-        return sender == liar and type(decode(PeerMessage, data)).__name__ == "CertifiedTip"
+        return sender == adversary and type(decode(PeerMessage, data)).__name__ == "CertifiedTip"
 
     simulation.drop = lie
     simulation.start(lost)

@@ -2,7 +2,7 @@
 
 | package | command | what it does |
 |---|---|---|
-| `simulation` | `scripts/sim` | runs members in virtual time, with faults and liars |
+| `simulation` | `scripts/sim` | runs members in virtual time, with faults and adversaries |
 | `fuzz` | `scripts/fuzz` | gives damaged bytes to everything that reads foreign data |
 | `power` | `scripts/power` | cuts the power at every moment of a recorded run |
 | `soak` | `scripts/soak` | runs real daemons under load, with faults |

@@ -56,8 +56,8 @@ class Machine:
 class Village:
     """The organisations, their chain and their time."""
 
-    def __init__(self, seed: int, orgs: int, *, lost: float = 0.0, lazy: float = 0.0, liars: float = 0.0) -> None:
-        """`lost`, `lazy` and `liars` are parts of all members; never the first, which owns the task."""
+    def __init__(self, seed: int, orgs: int, *, lost: float = 0.0, lazy: float = 0.0, byzantine: float = 0.0) -> None:
+        """`lost`, `lazy` and `byzantine` are parts of all members; never the first, which owns the task."""
         self.random = Random(seed)
         self.orgs = [OrgId(f"m{number:03}") for number in range(orgs)]
         self.bench = ContractBench(TASKS, self.orgs)
@@ -68,15 +68,15 @@ class Village:
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers = count()
         self._calls: list[tuple[OrgId, Submission]] = []
-        self.machines = {org: self._machine(org, lost, lazy, liars) for org in self.orgs}
+        self.machines = {org: self._machine(org, lost, lazy, byzantine) for org in self.orgs}
         for org, machine in self.machines.items():
             total = Amount(machine.cores, 1_000_000)
             self.bench.call(org, "offer", Offer(total, total, DAY_MS), contract=RESOURCES)
 
-    def _machine(self, org: OrgId, lost: float, lazy: float, liars: float) -> Machine:
-        chance, is_first = self.random.random(), org == self.orgs[0]
+    def _machine(self, org: OrgId, lost: float, lazy: float, byzantine: float) -> Machine:
+        draw, is_first = self.random.random(), org == self.orgs[0]
         cores = 16 if is_first else self.random.choice((2, 4, 8, 16, 32))
-        lies = 0.0 if is_first or chance >= lazy + liars else 1.0 if chance < lazy else 0.2
+        lies = 0.0 if is_first or draw >= lazy + byzantine else 1.0 if draw < lazy else 0.2
         is_lost = not is_first and self.random.random() < lost
         lost_ms = self.now_ms + self.random.uniform(0, 600_000) if is_lost else float("inf")
         speed = self.random.uniform(0.5, 2)
@@ -185,7 +185,7 @@ class Village:
         usual_ms = tasks.progress(self.bench.view, due.task).item_ms
         own_ms = int(self.work_ms[due.task][chosen] / machine.speed)
 
-        def judge() -> None:
+        def verify() -> None:
             if what.is_checked and chosen in self.lies[what.result]:
                 fault = f"item {chosen} of {due.runner} differs from {org}'s"
                 machine.owner.record_verdict(due, Verdict(due.start, due.runner, own_ms, fault, tuple(done)))
@@ -196,14 +196,14 @@ class Village:
 
         if what.is_checked:
             self._at(self.now_ms + FETCH_MS, lambda: None)
-            self._spend(machine, own_ms, judge)
+            self._spend(machine, own_ms, verify)
         else:
-            self._at(self.now_ms + FETCH_MS, judge)
+            self._at(self.now_ms + FETCH_MS, verify)
 
 
 def plan_over_bound(seed: int = 1, orgs: int = 100, items: int = 100_000, item_ms: int = ITEM_MS) -> float:
     """How long a task takes with uneven, lost, lazy and lying members, over the lower bound of the best plan."""
-    village = Village(seed, orgs, lost=0.1, lazy=0.05, liars=0.05)
+    village = Village(seed, orgs, lost=0.1, lazy=0.05, byzantine=0.05)
     id_ = village.propose(village.orgs[0], items, item_ms)
     return village.run(lambda: village.is_done(id_)) / village.least_ms(id_)
 

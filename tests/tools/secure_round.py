@@ -8,9 +8,9 @@ from node.core.averaging.masking import Masker, Unmasker
 from node.core.averaging.shares import Dealing, SecureRound, SeedRecovery, derive_seeds, reveal, share_table
 
 
-def secret(*words):
+def secret(*parts):
     """32 reproducible bytes."""
-    return hashlib.sha256(repr(words).encode()).digest()
+    return hashlib.sha256(repr(parts).encode()).digest()
 
 
 class Participants:

@@ -85,7 +85,7 @@ class Society:
         """The membership contract's part of the state."""
         return view(self.state, membership.NAME)
 
-    def standing(self, org: str) -> MemberStatus | None:
+    def status(self, org: str) -> MemberStatus | None:
         """The organisation's standing after the last block."""
         return membership.status_of(self.view, OrgId(org))
 

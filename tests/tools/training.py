@@ -60,7 +60,7 @@ class FakeLearner:
     def __init__(self, org: str, length: int) -> None:
         self.org = org
         self.length = length
-        self.trouble = ""
+        self.error = ""
         self.trainings = 0
         self.closed: list[Digest] = []
         self.began = asyncio.Event()
@@ -82,8 +82,8 @@ class FakeLearner:
 
     async def statistics(self, job: Digest, recipe: bytes, data: Path) -> Statistics:
         """See `Learner`."""
-        if self.trouble:
-            raise LearnerError(self.trouble)
+        if self.error:
+            raise LearnerError(self.error)
         await self.load(job, b"", data)
         return Statistics(json.dumps({"org": self.org, "rows": 10}).encode(), 10)
 
@@ -131,24 +131,24 @@ class FakeLearner:
         """See `Learner`."""
         self.trainings += 1
         self.began.set()
-        if self.trouble:
-            raise LearnerError(self.trouble)
+        if self.error:
+            raise LearnerError(self.error)
         await self.load(job, preparation, data)
         progress("epoch 1 of 1")
         await self.gate.wait()
         await _pause(self.takes_s)
         new = np.frombuffer(base, dtype="<f4") + self.update(training_round)
-        return Trained(new.astype("<f4").tobytes(), 0.5, self._judged(training_round - 1))
+        return Trained(new.astype("<f4").tobytes(), 0.5, self._evaluation(training_round - 1))
 
     async def judge(self, job: Digest, preparation: bytes, data: Path, parameters: bytes) -> Evaluation | None:
         """See `Learner`."""
-        return self._judged(-1)
+        return self._evaluation(-1)
 
     def worked_s(self, job: Digest) -> float | None:
         """See `Learner`."""
         return 0.0 if self.hangs else None
 
-    def _judged(self, training_round: int) -> Evaluation | None:
+    def _evaluation(self, training_round: int) -> Evaluation | None:
         return Evaluation(self.areas[training_round], None, 100, 100) if self.areas else None
 
     def model_file(self, preparation: bytes, parameters: bytes) -> bytes:
@@ -190,7 +190,7 @@ class FileRows:
         """Why the rows may not be used; None if they may."""
         self.error = ""
         """Why the file cannot be read; empty if it can."""
-        self.readings = 0
+        self.reads = 0
         self.released: list[Digest] = []
 
     def why_not(self, job: JobView) -> str | None:
@@ -199,7 +199,7 @@ class FileRows:
 
     async def path(self, job: Digest) -> Path:
         """See `Rows`."""
-        self.readings += 1
+        self.reads += 1
         if self.error:
             raise LearnerError(self.error)
         return self._file

@@ -23,7 +23,7 @@ from pathlib import Path
 from node.local.processes import ClusterError
 from tests.tools.bench import exchange
 from tests.tools.bench.crew import Crew, Message
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 
 MEMBERS = 4
 VALUES = 25_000_000
@@ -37,14 +37,14 @@ SCALING_VALUES = 10_000_000
 SCALING_ROUNDS = 3
 SCALING_MEMBERS = (4, 8, 16)
 
-AVERAGING_FIGURES = (
+AVERAGING_METRICS = (
     "averaging_over_stream",
     "eight_bit_over_stream",
     "secure_over_plain",
     "trimmed_over_plain",
     "peak_memory_over_model",
 )
-SCALING_FIGURES = tuple(f"{kind}_{count}_members_s" for kind in ("plain", "secure") for count in SCALING_MEMBERS)
+SCALING_METRICS = tuple(f"{kind}_{count}_members_s" for kind in ("plain", "secure") for count in SCALING_MEMBERS)
 
 
 @dataclass(slots=True)
@@ -66,8 +66,8 @@ class _Round:
         return statistics.fmean(report[name] for report in self.reports)
 
 
-async def measure_averaging(root: Path, *, values: int = VALUES) -> list[Figure]:
-    """The ratios in `AVERAGING_FIGURES`. Raises `ClusterError`."""
+async def measure_averaging(root: Path, *, values: int = VALUES) -> list[Metric]:
+    """The ratios in `AVERAGING_METRICS`. Raises `ClusterError`."""
     bare = await measure_bare(root, values)
     rounds = {"plain": MEMORY_ROUNDS, "eight_bit": ROUNDS, "secure": ROUNDS, "trimmed": ROUNDS}
     jobs = {kind: await measure_job(root, kind, MEMBERS, values, count) for kind, count in rounds.items()}
@@ -82,14 +82,14 @@ async def measure_averaging(root: Path, *, values: int = VALUES) -> list[Figure]
     ]
 
 
-async def measure_scaling(root: Path, *, values: int = SCALING_VALUES) -> list[Figure]:
-    """The round times in `SCALING_FIGURES`, with each member's traffic and memory. Raises `ClusterError`."""
-    figures = []
-    for name in SCALING_FIGURES:
+async def measure_scaling(root: Path, *, values: int = SCALING_VALUES) -> list[Metric]:
+    """The round times in `SCALING_METRICS`, with each member's traffic and memory. Raises `ClusterError`."""
+    metrics = []
+    for name in SCALING_METRICS:
         kind, count, *_ = name.split("_")
         job = await measure_job(root, kind, int(count), values, SCALING_ROUNDS)
-        figures.append(Figure(name, job["round_p50_s"], job))
-    return figures
+        metrics.append(Metric(name, job["round_p50_s"], job))
+    return metrics
 
 
 async def measure_bare(root: Path, values: int) -> dict[str, float]:

@@ -20,7 +20,7 @@ from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import propose_and_approve
 from node.local.screen import Screen
 from tests.tools.bench.consensus import final_latencies
-from tests.tools.bench.figures import Figure, percentile, ratio
+from tests.tools.bench.metrics import Metric, percentile, ratio
 
 SCENARIO = "heart"
 ROUNDS = 400
@@ -39,7 +39,7 @@ class _Latencies:
     training_rounds: int
 
 
-async def measure_busy(root: Path) -> list[Figure]:
+async def measure_busy(root: Path) -> list[Metric]:
     """`latency_p99_training_over_idle`. Raises `ClusterError`, `OperatorError`."""
     scenario = read_scenario(SCENARIO)
     job_file = scenario.folder / "job.json"

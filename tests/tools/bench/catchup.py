@@ -18,17 +18,17 @@ from node.edge.storage import SqliteReader
 from node.local.processes import ClusterError, ProcessCluster
 from node.operator import OperatorError
 from tests.tools.bench.consensus import committed_rate, registration
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 
 ORGS = ("member-1", "member-2", "member-3", "member-4")
 SINGLE_BLOCKS = 1_500
-"""Taken over in two seconds: of fewer, how the start fell would be most of the figure."""
+"""Taken over in two seconds: of fewer, how the start fell would be most of the metric."""
 REST_S_MAX = 60.0
 CATCH_UP_S_MAX = 90.0
 POLL_S = 0.02
 
 
-async def measure_catch_up(root: Path) -> list[Figure]:
+async def measure_catch_up(root: Path) -> list[Metric]:
     """`catch_up_over_load` and `catch_up_over_load_single`. Raises `ClusterError`, `OperatorError`."""
     full = await _measure(root / "full", "catch_up_over_load", _full_load)
     single = await _measure(root / "single", "catch_up_over_load_single", _single_blocks)
@@ -47,7 +47,7 @@ async def _single_blocks(cluster: ProcessCluster) -> None:
                 raise ClusterError(f"a transaction was not accepted: {outcome.reason or 'no block in time'}")
 
 
-async def _measure(root: Path, name: str, load: Callable[[ProcessCluster], Awaitable[None]]) -> Figure:
+async def _measure(root: Path, name: str, load: Callable[[ProcessCluster], Awaitable[None]]) -> Metric:
     cluster = ProcessCluster(root, ORGS)
     try:
         await asyncio.to_thread(root.mkdir)

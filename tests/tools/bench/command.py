@@ -16,13 +16,13 @@ from rich.table import Table
 from node.base.errors import EXPLAINED
 from node.local.command import clusters_folder
 from node.local.signals import until_signalled
-from tests.tools.bench.figures import Figure, as_json, machine
 from tests.tools.bench.growth import COUNT
+from tests.tools.bench.metrics import Metric, as_json, machine
 from tests.tools.bench.parts import PARTS, Place, chosen_parts, part_names
 
 
 def main(description: str) -> None:
-    """Parse the options and run; exit code 0 only when every part that can run here gave its figures."""
+    """Parse the options and run; exit code 0 only when every part that can run here gave its metrics."""
     options = _options(description)
     try:
         sys.exit(uvloop.run(until_signalled(_run(options), "bench")))
@@ -55,14 +55,14 @@ def _options(description: str) -> argparse.Namespace:
 async def _run(options: argparse.Namespace) -> int:
     console = Console()
     taken_on = machine()
-    found: list[Figure] = []
+    found: list[Metric] = []
     skipped: dict[str, str] = {}
     for name in chosen_parts(options.part):
         if (reason := PARTS[name].why_skipped()) is not None:
             skipped[name] = reason
             console.print(f"skipping {name}: {reason}", highlight=False, markup=False, soft_wrap=True)
             continue
-        console.print(f"measuring {name}: {', '.join(PARTS[name].figures)}", highlight=False)
+        console.print(f"measuring {name}: {', '.join(PARTS[name].metrics)}", highlight=False)
         root = clusters_folder() / f"bench-{name}-{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
         root.mkdir(parents=True)
         try:
@@ -79,13 +79,13 @@ async def _run(options: argparse.Namespace) -> int:
     return 0
 
 
-def _show(console: Console, found: list[Figure]) -> None:
+def _show(console: Console, found: list[Metric]) -> None:
     table = Table("figure", "value", "raw number", "")
     table.columns[1].justify = table.columns[3].justify = "right"
-    for figure in found:
+    for metric in found:
         first = True
-        for name, value in figure.raw.items() or {"": float("nan")}.items():
-            shown = (figure.name, f"{figure.value:.4g}") if first else ("", "")
+        for name, value in metric.raw.items() or {"": float("nan")}.items():
+            shown = (metric.name, f"{metric.value:.4g}") if first else ("", "")
             table.add_row(*shown, name, f"{value:,.4g}" if abs(value) < 1_000 else f"{value:,.0f}")
             first = False
         table.add_section()

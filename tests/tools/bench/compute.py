@@ -23,7 +23,7 @@ from node.app.folder.settings import Folder
 from node.base.machine import usable_cores
 from node.local.processes import ClusterError, ProcessCluster
 from node.programs.sandbox import why_not
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.lending import jain_index, plan_over_bound
 
 ORGS = ("owner", "second", "third", "killed")
@@ -49,8 +49,8 @@ def combine(results, config):
 """
 
 
-async def measure_compute(root: Path) -> list[Figure]:
-    """The figures of real daemons. Raises `ClusterError`, `OperatorError`."""
+async def measure_compute(root: Path) -> list[Metric]:
+    """The metrics of real daemons. Raises `ClusterError`, `OperatorError`."""
     cores = min(usable_cores(), len(ORGS))
     dask_s = await asyncio.to_thread(_dask_seconds, cores)
     cluster = ProcessCluster(root, ORGS, one_session=True)
@@ -72,18 +72,18 @@ async def measure_compute(root: Path) -> list[Figure]:
     return [
         ratio("wall_over_work", wall_s, work_s, {"wall_s": wall_s, "work_s": work_s}),
         ratio("empty_items_over_dask", dask_s, empty_s, rates),
-        Figure("killed_over_share", (killed_s - whole_s) / share_s, {"killed_s": killed_s, "whole_s": whole_s}),
+        Metric("killed_over_share", (killed_s - whole_s) / share_s, {"killed_s": killed_s, "whole_s": whole_s}),
     ]
 
 
-async def measure_plans() -> list[Figure]:
-    """The figures of the simulation."""
+async def measure_plans() -> list[Metric]:
+    """The metrics of the simulation."""
     orgs, items = 100, 100_000
     plan = await asyncio.to_thread(plan_over_bound, orgs=orgs, items=items)
     fairness = await asyncio.to_thread(jain_index, orgs=orgs)
     return [
-        Figure("plan_over_bound", plan, {"organisations": orgs, "items": items}),
-        Figure("jain_index", fairness, {"organisations": orgs}),
+        Metric("plan_over_bound", plan, {"organisations": orgs, "items": items}),
+        Metric("jain_index", fairness, {"organisations": orgs}),
     ]
 
 
@@ -124,10 +124,10 @@ def _found(cluster: ProcessCluster, root: Path) -> None:
     cluster.found("bench")
     (root / "work.py").write_text(PROGRAM)
     (root / "offer.toml").write_text('cpu = 1\nmemory = "2 GB"\n')
-    without_walls = "" if why_not() is None else "[learning]\nunconfined = true\n"
+    unsandboxed = "" if why_not() is None else "[learning]\nunconfined = true\n"
     for org in ORGS:
         with Folder(cluster.folder(org)).settings.open("a") as settings:
-            settings.write(f"\n[compute]\ncpu = 1\n{without_walls}")
+            settings.write(f"\n[compute]\ncpu = 1\n{unsandboxed}")
 
 
 def _dask_seconds(cores: int) -> float:

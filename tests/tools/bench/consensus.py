@@ -34,7 +34,7 @@ from node.operator import OperatorClient
 from tests.tools.bench import echo
 from tests.tools.bench.crew import Crew
 from tests.tools.bench.disk import sync_seconds
-from tests.tools.bench.figures import Figure, percentile, ratio
+from tests.tools.bench.metrics import Metric, percentile, ratio
 
 ORGS = ("member-1", "member-2", "member-3", "member-4")
 TRANSACTION_BYTES = 250
@@ -59,7 +59,7 @@ RAMP_S = 3.0
 COUNTED_S = 12.0
 
 
-async def measure_consensus(root: Path) -> list[Figure]:
+async def measure_consensus(root: Path) -> list[Metric]:
     """`latency_p50_over_rtt` and `tx_rate_over_bound`. Raises `ClusterError`, `OperatorError`."""
     size = transaction_bytes(ORGS[0])
     round_trips, paused_trips = await _round_trips(root, size, 0), await _round_trips(root, size, PAUSE_S)
@@ -83,9 +83,9 @@ async def measure_consensus(root: Path) -> list[Figure]:
         "sync_p50_ms": median(syncs) * 1000,
     }
     return [
-        _latency_figure(50, latencies, paused, median(round_trips), beside),
-        _latency_figure(99, latencies, paused, median(round_trips), beside),
-        _rate_figure(rate, max(verifications), size),
+        _latency_metric(50, latencies, paused, median(round_trips), beside),
+        _latency_metric(99, latencies, paused, median(round_trips), beside),
+        _rate_metric(rate, max(verifications), size),
     ]
 
 
@@ -126,9 +126,9 @@ async def _verifications() -> list[float]:
     return [await asyncio.to_thread(verifications_per_s, VERIFY_S) for _ in range(VERIFY_TIMES)]
 
 
-def _latency_figure(
+def _latency_metric(
     percent: float, latencies: list[float], paused: list[float], round_trip: float, beside: dict[str, float]
-) -> Figure:
+) -> Metric:
     latency = percentile(latencies, percent)
     raw = {
         f"latency_p{percent:g}_ms": latency * 1000,
@@ -138,7 +138,7 @@ def _latency_figure(
     return ratio(f"latency_p{percent:g}_over_rtt", latency, round_trip, raw)
 
 
-def _rate_figure(rate: float, verifications: float, size: int) -> Figure:
+def _rate_metric(rate: float, verifications: float, size: int) -> Metric:
     bound = verifications * usable_cores() / len(ORGS)
     raw = {
         "committed_per_s": rate,

@@ -5,14 +5,14 @@ import statistics
 from pathlib import Path
 
 from node.local.processes import ProcessCluster
-from tests.tools.bench.figures import Figure
+from tests.tools.bench.metrics import Metric
 
 ORGS = ("member-1", "member-2", "member-3", "member-4")
 SETTLE_S = 3.0
 """After the last link came up: what the start needed is freed by then."""
 
 
-async def measure_daemon(root: Path) -> list[Figure]:
+async def measure_daemon(root: Path) -> list[Metric]:
     """`daemon_idle_mb`: the median over four daemons of what each says of itself. Raises `ClusterError`."""
     cluster = ProcessCluster(root, ORGS)
     try:
@@ -23,4 +23,4 @@ async def measure_daemon(root: Path) -> list[Figure]:
     finally:
         await asyncio.to_thread(cluster.stop)
     raw = {f"{org}_mb": value for org, value in sorted(memory.items())}
-    return [Figure("daemon_idle_mb", statistics.median(memory.values()), raw)]
+    return [Metric("daemon_idle_mb", statistics.median(memory.values()), raw)]

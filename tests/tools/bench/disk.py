@@ -1,4 +1,4 @@
-"""Measures the disk alone, because no figure that includes disk writes can be better."""
+"""Measures the disk alone, because no metric that includes disk writes can be better."""
 
 import os
 import time
@@ -44,13 +44,13 @@ def copy_seconds(folder: Path, size_bytes: int) -> float:
             Path(path).read_bytes()
 
     write(there)
-    seconds = _together(lambda: read(there), lambda: write(copies))
+    seconds = _concurrently(lambda: read(there), lambda: write(copies))
     for path in (*there, *copies):
         os.unlink(path)
     return seconds
 
 
-def _together(*works: Callable[[], None]) -> float:
+def _concurrently(*works: Callable[[], None]) -> float:
     since = time.perf_counter()
     with ThreadPoolExecutor(len(works)) as pool:
         for done in [pool.submit(work) for work in works]:

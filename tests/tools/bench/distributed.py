@@ -2,7 +2,7 @@
 
 Both train an MLP of 270,000 parameters for one epoch of 16,384 random rows, in batches of 256 with SGD and one thread
 per rank. A round is timed from the daemon's request to the reply. The two sides alternate at the same priority, and
-each figure is the ratio of their median wall times, without the first round.
+each metric is the ratio of their median wall times, without the first round.
 
 `ddp_over_torchrun`: `workers = 2`, over a plain `DistributedDataParallel` loop under `torchrun`, which keeps its model
 between epochs and slices tensors in memory. `dask_round_over_local`: `engine = "dask"` on a scheduler with two workers
@@ -28,7 +28,7 @@ from node.app.tasks.allowlist import learner_of
 from node.app.tasks.engines import cluster_of
 from node.base.types import Digest, OrgId
 from node.learning.worker.learner import ProcessLearner
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.dask_cluster import dask_cluster
 
 ROUNDS = 7
@@ -37,7 +37,7 @@ JOB, ORG = Digest(bytes(32)), OrgId("ada")
 Round = Callable[[], Awaitable[None]]
 
 
-async def measure_ddp(root: Path) -> list[Figure]:
+async def measure_ddp(root: Path) -> list[Metric]:
     """`ddp_over_torchrun`."""
     # Both sides run at normal priority. At the lowest, any other work on the machine stalls every all-reduce.
     command = [sys.executable, "-c", "from node.learning.worker.process import main; main()"]
@@ -47,7 +47,7 @@ async def measure_ddp(root: Path) -> list[Figure]:
         return [await _compare("ddp_over_torchrun", lepton_s=lepton, torchrun_s=plain)]
 
 
-async def measure_dask(root: Path) -> list[Figure]:
+async def measure_dask(root: Path) -> list[Metric]:
     """`dask_round_over_local`."""
     with dask_cluster(root) as (address, _):
         fields = {"learning": {"engine": "dask", "threads": 1}, "compute": {"scheduler": address}}
@@ -61,7 +61,7 @@ async def measure_dask(root: Path) -> list[Figure]:
             return [await _compare("dask_round_over_local", dask_s=remote, local_s=local)]
 
 
-async def _compare(name: str, **sides: Round) -> Figure:
+async def _compare(name: str, **sides: Round) -> Metric:
     seconds: dict[str, list[float]] = {side: [] for side in sides}
     for _ in range(ROUNDS + 1):
         for side, run in sides.items():

@@ -2,7 +2,7 @@
 
 Both train the same small convolutional network with SGD, on the same `Dataset` of 2,048 images with random flips, in
 batches of 32 on one thread. Lepton's time includes loading and storing the parameters. The two alternate in one
-process, and the figure is the ratio of their median CPU times.
+process, and the metric is the ratio of their median CPU times.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ import sys
 import time
 from pathlib import Path
 
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 
 REPEATS = 9
 BATCH_ROWS = 32
@@ -41,7 +41,7 @@ def build_model(config):
 """
 
 
-async def measure_epoch() -> list[Figure]:
+async def measure_epoch() -> list[Metric]:
     """Measure in a process of its own, so that the benchmark's process does not load torch."""
     code = f"import json, {__name__} as epoch; print(json.dumps(epoch.median_seconds()))"
     process = await asyncio.create_subprocess_exec(sys.executable, "-c", code, stdout=asyncio.subprocess.PIPE)

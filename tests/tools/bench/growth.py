@@ -1,6 +1,6 @@
 """Parts `memory-...`: whether a daemon grows with the number of training rounds, tasks or transfers.
 
-Four daemons repeat a workload, 100 times by default, while their resident memory is sampled every 50 ms. Each figure is
+Four daemons repeat a workload, 100 times by default, while their resident memory is sampled every 50 ms. Each metric is
 the peak over the whole run divided by the peak during its first tenth, for the worst member: 1 means no growth. Peaks
 are compared, because memory that only the cycle collector frees rises and falls.
 
@@ -24,7 +24,7 @@ from node.local.plan import member_names, partition_rows, read_scenario, write_j
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import allow_unsandboxed_programs, propose_and_approve
 from node.local.screen import Screen
-from tests.tools.bench.figures import BYTES_PER_MB, Figure, ratio
+from tests.tools.bench.metrics import BYTES_PER_MB, Metric, ratio
 from tests.tools.noise import write_noise
 
 COUNT = 100
@@ -51,8 +51,8 @@ Workload = Callable[[ProcessCluster, Sequence[Member], int], AsyncIterator[int]]
 """Repeats something so many times, and yields how many repetitions are done."""
 
 
-async def measure_growth(root: Path, name: str, count: int) -> list[Figure]:
-    """The figure of one of `WORKLOADS`. Raises `ClusterError`, `OperatorError`."""
+async def measure_growth(root: Path, name: str, count: int) -> list[Metric]:
+    """The metric of one of `WORKLOADS`. Raises `ClusterError`, `OperatorError`."""
     cluster = ProcessCluster(root, [org for org, _ in member_names(read_scenario("heart"), None)])
     async with AsyncExitStack() as stack:
         stack.push_async_callback(asyncio.to_thread, cluster.stop)
@@ -72,13 +72,13 @@ def growth(
     peaks: Mapping[int, Mapping[str, float]],
     idle: Mapping[str, float],
     after: Mapping[str, float],
-) -> Figure:
-    """The figure. `peaks` has each member's peak in MB, by the number of repetitions that were done at the time."""
+) -> Metric:
+    """The metric. `peaks` has each member's peak in MB, by the number of repetitions that were done at the time."""
     early = {org: max(mb[org] for done, mb in peaks.items() if done < count / 10) for org in idle}
     overall = {org: max(mb[org] for mb in peaks.values()) for org in idle}
     worst = max(idle, key=lambda org: overall[org] / early[org])
-    readings = {"idle": idle, "early_peak": early, "peak": overall, "after": after}
-    raw = {f"{org}_{moment}_mb": mb[org] for org in idle for moment, mb in readings.items()}
+    samples = {"idle": idle, "early_peak": early, "peak": overall, "after": after}
+    raw = {f"{org}_{moment}_mb": mb[org] for org in idle for moment, mb in samples.items()}
     return ratio(name, overall[worst], early[worst], {**raw, "count": count})
 
 

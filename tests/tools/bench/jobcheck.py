@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import csv
 
-from tests.tools.bench.figures import BYTES_PER_MB, Figure
+from tests.tools.bench.metrics import BYTES_PER_MB, Metric
 
 ROWS = 2_000_000
 _BLOCK_ROWS = 100_000
@@ -18,14 +18,14 @@ _CATEGORIES = (9, 16, 7, 15, 6, 5, 2, 42)
 """The number of categories in each text column, as in the Adult census table."""
 
 
-async def measure_job_check(root: Path) -> list[Figure]:
+async def measure_job_check(root: Path) -> list[Metric]:
     """`job_check_mb`: the peak resident memory of one round of the unedited draft. Later rounds need no more."""
     data, job = root / "rows.csv", root / "job.toml"
     await asyncio.to_thread(write_rows, data, ROWS)
     new_mb = await asyncio.to_thread(_peak_mb, root, "job", "new", data, "--label", "label", "--out", job)
     check_mb = await asyncio.to_thread(_peak_mb, root, "job", "check", job, "--data", data, "--rounds", "1")
     raw = {"file_mb": data.stat().st_size / BYTES_PER_MB, "rows": ROWS, "job_new_mb": new_mb}
-    return [Figure("job_check_mb", check_mb, raw)]
+    return [Metric("job_check_mb", check_mb, raw)]
 
 
 def write_rows(path: Path, rows: int) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from node.local.processes import ClusterError, ProcessCluster
 from tests.tools.bench.consensus import registration
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 
 ORGS = ("member-1", "member-2", "member-3", "member-4")
 TURN_BLOCKS = 50
@@ -19,7 +19,7 @@ BLOCKS_BEFORE = 1_000
 BLOCKS = 20_000
 
 
-async def measure_memory(root: Path, *, before: int = BLOCKS_BEFORE, blocks: int = BLOCKS) -> list[Figure]:
+async def measure_memory(root: Path, *, before: int = BLOCKS_BEFORE, blocks: int = BLOCKS) -> list[Metric]:
     """`memory_growth`. Raises `ClusterError`, `OperatorError`."""
     cluster = ProcessCluster(root, ORGS)
     try:
@@ -32,7 +32,7 @@ async def measure_memory(root: Path, *, before: int = BLOCKS_BEFORE, blocks: int
     finally:
         await asyncio.to_thread(cluster.stop)
     worst = max(ORGS, key=lambda org: late[org] / early[org])
-    raw = {f"{org}_{words}_mb": found[org] for words, found in (("early", early), ("late", late)) for org in ORGS}
+    raw = {f"{org}_{moment}_mb": found[org] for moment, found in (("early", early), ("late", late)) for org in ORGS}
     return [ratio("memory_growth", late[worst], early[worst], {**raw, "blocks": float(blocks)})]
 
 

@@ -107,8 +107,8 @@ class Namespaces:
         """From now on nobody can open a connection to the member, as behind most firewalls."""
         _run(*self.enter(member), "nft", "-f", "-", said=DIAL_OUT_ONLY)
 
-    def _in_core(self, *words: str) -> None:
-        _run("ip", "netns", "exec", self._core, *words)
+    def _in_core(self, *arguments: str) -> None:
+        _run("ip", "netns", "exec", self._core, *arguments)
 
     def _add(self, number: int, member: str) -> None:
         """A cable from the member to a bridge of its own; from there a hub, a delay line, and the common bridge."""
@@ -134,11 +134,11 @@ class Namespaces:
         options = ["-d", f"{self._shape.delay_ms / 2:g}", "-l", f"{100 * (1 - passing):.4f}"]
         return self._start(["wirefilter", "-v", f"{self._folder}/hub{number}:tap://far{number}", *options])
 
-    def _start(self, words: Sequence[str]) -> subprocess.Popen[bytes]:
+    def _start(self, arguments: Sequence[str]) -> subprocess.Popen[bytes]:
         # Both programs end with their standard input.
         with (self._folder / "wires.log").open("ab") as log:
             return subprocess.Popen(
-                ["ip", "netns", "exec", self._core, *words],
+                ["ip", "netns", "exec", self._core, *arguments],
                 stdin=subprocess.PIPE,
                 stdout=log,
                 stderr=log,
@@ -168,15 +168,15 @@ def _require_programs() -> None:
         raise ClusterError("only root makes network namespaces: run this with sudo")
 
 
-def _run(*words: str, said: str = "") -> str:
-    done = subprocess.run(words, text=True, input=said, capture_output=True, check=False)
+def _run(*arguments: str, said: str = "") -> str:
+    done = subprocess.run(arguments, text=True, input=said, capture_output=True, check=False)
     if done.returncode:
-        raise ClusterError(f"{' '.join(words)}: {(done.stderr or done.stdout).strip()}")
+        raise ClusterError(f"{' '.join(arguments)}: {(done.stderr or done.stdout).strip()}")
     return done.stdout
 
 
-def _code(*words: str) -> int:
-    return subprocess.run(words, capture_output=True, check=False).returncode
+def _code(*arguments: str) -> int:
+    return subprocess.run(arguments, capture_output=True, check=False).returncode
 
 
 def _wait_for(path: Path) -> None:

@@ -6,18 +6,18 @@ from pathlib import Path
 
 from node.local.plan import read_scenario
 from node.programs.sandbox import why_not
-from tests.tools.bench.averaging import AVERAGING_FIGURES, SCALING_FIGURES, measure_averaging, measure_scaling
+from tests.tools.bench.averaging import AVERAGING_METRICS, SCALING_METRICS, measure_averaging, measure_scaling
 from tests.tools.bench.busy import measure_busy
 from tests.tools.bench.catchup import measure_catch_up
 from tests.tools.bench.compute import measure_compute, measure_plans
 from tests.tools.bench.consensus import measure_consensus
 from tests.tools.bench.daemon import measure_daemon
 from tests.tools.bench.distributed import measure_dask, measure_ddp
-from tests.tools.bench.figures import Figure
 from tests.tools.bench.growth import COUNT, measure_growth
 from tests.tools.bench.jobcheck import measure_job_check
 from tests.tools.bench.memory import measure_memory
-from tests.tools.bench.privacy import ENCODING_FIGURES, FIGURES, measure_privacy
+from tests.tools.bench.metrics import Metric
+from tests.tools.bench.privacy import ENCODING_METRICS, METRICS, measure_privacy
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.scenarios import measure_scenarios
 from tests.tools.bench.sharing import measure_sharing
@@ -25,7 +25,7 @@ from tests.tools.bench.state import measure_state
 from tests.tools.bench.syncs import measure_syncs
 from tests.tools.bench.tables import LARGE_MB, SMALL_MB, measure_tables
 from tests.tools.bench.traffic import measure_traffic
-from tests.tools.bench.training import measure_round_and_epoch, measure_training, perceptron
+from tests.tools.bench.training import measure_round_and_epoch, measure_training, mlp_scenario
 from tests.tools.bench.wan import measure_big_model, measure_cut, measure_delays, measure_outbound
 from tests.tools.bench.web import measure_web
 
@@ -42,10 +42,10 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Benchmark:
-    """One part: its figures' names, and how they are taken."""
+    """One part: its metrics' names, and how they are taken."""
 
-    figures: tuple[str, ...]
-    measure: Callable[[Place], Awaitable[list[Figure]]]
+    metrics: tuple[str, ...]
+    measure: Callable[[Place], Awaitable[list[Metric]]]
     seconds_max: float = 240
     on_request: bool = False
     """Takes so long that it runs only when it is named."""
@@ -78,10 +78,10 @@ def _growth(workload: str) -> Benchmark:
     )
 
 
-def _privacy(scenario: str, figures: tuple[str, ...] = FIGURES) -> Benchmark:
+def _privacy(scenario: str, metrics: tuple[str, ...] = METRICS) -> Benchmark:
     return Benchmark(
-        tuple(f"{scenario}_{figure}" for figure in figures),
-        lambda place: measure_privacy(place.root, scenario, figures),
+        tuple(f"{scenario}_{metric}" for metric in metrics),
+        lambda place: measure_privacy(place.root, scenario, metrics),
         seconds_max=900,
         on_request=True,
     )
@@ -121,7 +121,7 @@ PARTS: Mapping[str, Benchmark] = {
     ),
     "training-mlp": Benchmark(
         ("mlp_round_over_training",),
-        lambda place: measure_training(place.root, "mlp_round_over_training", perceptron(), 5),
+        lambda place: measure_training(place.root, "mlp_round_over_training", mlp_scenario(), 5),
         seconds_max=600,
         needs_sandbox=True,
     ),
@@ -132,7 +132,7 @@ PARTS: Mapping[str, Benchmark] = {
     ),
     **{f"privacy-{scenario}": _privacy(scenario) for scenario in ("heart", "credit", "drives")},
     # The only table whose model is large enough for 8-bit leaves.
-    "privacy-flights": _privacy("flights", ENCODING_FIGURES),
+    "privacy-flights": _privacy("flights", ENCODING_METRICS),
     "sharing-rules": Benchmark(("decisions_per_s",), lambda place: measure_rulings()),
     "sharing": Benchmark(
         ("add_over_crypto", "fetch_over_stream", "resident_mb"),
@@ -152,9 +152,9 @@ PARTS: Mapping[str, Benchmark] = {
         lambda place: measure_web(place.root),
         seconds_max=400,
     ),
-    "averaging": Benchmark(AVERAGING_FIGURES, lambda place: measure_averaging(place.root), seconds_max=900),
+    "averaging": Benchmark(AVERAGING_METRICS, lambda place: measure_averaging(place.root), seconds_max=900),
     "scaling": Benchmark(
-        SCALING_FIGURES, lambda place: measure_scaling(place.root), seconds_max=1_800, on_request=True
+        SCALING_METRICS, lambda place: measure_scaling(place.root), seconds_max=1_800, on_request=True
     ),
     "tables": Benchmark(("table_speed_over_pyarrow", "table_mb"), lambda place: measure_tables(place.root, SMALL_MB)),
     "gigabyte": Benchmark(

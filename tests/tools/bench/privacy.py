@@ -1,7 +1,7 @@
 """Part `privacy`: the accuracy cost of robust aggregation, differential privacy, secure aggregation and 8 bits.
 
-Every figure is an AUC on the members' combined test rows, averaged over three seeds. A seed chooses the test rows, the
-initial model and which members attack. The privacy noise is never seeded, so that figure varies between runs.
+Every metric is an AUC on the members' combined test rows, averaged over three seeds. A seed chooses the test rows, the
+initial model and which members attack. The privacy noise is never seeded, so that metric varies between runs.
 """
 
 import asyncio
@@ -11,21 +11,21 @@ from statistics import mean
 
 from node.local.plan import member_names, partition_rows, read_scenario
 from node.local.protections import Protections, protect
-from tests.tools.bench.figures import Figure
+from tests.tools.bench.metrics import Metric
 from tests.tools.poisoning import ATTACKS
 
 SEEDS = range(3)
 EPSILON = 4
 ATTACKERS = ((1, 4), (2, 7))
 """Pairs of (malicious members, all members)."""
-FIGURES = ("trimmed_worst_auc", "private_auc", "secure_auc_difference", "eight_bit_auc_difference")
-ENCODING_FIGURES = FIGURES[2:]
+METRICS = ("trimmed_worst_auc", "private_auc", "secure_auc_difference", "eight_bit_auc_difference")
+ENCODING_METRICS = METRICS[2:]
 
 
-async def measure_privacy(root: Path, name: str, figures: tuple[str, ...] = FIGURES) -> list[Figure]:
-    """Measure `FIGURES` or only `ENCODING_FIGURES` on a built-in scenario."""
+async def measure_privacy(root: Path, name: str, metrics: tuple[str, ...] = METRICS) -> list[Metric]:
+    """Measure `METRICS` or only `ENCODING_METRICS` on a built-in scenario."""
     trials = _Trials(root, name)
-    results = [] if figures == ENCODING_FIGURES else [await _robustness(trials), await _noise(trials)]
+    results = [] if metrics == ENCODING_METRICS else [await _robustness(trials), await _noise(trials)]
     plain = mean(await trials.aucs({}))
     secure, narrow = mean(await trials.aucs({"secure": True})), mean(await trials.aucs({"bits": 8}))
     results += [
@@ -33,7 +33,7 @@ async def measure_privacy(root: Path, name: str, figures: tuple[str, ...] = FIGU
         # A small model's leaves hold padding and keep all their bits, so report whether anything was rounded.
         (abs(narrow - plain), {"eight_bit_auc": narrow, "eight_bit_leaves": trials.narrow_leaves}),
     ]
-    return [Figure(f"{name}_{figure}", *result) for figure, result in zip(figures, results, strict=True)]
+    return [Metric(f"{name}_{metric}", *result) for metric, result in zip(metrics, results, strict=True)]
 
 
 async def _robustness(trials: "_Trials") -> tuple[float, dict[str, float]]:

@@ -27,7 +27,7 @@ from node.ledger.contracts.rules import (
 from node.ledger.contracts.sharing import SHARING, Register
 from node.testing.contract_bench import CHAIN, ContractBench
 from node.testing.signing import verify_hash
-from tests.tools.bench.figures import Figure
+from tests.tools.bench.metrics import Metric
 
 RULES_COUNT = 20
 BLOCKS = 20
@@ -35,7 +35,7 @@ PER_BLOCK = 1_000
 DATA = "ada/patients"
 
 
-async def measure_rulings(blocks: int = BLOCKS) -> list[Figure]:
+async def measure_rulings(blocks: int = BLOCKS) -> list[Metric]:
     """`decisions_per_s`, over so many blocks of `PER_BLOCK` requests."""
     bench = _deployed()
     facts = [
@@ -66,7 +66,7 @@ async def measure_rulings(blocks: int = BLOCKS) -> list[Figure]:
         "rules": float(RULES_COUNT),
         "per_block_and_organisation": float(ORGANISATION_STEPS_MAX // compiled.cost),
     }
-    return [Figure("decisions_per_s", decisions / spent_s, raw)]
+    return [Metric("decisions_per_s", decisions / spent_s, raw)]
 
 
 def _decide(bench: ContractBench, facts: list[Facts]) -> None:

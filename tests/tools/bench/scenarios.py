@@ -13,23 +13,23 @@ from pathlib import Path
 
 from node.local.plan import member_names, partition_rows, read_scenario, scenario_names
 from node.local.processes import ClusterError
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 
 SEEDS = 3
 
 
-async def measure_scenarios(root: Path) -> list[Figure]:
+async def measure_scenarios(root: Path) -> list[Metric]:
     """`together_over_pooled`. Raises `ClusterError`."""
     raw: dict[str, float] = {}
     found = []
     for name in scenario_names():
         runs = [await _spawned(root, name, seed) for seed in range(SEEDS)]
-        together, pooled = (statistics.mean(run[at] for run in runs) for at in (0, 1))
-        raw |= {f"{name}_together": together, f"{name}_pooled": pooled}
+        federated, centralized = (statistics.mean(run[at] for run in runs) for at in (0, 1))
+        raw |= {f"{name}_together": federated, f"{name}_pooled": centralized}
         raw |= await asyncio.to_thread(boosting_baselines, root, name)
-        found.append((together, pooled))
-    together, pooled = min(found, key=lambda pair: pair[0] / pair[1])
-    return [ratio("together_over_pooled", together, pooled, raw)]
+        found.append((federated, centralized))
+    federated, centralized = min(found, key=lambda pair: pair[0] / pair[1])
+    return [ratio("together_over_pooled", federated, centralized, raw)]
 
 
 def boosting_baselines(root: Path, name: str) -> dict[str, float]:
@@ -43,21 +43,24 @@ def boosting_baselines(root: Path, name: str) -> dict[str, float]:
     recipe = parse_recipe(json.dumps(scenario.recipe | {"seed": 0}).encode())
     if recipe.uses_load_data:
         return {}
-    alone, pooled = [], []
+    local_only, centralized = [], []
     for seed in range(SEEDS):
         shares = partition_rows(scenario, member_names(scenario, None), root / f"{name}-{seed}-boosting", seed)
         train, test = [share.train for share in shares], [share.held_out for share in shares]
-        alone.append(boosting_score(recipe, [max(train, key=lambda path: read_table(path).num_rows)], test, seed))
-        pooled.append(boosting_score(recipe, train, test, seed))
-    return {f"{name}_boosting_alone": statistics.mean(alone), f"{name}_boosting_pooled": statistics.mean(pooled)}
+        local_only.append(boosting_score(recipe, [max(train, key=lambda path: read_table(path).num_rows)], test, seed))
+        centralized.append(boosting_score(recipe, train, test, seed))
+    return {
+        f"{name}_boosting_alone": statistics.mean(local_only),
+        f"{name}_boosting_pooled": statistics.mean(centralized),
+    }
 
 
 async def _spawned(root: Path, scenario: str, seed: int) -> tuple[float, float]:
     out, log = root / f"{scenario}-{seed}.json", root / f"{scenario}-{seed}.log"
-    words = ["--scenario", scenario, "--seed", str(seed), "--json", str(out), "--dir", str(root / f"{scenario}-{seed}")]
+    args = ["--scenario", scenario, "--seed", str(seed), "--json", str(out), "--dir", str(root / f"{scenario}-{seed}")]
     with log.open("wb") as said:
         running = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", "node.cli", "spawn", *words, stdout=said, stderr=said
+            sys.executable, "-m", "node.cli", "spawn", *args, stdout=said, stderr=said
         )
         if await running.wait():
             raise ClusterError(f"lepton spawn --scenario {scenario} failed; see {log}")

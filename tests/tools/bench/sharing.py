@@ -27,7 +27,7 @@ from node.local.processes import ClusterError, ProcessCluster
 from tests.tools.bench import stream
 from tests.tools.bench.crew import Crew
 from tests.tools.bench.disk import copy_seconds
-from tests.tools.bench.figures import BYTES_PER_MB, Figure, ratio
+from tests.tools.bench.metrics import BYTES_PER_MB, Metric, ratio
 from tests.tools.noise import PIECE_BYTES, write_noise
 
 SIZE_BYTES = 1 << 30
@@ -42,8 +42,8 @@ FETCH_S_MAX = 120.0
 HEARD_S_MAX = 10.0
 
 
-async def measure_sharing(root: Path) -> list[Figure]:
-    """The three figures. Raises `ClusterError`, `OperatorError`."""
+async def measure_sharing(root: Path) -> list[Metric]:
+    """The three metrics. Raises `ClusterError`, `OperatorError`."""
     rows, memory = root / "rows.npz", _Memory()
     await asyncio.to_thread(write_noise, rows, SIZE_BYTES)
     crypto = await asyncio.to_thread(_crypto_seconds, rows)
@@ -61,7 +61,7 @@ async def measure_sharing(root: Path) -> list[Figure]:
     return [
         ratio("add_over_crypto", add, crypto, {"add_s": add, "crypto_s": crypto}),
         ratio("fetch_over_stream", fetch, bare, {"fetch_s": fetch, "stream_s": bare, "disk_s": disk}),
-        Figure("resident_mb", max(memory.most.values()), {f"{who}_mb": most for who, most in memory.most.items()}),
+        Metric("resident_mb", max(memory.most.values()), {f"{who}_mb": most for who, most in memory.most.items()}),
     ]
 
 
@@ -97,7 +97,7 @@ class _Memory:
             yield
         finally:
             task.cancel()
-            # What ended the watching before its time is told: the figure would be too low.
+            # What ended the watching before its time is told: the metric would be too low.
             with suppress(asyncio.CancelledError):
                 await task
 
@@ -111,11 +111,11 @@ def _crypto_seconds(path: Path) -> float:
 
 
 async def _add_seconds(cluster: ProcessCluster, rows: Path, memory: _Memory) -> float:
-    words = ("--name", "rows", "--label", "Rows", "--purpose", "a benchmark", "--yes")
+    arguments = ("--name", "rows", "--label", "Rows", "--purpose", "a benchmark", "--yes")
     since = time.perf_counter()
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", "node.cli", "--dir", str(cluster.folder(OWNER))),
-        *("data", "add", str(rows), *words),
+        *("data", "add", str(rows), *arguments),
         stdout=asyncio.subprocess.DEVNULL,
         stderr=asyncio.subprocess.PIPE,
     )

@@ -21,7 +21,7 @@ from node.ledger.genesis import genesis_writes
 from node.ledger.memory import MemoryState
 from node.ledger.tree import updated
 from tests.tools.bench.consensus import registration
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.founding import Founding, MemoryChain
 
 KEYS_FEW = 1_000
@@ -33,7 +33,7 @@ TIMES = 4
 TRANSACTIONS = 50
 
 
-async def measure_state(root: Path) -> list[Figure]:
+async def measure_state(root: Path) -> list[Metric]:
     """`block_cost_1m_over_1k`. Raises `StoreError`."""
     many = await _Ledger.open(root / "many.sqlite", KEYS_MANY)
     costs: tuple[list[float], list[float]] = ([], [])

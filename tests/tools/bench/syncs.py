@@ -17,7 +17,7 @@ from pathlib import Path
 
 from node.local.processes import ClusterError, ProcessCluster
 from tests.tools.bench.consensus import ORGS, registration
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 
 BLOCKS = 60
 ATTACH_S_MAX = 20.0
@@ -26,7 +26,7 @@ DATABASE, LOG = "ledger.sqlite", "ledger.sqlite-wal"
 _CALL = re.compile(r"(?:fsync|fdatasync)\(\d+<([^>]*)>")
 
 
-async def measure_syncs(root: Path) -> list[Figure]:
+async def measure_syncs(root: Path) -> list[Metric]:
     """`syncs_per_block`. Raises `ClusterError` where there is no strace, `OperatorError`."""
     if shutil.which("strace") is None:
         raise ClusterError("this part needs strace: install it (apt-get install strace) and run again")

@@ -12,7 +12,7 @@ from pathlib import Path
 from pyarrow import csv
 
 from node.tables import file_source, open_rows
-from tests.tools.bench.figures import BYTES_PER_MB
+from tests.tools.bench.metrics import BYTES_PER_MB
 
 
 def _read(reader: str, path: Path) -> dict[str, float]:

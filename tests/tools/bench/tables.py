@@ -13,7 +13,7 @@ import pyarrow as pa
 from pyarrow import csv
 
 from tests.tools import ROOT
-from tests.tools.bench.figures import BYTES_PER_MB, Figure, ratio
+from tests.tools.bench.metrics import BYTES_PER_MB, Metric, ratio
 
 READERS = ("lepton", "pyarrow")
 TRIES = 3
@@ -24,7 +24,7 @@ _ROWS = 100_000
 """Written again and again."""
 
 
-async def measure_tables(root: Path, size_mb: int) -> list[Figure]:
+async def measure_tables(root: Path, size_mb: int) -> list[Metric]:
     """`table_speed_over_pyarrow` in wall time, and `table_mb`, the most memory that our reader had."""
     path = root / "rows.csv"
     await asyncio.to_thread(_write, path, size_mb)
@@ -47,23 +47,23 @@ async def measure_tables(root: Path, size_mb: int) -> list[Figure]:
     own, bare = (min(tried["seconds"] for tried in taken[reader]) for reader in READERS)
     most = max(tried["memory_mb"] for tried in taken["lepton"])
     raw = {"lepton_mb_per_s": size_mb / own, "pyarrow_mb_per_s": size_mb / bare}
-    return [ratio("table_speed_over_pyarrow", bare, own, raw), Figure("table_mb", most, {"file_mb": size_mb})]
+    return [ratio("table_speed_over_pyarrow", bare, own, raw), Metric("table_mb", most, {"file_mb": size_mb})]
 
 
 def _write(path: Path, size_mb: int) -> None:
     """Numbers, days, texts and gaps, as a clinic or a bank has them."""
-    chance = np.random.default_rng(0)
-    days = np.datetime64("2020-01-01") + chance.integers(0, 1_000, _ROWS)
-    income = chance.integers(1_000, 90_000, _ROWS)
+    rng = np.random.default_rng(0)
+    days = np.datetime64("2020-01-01") + rng.integers(0, 1_000, _ROWS)
+    income = rng.integers(1_000, 90_000, _ROWS)
     table = pa.table(
         {
-            "age": chance.integers(20, 90, _ROWS),
-            "weight_kg": np.round(chance.normal(80, 12, _ROWS), 1),
+            "age": rng.integers(20, 90, _ROWS),
+            "weight_kg": np.round(rng.normal(80, 12, _ROWS), 1),
             "income": pa.array(income, mask=income < 5_000),
-            "city": chance.choice(["Bern", "Wien", "Zürich", "Basel"], _ROWS),
+            "city": rng.choice(["Bern", "Wien", "Zürich", "Basel"], _ROWS),
             "visit": pa.array(days),
-            "score": chance.normal(0, 1, _ROWS),
-            "ill": chance.integers(0, 2, _ROWS),
+            "score": rng.normal(0, 1, _ROWS),
+            "ill": rng.integers(0, 2, _ROWS),
         }
     )
     with path.open("wb") as file:

@@ -18,7 +18,7 @@ from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.types import Digest, Height, OrgId, Parameters, Transactions
 from node.ledger.contracts.sharing import Register
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.simulation.founding import START_MS
 from tests.tools.simulation.labels import name_message
 from tests.tools.simulation.plan import Plan
@@ -36,7 +36,7 @@ BLOCK_MS_MAX = 20_000
 NAME_LENGTH = 50
 
 
-async def measure_traffic() -> list[Figure]:
+async def measure_traffic() -> list[Metric]:
     """`messages_over_ideal` and `bytes_over_ideal`."""
     messages = {members: _messages_per_block(members) for members in MESSAGES_MEMBERS}
     worst = max(messages, key=lambda members: messages[members] / ideal_messages(members))

@@ -2,10 +2,10 @@
 
 `round_over_training`: the scenario `heart` on four daemon processes; `cnn_round_over_training`: `digits`, an epoch of
 about a thousand images by a convolutional network of 50,000 parameters; `mlp_round_over_training`: the same images by a
-perceptron of ten million. The rounds are as long as the ledger says: from one
+MLP of ten million. The rounds are as long as the ledger says: from one
 training round's opening to the next one's, by the blocks' times; the median, without the first. Over the same four
 local trainings on the same rows in four bare processes, begun together on the same cores, nothing read or sent, from
-the word "go" to the last one's end; the median again. So the figure holds agreement, exchange, disk and waiting.
+the word "go" to the last one's end; the median again. So the metric holds agreement, exchange, disk and waiting.
 """
 
 import asyncio
@@ -31,10 +31,10 @@ from node.local.screen import Screen
 from tests.tools.bench import drill
 from tests.tools.bench.crew import Crew
 from tests.tools.bench.epoch import measure_epoch
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 
 ROUNDS = 15
-PERCEPTRON = """
+MLP = """
 from torch import nn
 
 def build_model(config):
@@ -51,9 +51,9 @@ _UNDER_WAY = ("proposed", "preparing", "training")
 
 
 async def measure_training(
-    root: Path, figure: str = "round_over_training", scenario: Scenario | None = None, rounds_wanted: int = ROUNDS
-) -> list[Figure]:
-    """One figure of a scenario, by default of `heart`. Raises `ClusterError`, `OperatorError`."""
+    root: Path, metric: str = "round_over_training", scenario: Scenario | None = None, rounds_wanted: int = ROUNDS
+) -> list[Metric]:
+    """One metric of a scenario, by default of `heart`. Raises `ClusterError`, `OperatorError`."""
     scenario = scenario or read_scenario("heart")
     members = member_names(scenario, None)
     cluster = ProcessCluster(root, [org for org, _ in members])
@@ -62,7 +62,7 @@ async def measure_training(
         await asyncio.to_thread(cluster.found, scenario.name)
         await cluster.start()
         _, file = write_job(scenario, root, seed=0)
-        job = await train_together(cluster, file, shares, rounds_wanted)
+        job = await train_federated(cluster, file, shares, rounds_wanted)
         ended = await settle(cluster, job)
     finally:
         await asyncio.to_thread(cluster.stop)
@@ -78,20 +78,20 @@ async def measure_training(
         "training_p50_ms": training * 1000,
         "training_max_ms": max(drills) * 1000,
     }
-    return [ratio(figure, wall, training, raw)]
+    return [ratio(metric, wall, training, raw)]
 
 
-async def measure_round_and_epoch(root: Path) -> list[Figure]:
-    """The figures of the part `training`."""
+async def measure_round_and_epoch(root: Path) -> list[Metric]:
+    """The metrics of the part `training`."""
     return [*await measure_training(root), *await measure_epoch()]
 
 
-def perceptron() -> Scenario:
-    """The scenario `digits` with a perceptron of ten million parameters."""
+def mlp_scenario() -> Scenario:
+    """The scenario `digits` with an MLP of ten million parameters."""
     digits = read_scenario("digits")
-    _, _, reading = builtin_programs()["digits"].partition("def load_data(")
+    _, _, loader = builtin_programs()["digits"].partition("def load_data(")
     imports = "from typing import Any\nimport numpy as np\nimport pyarrow.parquet\n"
-    model = {"kind": "program", "source": f"{imports}{PERCEPTRON}def load_data({reading}"}
+    model = {"kind": "program", "source": f"{imports}{MLP}def load_data({loader}"}
     return replace(digits, recipe={**digits.recipe, "model": model})
 
 
@@ -101,7 +101,7 @@ def round_seconds(records: list[TrainingRound]) -> list[float]:
     return [(later - earlier) / 1000 for earlier, later in pairwise(opened)]
 
 
-async def train_together(cluster: ProcessCluster, file: Path, shares: list[Share], rounds: int) -> Digest:
+async def train_federated(cluster: ProcessCluster, file: Path, shares: list[Share], rounds: int) -> Digest:
     """Train a job to its end, and return its id. Raises `ClusterError`, `OperatorError`."""
     job = await propose_and_approve(cluster, file, shares, rounds, Screen(Console(quiet=True)))
     async with cluster.client(shares[0].org) as client, asyncio.timeout(DONE_S_MAX):

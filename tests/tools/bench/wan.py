@@ -30,9 +30,9 @@ from node.ledger.contracts.training import TrainingRound
 from node.local.plan import Share, member_names, partition_rows, read_scenario, write_job
 from node.local.processes import START_S_MAX, ProcessCluster
 from node.local.run import settle
-from tests.tools.bench.figures import Figure, ratio
+from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.bench.namespaces import Namespaces, Shape
-from tests.tools.bench.training import read_records, round_seconds, train_baseline, train_together
+from tests.tools.bench.training import read_records, round_seconds, train_baseline, train_federated
 
 PORT = 7400
 FAR, FARTHER = Shape(delay_ms=50), Shape(delay_ms=150)
@@ -78,7 +78,7 @@ class FarApart(ProcessCluster):
 
     async def train(self, rounds: int) -> tuple[Digest, list[TrainingRound]]:
         """Train the job in the file `job.json`. Returns its id and its training rounds."""
-        job = await train_together(self, self.root / "job.json", self.shares, rounds)
+        job = await train_federated(self, self.root / "job.json", self.shares, rounds)
         return job, await asyncio.to_thread(read_records, self.folder(self.shares[0].org), job)
 
 
@@ -102,7 +102,7 @@ async def _far_apart(root: Path, shape: Shape, model: Mapping[str, object] | Non
             await asyncio.to_thread(cluster.stop)
 
 
-async def measure_delays(root: Path) -> list[Figure]:
+async def measure_delays(root: Path) -> list[Metric]:
     """`round_delays`. Raises `ClusterError`, `OperatorError`."""
     async with _far_apart(root, FAR) as cluster:
         await cluster.link()
@@ -114,7 +114,7 @@ async def measure_delays(root: Path) -> list[Figure]:
     return [ratio("round_delays", farther_ms - far_ms, FARTHER.delay_ms - FAR.delay_ms, raw)]
 
 
-async def measure_big_model(root: Path) -> list[Figure]:
+async def measure_big_model(root: Path) -> list[Metric]:
     """`big_model_over_minimum`. Raises `ClusterError`, `OperatorError`."""
     async with _far_apart(root, SLOW, BIG_MODEL) as cluster:
         await cluster.link()
@@ -130,7 +130,7 @@ async def measure_big_model(root: Path) -> list[Figure]:
     return [ratio("big_model_over_minimum", round_s - training_s, minimum_s, raw)]
 
 
-async def measure_outbound(root: Path) -> list[Figure]:
+async def measure_outbound(root: Path) -> list[Metric]:
     """`outbound_round_over_direct`. Raises `ClusterError`, `OperatorError`."""
     async with _far_apart(root, NEAR) as cluster:
         await cluster.link()
@@ -146,7 +146,7 @@ async def measure_outbound(root: Path) -> list[Figure]:
     return [ratio("outbound_round_over_direct", outbound_ms, direct_ms, raw)]
 
 
-async def measure_cut(root: Path) -> list[Figure]:
+async def measure_cut(root: Path) -> list[Metric]:
     """`cut_round_over_deadline`. Raises `ClusterError`, `OperatorError`."""
     async with _far_apart(root, NEAR) as cluster:
         await cluster.link()

@@ -30,7 +30,7 @@ from node.web.pages import FRESH_S
 from tests.tools.bench import barepage
 from tests.tools.bench.consensus import final_latencies
 from tests.tools.bench.crew import Crew
-from tests.tools.bench.figures import Figure, percentile, ratio
+from tests.tools.bench.metrics import Metric, percentile, ratio
 
 VIEWERS = 50
 TURNS = 2
@@ -40,8 +40,8 @@ ROUNDS = 1_000
 """More than the measurement needs."""
 
 
-async def measure_web(root: Path) -> list[Figure]:
-    """The three figures. Raises `ClusterError`, `OperatorError`."""
+async def measure_web(root: Path) -> list[Metric]:
+    """The three metrics. Raises `ClusterError`, `OperatorError`."""
     scenario = read_scenario("heart")
     members = member_names(scenario, None)
     cluster = ProcessCluster(root, [org for org, _ in members])
@@ -60,7 +60,7 @@ async def measure_web(root: Path) -> list[Figure]:
     return [weight, speed, viewed]
 
 
-async def _latencies(cluster: ProcessCluster, org: str, login: Login) -> Figure:
+async def _latencies(cluster: ProcessCluster, org: str, login: Login) -> Metric:
     alone, viewed = list[float](), list[float]()
     for turn in range(TURNS):
         alone += await final_latencies(cluster, org, first=2_000 * turn)
@@ -74,7 +74,7 @@ async def _latencies(cluster: ProcessCluster, org: str, login: Login) -> Figure:
     return ratio("viewers_block_p99_over_alone", raw["viewed_p99_ms"], raw["alone_p99_ms"], raw)
 
 
-async def _page(root: Path, login: Login) -> tuple[Figure, Figure]:
+async def _page(root: Path, login: Login) -> tuple[Metric, Metric]:
     port = urlsplit(login.address).port or 0
     async with await Browser.open(port, login) as browser:
         page = await browser.get("/")
@@ -89,7 +89,7 @@ async def _page(root: Path, login: Login) -> tuple[Figure, Figure]:
             own.append(await _seconds(port, login))
             others.append(await _seconds(hello["port"]))
     raw = {"page_p50_ms": median(own) * 1000, "bare_p50_ms": median(others) * 1000}
-    weight = Figure("page_kb", sum(sizes) / 1000, {"html_kb": len(page) / 1000, "files": float(len(files))})
+    weight = Metric("page_kb", sum(sizes) / 1000, {"html_kb": len(page) / 1000, "files": float(len(files))})
     return weight, ratio("page_over_bare", raw["page_p50_ms"], raw["bare_p50_ms"], raw)
 
 

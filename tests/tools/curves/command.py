@@ -32,7 +32,7 @@ class Result:
     training_rows: int
     held_out_rows: int
     curve: Curve
-    best_alone: float
+    best_local: float
     error: float | None
     """The standard error of the shared model's area; None for more than two classes."""
 
@@ -96,22 +96,22 @@ def _result(name: str, root: Path) -> Result:
     models = Path(run["model_path"]).parent
     rounds = range(1, run["rounds"] + 1)
     found = [judge((models / f"round-{number}.safetensors").read_bytes(), held_out) for number in rounds]
-    together = tuple(one.auc for one in found if one.auc is not None)
-    assert len(together) == len(rounds), "every scenario has held-out rows of all classes"
+    federated = tuple(one.auc for one in found if one.auc is not None)
+    assert len(federated) == len(rounds), "every scenario has held-out rows of all classes"
     return Result(
         members=len(run["members"]),
         training_rows=sum(read_table(path).num_rows for path in (root / name).glob("*/data/train.*")),
         held_out_rows=found[-1].rows,
-        curve=Curve(name, together, overall["auc_pooled"], overall["auc_alone_mean"]),
-        best_alone=overall["auc_alone_best"],
+        curve=Curve(name, federated, overall["auc_pooled"], overall["auc_alone_mean"]),
+        best_local=overall["auc_alone_best"],
         error=found[-1].auc_error,
     )
 
 
 def _row(name: str, result: Result) -> str:
     curve = result.curve
-    counts = (result.members, len(curve.together), result.training_rows, result.held_out_rows)
-    together = f"{curve.together[-1]:.3f}" + ("" if result.error is None else f" ± {result.error:.3f}")
-    others = (f"{area:.3f}" for area in (curve.pooled, curve.alone, result.best_alone))
-    cells = (f"[`{name}`](#{name})", *(f"{count:,}" for count in counts), together, *others)
+    counts = (result.members, len(curve.federated), result.training_rows, result.held_out_rows)
+    federated = f"{curve.federated[-1]:.3f}" + ("" if result.error is None else f" ± {result.error:.3f}")
+    others = (f"{area:.3f}" for area in (curve.centralized, curve.local_only, result.best_local))
+    cells = (f"[`{name}`](#{name})", *(f"{count:,}" for count in counts), federated, *others)
     return f"| {' | '.join(cells)} |"

@@ -11,9 +11,9 @@ STEPS = (0.005, 0.01, 0.02, 0.05, 0.1, 0.2)
 LINES_MAX = 6
 """Of the vertical scale."""
 # Each line differs from the others by its pattern, too, so that nobody needs the colours.
-TOGETHER = 'stroke="#1d4ed8" stroke-width="2.5"'
-POOLED = 'stroke="#1f2933" stroke-width="1.5" stroke-dasharray="10 5"'
-ALONE = 'stroke="#b45309" stroke-width="2" stroke-dasharray="2 4"'
+FEDERATED = 'stroke="#1d4ed8" stroke-width="2.5"'
+CENTRALIZED = 'stroke="#1f2933" stroke-width="1.5" stroke-dasharray="10 5"'
+LOCAL_ONLY = 'stroke="#b45309" stroke-width="2" stroke-dasharray="2 4"'
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,27 +21,27 @@ class Curve:
     """Areas under the ROC curve, on the held-out rows of all members."""
 
     name: str
-    together: tuple[float, ...]
+    federated: tuple[float, ...]
     """The shared model after each training round."""
-    pooled: float
+    centralized: float
     """The centralized baseline."""
-    alone: float
+    local_only: float
     """The members' own models, on average."""
 
 
 def draw(curve: Curve) -> str:
     """The whole file."""
-    last = len(curve.together)
-    ticks = _ticks((*curve.together, curve.pooled, curve.alone))
-    points = [(_x(number, last), _y(area, ticks)) for number, area in enumerate(curve.together, 1)]
-    said = ", ".join(f"{area:.3f}" for area in curve.together)
+    last = len(curve.federated)
+    ticks = _ticks((*curve.federated, curve.centralized, curve.local_only))
+    points = [(_x(number, last), _y(area, ticks)) for number, area in enumerate(curve.federated, 1)]
+    said = ", ".join(f"{area:.3f}" for area in curve.federated)
     return "\n".join(
         (
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" role="img" '
             'aria-labelledby="title text" font-family="Helvetica, Arial, DejaVu Sans, sans-serif" font-size="13">',
             f'  <title id="title">The scenario {curve.name}: AUC by training round</title>',
-            f'  <desc id="text">Federated, by round: {said}. Centralized: {curve.pooled:.3f}. '
-            f"Local-only, mean: {curve.alone:.3f}.</desc>",
+            f'  <desc id="text">Federated, by round: {said}. Centralized: {curve.centralized:.3f}. '
+            f"Local-only, mean: {curve.local_only:.3f}.</desc>",
             f'  <rect width="{WIDTH}" height="{HEIGHT}" rx="10" fill="#ffffff"/>',
             '  <g fill="#1f2933">',
             *_key(curve),
@@ -52,9 +52,9 @@ def draw(curve: Curve) -> str:
             ),
             f'    <text x="{(LEFT + RIGHT) / 2:.0f}" y="{BOTTOM + 39}" text-anchor="middle">training round</text>',
             "  </g>",
-            f'  <path d="M{LEFT} {_y(curve.pooled, ticks):.1f}H{RIGHT}" {POOLED}/>',
-            f'  <path d="M{LEFT} {_y(curve.alone, ticks):.1f}H{RIGHT}" {ALONE}/>',
-            f'  <path d="M{"L".join(f"{x:.1f} {y:.1f}" for x, y in points)}" fill="none" {TOGETHER}/>',
+            f'  <path d="M{LEFT} {_y(curve.centralized, ticks):.1f}H{RIGHT}" {CENTRALIZED}/>',
+            f'  <path d="M{LEFT} {_y(curve.local_only, ticks):.1f}H{RIGHT}" {LOCAL_ONLY}/>',
+            f'  <path d="M{"L".join(f"{x:.1f} {y:.1f}" for x, y in points)}" fill="none" {FEDERATED}/>',
             *(f'  <circle cx="{x:.1f}" cy="{y:.1f}" r="4" fill="#1d4ed8"/>' for x, y in points),
             "</svg>",
             "",
@@ -65,17 +65,17 @@ def draw(curve: Curve) -> str:
 def _key(curve: Curve) -> list[str]:
     """What each line is, with its last value: above the plot, where nothing can cover it."""
     lines = (
-        (LEFT, TOGETHER, f"federated: {curve.together[-1]:.3f}"),
-        (216, POOLED, f"centralized: {curve.pooled:.3f}"),
-        (462, ALONE, f"local-only, mean: {curve.alone:.3f}"),
+        (LEFT, FEDERATED, f"federated: {curve.federated[-1]:.3f}"),
+        (216, CENTRALIZED, f"centralized: {curve.centralized:.3f}"),
+        (462, LOCAL_ONLY, f"local-only, mean: {curve.local_only:.3f}"),
     )
     found = [
         f'    <text x="{LEFT - 8}" y="28.5" text-anchor="end">AUC</text>',
         f'    <circle cx="{LEFT + 14}" cy="24" r="4" fill="#1d4ed8"/>',
     ]
-    for x, line, words in lines:
+    for x, line, label in lines:
         found.append(f'    <path d="M{x} 24h28" {line}/>')
-        found.append(f'    <text x="{x + 35}" y="28.5">{words}</text>')
+        found.append(f'    <text x="{x + 35}" y="28.5">{label}</text>')
     return found
 
 

@@ -45,12 +45,12 @@ def build(name: str, folder: Path) -> tuple[list[bytes], Callable[[bytes], bool]
     contract = CONTRACTS[name]
     methods = sorted(contract.methods)
     bench, state, ids, corpus = _bench(contract, methods)
-    chance = random.Random(name)
+    rng = random.Random(name)
     known = _known(bench, ids)
     corpus += [
-        bytes((index, chance.randrange(len(ORGS)))) + form
+        bytes((index, rng.randrange(len(ORGS)))) + form
         for index, method in enumerate(methods)
-        for form in forms(contract.methods[method].payload, known, chance, _FORMS)
+        for form in forms(contract.methods[method].payload, known, rng, _FORMS)
     ]
     frame = Frame(
         chain=CHAIN,
@@ -107,41 +107,41 @@ def _bench(contract: Contract, methods: list[str]) -> tuple[ContractBench, State
 def _known(bench: ContractBench, ids: list[Digest]) -> Known:
     orgs = tuple(OrgId(org) for org in (*ORGS, "eve", "fay"))
     known: Known = {
-        OrgId: lambda chance: chance.choice(orgs),
-        Digest: lambda chance: chance.choice(ids),
-        PublicKey: lambda chance: PublicKey(chance.randbytes(32)),
-        Signature: lambda chance: Signature(chance.randbytes(64)),
-        Height: lambda chance: Height(chance.choice((0, 1, 2, 49, 50, 2**62))),
-        Member: lambda chance: Member(chance.choice(orgs), PublicKey(bytes(32))),
-        MemberSet: lambda chance: bench.members,
+        OrgId: lambda rng: rng.choice(orgs),
+        Digest: lambda rng: rng.choice(ids),
+        PublicKey: lambda rng: PublicKey(rng.randbytes(32)),
+        Signature: lambda rng: Signature(rng.randbytes(64)),
+        Height: lambda rng: Height(rng.choice((0, 1, 2, 49, 50, 2**62))),
+        Member: lambda rng: Member(rng.choice(orgs), PublicKey(bytes(32))),
+        MemberSet: lambda rng: bench.members,
         **known_rules(),
-        schemas.Register: lambda chance: schemas.Register(
-            chance.choice(("a", "b", "B")), "", tuple(_column(chance) for _ in range(chance.randrange(1, 4)))
+        schemas.Register: lambda rng: schemas.Register(
+            rng.choice(("a", "b", "B")), "", tuple(_column(rng) for _ in range(rng.randrange(1, 4)))
         ),
-        str: lambda chance: chance.choice(_TEXTS),
+        str: lambda rng: rng.choice(_TEXTS),
     }
-    return {**known, Report: lambda chance: _report(known, chance)}
+    return {**known, Report: lambda rng: _report(known, rng)}
 
 
-def _report(known: Known, chance: random.Random) -> Report:
+def _report(known: Known, rng: random.Random) -> Report:
     """Two statements drawn one by one would hardly ever be of one place, and go no further."""
-    first, second = draw(Statement, known, chance), draw(Statement, known, chance)
+    first, second = draw(Statement, known, rng), draw(Statement, known, rng)
     return Report(first, replace(second, org=first.org, kind=first.kind, height=first.height, round=first.round))
 
 
-def _column(chance: random.Random) -> schemas.SchemaColumn:
+def _column(rng: random.Random) -> schemas.SchemaColumn:
     """Texts drawn one by one would hardly ever make a column that a schema takes."""
-    name = chance.choice("abcdef")
-    if chance.random() < 0.7:
+    name = rng.choice("abcdef")
+    if rng.random() < 0.7:
         return schemas.SchemaColumn(name, "integer", "", "0", None, ("1", "2"), "", True, False)
     return schemas.SchemaColumn(
         name,
-        chance.choice((*schemas.TYPES, "int")),
-        chance.choice(("", "mg/dl", "\0")),
-        chance.choice(("0", "-1.5", "1e9", None)),
-        chance.choice(("9" * 40, "", None)),
-        chance.choice(((), ("a", "b"), ("a", "a"))),
-        chance.choice(("", "ä€😀", "x" * 600)),
-        chance.random() < 0.5,
-        chance.random() < 0.5,
+        rng.choice((*schemas.TYPES, "int")),
+        rng.choice(("", "mg/dl", "\0")),
+        rng.choice(("0", "-1.5", "1e9", None)),
+        rng.choice(("9" * 40, "", None)),
+        rng.choice(((), ("a", "b"), ("a", "a"))),
+        rng.choice(("", "ä€😀", "x" * 600)),
+        rng.random() < 0.5,
+        rng.random() < 0.5,
     )

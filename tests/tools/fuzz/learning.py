@@ -30,7 +30,7 @@ _RECIPE = json.dumps(
 _ROWS = "age,sex,ill\n" + "".join(f"{20 + row},{'fm'[row % 2]},{int(row > 15)}\n" for row in range(30))
 
 
-def _refused_in_words(work: Callable[[bytes], object], data: bytes) -> bool:
+def _is_rejected(work: Callable[[bytes], object], data: bytes) -> bool:
     try:
         work(data)
     except LearnerError:
@@ -47,7 +47,7 @@ def _statistics(folder: Path) -> bytes:
 
 def recipe(folder: Path) -> Built:
     """A recipe from the ledger."""
-    return [_RECIPE], lambda data: _refused_in_words(parse_recipe, data)
+    return [_RECIPE], lambda data: _is_rejected(parse_recipe, data)
 
 
 def statistics(folder: Path) -> Built:
@@ -59,24 +59,24 @@ def statistics(folder: Path) -> Built:
         blobs: Mapping[OrgId, bytes] = {OrgId("ada"): own, OrgId("bob"): data}
         return write_preprocessing(prepare(parsed, combine(parsed, blobs)))
 
-    return [own], lambda data: _refused_in_words(work, data)
+    return [own], lambda data: _is_rejected(work, data)
 
 
-def _preparation(folder: Path) -> bytes:
+def _preprocessing(folder: Path) -> bytes:
     parsed = parse_recipe(_RECIPE)
     return write_preprocessing(prepare(parsed, combine(parsed, {OrgId("ada"): _statistics(folder)})))
 
 
 def preparation(folder: Path) -> Built:
     """A preparation inside a model file."""
-    return [_preparation(folder)], lambda data: _refused_in_words(read_preprocessing, data)
+    return [_preprocessing(folder)], lambda data: _is_rejected(read_preprocessing, data)
 
 
 def model(folder: Path) -> Built:
     """A model file from another member."""
-    plan = _preparation(folder)
+    plan = _preprocessing(folder)
     whole = write_model(plan, bytes(4 * read_preprocessing(plan).length))
-    return [whole], lambda data: _refused_in_words(open_model, data)
+    return [whole], lambda data: _is_rejected(open_model, data)
 
 
 BUILDERS: dict[str, Callable[[Path], Built]] = {

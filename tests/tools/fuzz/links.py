@@ -90,17 +90,17 @@ def replica(folder: Path) -> Built:
 
 
 def _messages(orgs: tuple[OrgId, ...], own: Any) -> list[bytes]:
-    chance = random.Random("replica")
+    rng = random.Random("replica")
     known: Known = {
-        OrgId: lambda chance: chance.choice(orgs),
-        Digest: lambda chance: Digest(chance.choice((bytes(32), own.id))),
-        PublicKey: lambda chance: PublicKey(bytes(32)),
-        Signature: lambda chance: Signature(chance.randbytes(64)),
-        Height: lambda chance: Height(chance.choice((0, 1, 1, 1, 2, 2**62))),
+        OrgId: lambda rng: rng.choice(orgs),
+        Digest: lambda rng: Digest(rng.choice((bytes(32), own.id))),
+        PublicKey: lambda rng: PublicKey(bytes(32)),
+        Signature: lambda rng: Signature(rng.randbytes(64)),
+        Height: lambda rng: Height(rng.choice((0, 1, 1, 1, 2, 2**62))),
     }
     message: Any = PeerMessage
     corpus = [
-        bytes((index,)) + form for index, kind in enumerate(get_args(message)) for form in forms(kind, known, chance, 6)
+        bytes((index,)) + form for index, kind in enumerate(get_args(message)) for form in forms(kind, known, rng, 6)
     ]
     valid = (Transactions((own.encoded,) * 3), Tip(Height(0), Digest(bytes(32))), BlocksRequest(Height(1), 9))
     corpus += [encode(one, message) for one in valid]

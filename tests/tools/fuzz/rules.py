@@ -76,23 +76,23 @@ def known_rules() -> Known:
     """Rule sets that are often nearly right."""
     return {
         RuleSet: _rule_set,
-        Deploy: lambda chance: Deploy(_rule_set(chance)),
-        Upgrade: lambda chance: Upgrade(_rule_set(chance), Height(chance.choice((0, 51, 52, 100, 2**62)))),
+        Deploy: lambda rng: Deploy(_rule_set(rng)),
+        Upgrade: lambda rng: Upgrade(_rule_set(rng), Height(rng.choice((0, 51, 52, 100, 2**62)))),
     }
 
 
-def _rule_set(chance: random.Random) -> RuleSet:
-    conditions = CONDITIONS[: chance.choice((2, 10, 10, 14))]
+def _rule_set(rng: random.Random) -> RuleSet:
+    conditions = CONDITIONS[: rng.choice((2, 10, 10, 14))]
     lines = tuple(
-        Line(chance.choice(conditions), chance.choice(list(Outcome)), "x" * chance.choice((0, 0, 2, 2, 200, 201)))
-        for _ in range(chance.choice((0, 1, 2, 3)))
+        Line(rng.choice(conditions), rng.choice(list(Outcome)), "x" * rng.choice((0, 0, 2, 2, 200, 201)))
+        for _ in range(rng.choice((0, 1, 2, 3)))
     )
     return RuleSet(
-        chance.choice(("a", "a", "b", "b", "Bad")),
-        chance.choice((("x",), ("x",), ("y",), ("y",), (), ("x", "y"))),
-        chance.choice(((), (), (), (Date("opening", 5),), (Date("A", -1),))),
+        rng.choice(("a", "a", "b", "b", "Bad")),
+        rng.choice((("x",), ("x",), ("y",), ("y",), (), ("x", "y"))),
+        rng.choice(((), (), (), (Date("opening", 5),), (Date("A", -1),))),
         lines,
-        Otherwise(chance.choice(list(Outcome)), ""),
+        Otherwise(rng.choice(list(Outcome)), ""),
     )
 
 

@@ -20,7 +20,7 @@ from tests.tools.fuzz.mutate import spoil
 from tests.tools.fuzz.targets import PreparedTarget, Target
 
 BATCH = 1_000
-"""Inputs drawn from one source of chance; a run's parts begin at its multiples."""
+"""Inputs drawn from one random generator; a run's parts begin at its multiples."""
 SAMPLE_EVERY = 2_000
 """Of so many inputs, the memory of one is measured; the first of each part is."""
 MEMORY_PER_BYTE_MAX = 400
@@ -61,15 +61,15 @@ class Hangs(Exception):
 
 def run_target(target: Target, seed: int, first: int, inputs: int) -> Tally:
     """Feed inputs number `first` (a multiple of `BATCH`) and so on."""
-    assert first % BATCH == 0, "parts begin where a source of chance begins"
+    assert first % BATCH == 0, "parts begin where a random generator begins"
     tally = Tally(target.name)
     with tempfile.TemporaryDirectory(prefix="lepton-fuzz-", dir=_SCRATCH) as folder:
         prepared = target.prepare(Path(folder))
         began = time.process_time()
         for start in range(first, first + inputs, BATCH):
-            chance = random.Random(f"{seed} {target.name} {start}")
+            rng = random.Random(f"{seed} {target.name} {start}")
             with _alarm():
-                _feed_batch(target, prepared, chance, min(BATCH, first + inputs - start), tally)
+                _feed_batch(target, prepared, rng, min(BATCH, first + inputs - start), tally)
             if len(tally.failures) >= FAILURES_MAX:
                 break
         tally.seconds = time.process_time() - began
@@ -86,10 +86,10 @@ def feed_one(target: Target, data: bytes) -> Tally:
     return tally
 
 
-def _feed_batch(target: Target, prepared: PreparedTarget, chance: random.Random, inputs: int, tally: Tally) -> None:
+def _feed_batch(target: Target, prepared: PreparedTarget, rng: random.Random, inputs: int, tally: Tally) -> None:
     corpus = prepared.corpus
     for _ in range(inputs):
-        data = spoil(corpus[int(chance.random() * len(corpus))], corpus, chance)
+        data = spoil(corpus[int(rng.random() * len(corpus))], corpus, rng)
         _feed(target, prepared, data, tally, measured=tally.inputs % SAMPLE_EVERY == 0)
         if len(tally.failures) >= FAILURES_MAX:
             return

@@ -74,11 +74,11 @@ class Target:
 
 ORGS = tuple(OrgId(org) for org in ("ada", "bob", "cid", "dot"))
 KNOWN: Known = {
-    OrgId: lambda chance: chance.choice(ORGS),
-    Digest: lambda chance: Digest(chance.randbytes(32)),
-    PublicKey: lambda chance: PublicKey(chance.randbytes(32)),
-    Signature: lambda chance: Signature(chance.randbytes(64)),
-    Height: lambda chance: Height(chance.choice((0, 1, 2, 2**62))),
+    OrgId: lambda rng: rng.choice(ORGS),
+    Digest: lambda rng: Digest(rng.randbytes(32)),
+    PublicKey: lambda rng: PublicKey(rng.randbytes(32)),
+    Signature: lambda rng: Signature(rng.randbytes(64)),
+    Height: lambda rng: Height(rng.choice((0, 1, 2, 2**62))),
 }
 
 
@@ -112,8 +112,8 @@ def _codec(name: str, hint: Any, of: Any = None) -> Target:
     """`of` is the arm of the union `hint` that the corpus is drawn from."""
 
     def prepare(folder: Path) -> PreparedTarget:
-        chance = random.Random(name)
-        drawn = forms(of or hint, KNOWN, chance, CORPUS)
+        rng = random.Random(name)
+        drawn = forms(of or hint, KNOWN, rng, CORPUS)
         if of is not None:
             drawn = [bytes((get_args(hint).index(of),)) + form for form in drawn]
         return PreparedTarget(drawn, partial(feed_codec, hint))

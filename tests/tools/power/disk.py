@@ -28,17 +28,17 @@ class _File:
             _apply(self.durable, change)
         self.pending.clear()
 
-    def crashed(self, chance: random.Random, mood: float) -> bytes:
+    def crashed(self, rng: random.Random, mood: float) -> bytes:
         """One content that a crash could leave; `mood` is how much of what is pending tends to be there."""
         content = bytearray(self.durable)
         for change in self.pending:
             if isinstance(change, Truncate):
-                if chance.random() < mood:
+                if rng.random() < mood:
                     _apply(content, change)
                 continue
             for start, piece in _sectors(change):
-                if chance.random() < mood:
-                    part = piece if chance.random() < 0.95 else piece[: chance.randrange(len(piece))]
+                if rng.random() < mood:
+                    part = piece if rng.random() < 0.95 else piece[: rng.randrange(len(piece))]
                     _apply(content, Write(change.path, start, part))
         return bytes(content)
 
@@ -99,15 +99,15 @@ class Disk:
                 _move(self._durable, move, file)
         self._moves = [(move, file) for move, file in self._moves if _folder(move.path) != folder]
 
-    def crash(self, chance: random.Random) -> dict[str, bytes]:
+    def crash(self, rng: random.Random) -> dict[str, bytes]:
         """One disk that the power's loss could leave at this moment: files by path."""
-        mood = chance.choice((0.0, 0.1, 0.5, 0.9, 1.0))
+        mood = rng.choice((0.0, 0.1, 0.5, 0.9, 1.0))
         names = dict(self._durable)
         for move, file in self._moves:
-            if chance.random() < mood:
+            if rng.random() < mood:
                 _move(names, move, file)
         # Two names of one file, one of them on its way out, hold the same bytes.
-        contents = {id(file): file.crashed(chance, mood) for file in names.values()}
+        contents = {id(file): file.crashed(rng, mood) for file in names.values()}
         return {path: contents[id(file)] for path, file in names.items()}
 
 

@@ -92,7 +92,7 @@ class NotedStore:
         self._journal.mark(Acknowledged(height))
 
 
-class NotedShelf(SnapshotFiles):
+class RecordedSnapshotStore(SnapshotFiles):
     """The production's snapshots; the chunks that it keeps are noted."""
 
     def __init__(self, root: Path, journal: Journal) -> None:
@@ -155,7 +155,7 @@ class EngineMember:
         self._stack.push_async_callback(inner.close)
         store, snapshot_store = (
             NotedStore(inner, self.journal, self.digests),
-            NotedShelf(self.folder / SNAPSHOTS, self.journal),
+            RecordedSnapshotStore(self.folder / SNAPSHOTS, self.journal),
         )
         self.journal.mark(Acknowledged(0))
         replica = restarted(founding, self.org, inner.chain, log)
@@ -247,7 +247,7 @@ class NotedTransport:
 class EngineLife:
     """The members of one network; the first one's folder is `folder`, the others' lie below `beside`."""
 
-    def __init__(self, folder: Path, beside: Path, journal: Journal, chance: random.Random) -> None:
+    def __init__(self, folder: Path, beside: Path, journal: Journal, rng: random.Random) -> None:
         self.founding = Founding()
         network = MemoryNetwork()
         first, *others = self.founding.node_signers
@@ -255,7 +255,7 @@ class EngineLife:
         self.others = [
             EngineMember(org, self.founding, network, beside / org, Journal(), OTHERS_TERMS) for org in others
         ]
-        self._chance = chance
+        self._rng = rng
         self._nonce = 0
 
     async def live(self, turns: int) -> dict[int, Digest]:
@@ -270,14 +270,14 @@ class EngineLife:
             await self._finished("incoming", lambda: self._be_away(AWAY_BLOCKS[1]))
             for _ in range(turns):
                 await self._agree(self.recorded)
-                match self._chance.choice(("agree", "restart", "away")):
+                match self._rng.choice(("agree", "restart", "away")):
                     case "agree":
                         await self._agree(self.recorded)
                     case "restart":
                         await self.recorded.stop()
                         await self.recorded.start()
                     case "away":
-                        await self._be_away(self._chance.randint(*AWAY_BLOCKS))
+                        await self._be_away(self._rng.randint(*AWAY_BLOCKS))
             await self._caught_up()
             blocks = self._digests(members)
         finally:
@@ -288,7 +288,7 @@ class EngineLife:
 
     async def _agree(self, at: EngineMember) -> None:
         """A few transactions handed in at a member, and the blocks that they come to."""
-        transactions = tuple(self._transaction(at.org) for _ in range(self._chance.choice((1, 3, 20))))
+        transactions = tuple(self._transaction(at.org) for _ in range(self._rng.choice((1, 3, 20))))
         await self._until(lambda: len(at.engine.replica.tips) >= len(self.others) - 1)
         await at.engine.submit(transactions)
         async with asyncio.timeout(WAIT_S):

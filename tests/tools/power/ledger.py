@@ -36,12 +36,12 @@ class Promise:
 class Life:
     """Blocks of a chain of its own, written below `folder`."""
 
-    def __init__(self, folder: Path, journal: Journal, chance: random.Random) -> None:
+    def __init__(self, folder: Path, journal: Journal, rng: random.Random) -> None:
         self.chain = MemoryChain(Founding())
         self.durable = -1
         self._folder = folder
         self._journal = journal
-        self._chance = chance
+        self._rng = rng
         self._store: SqliteStore | None = None
         self._made = 0
 
@@ -78,12 +78,12 @@ class Life:
         await self.open()
         end = self.chain.height + blocks
         while self.chain.height < end:
-            match self._chance.choice(("agree", "agree", "agree", "catch up", "restart")):
+            match self._rng.choice(("agree", "agree", "agree", "catch up", "restart")):
                 case "agree":
-                    await self.commit(self._chance.choice((0, 1, 5, 30)))
+                    await self.commit(self._rng.choice((0, 1, 5, 30)))
                 case "catch up":
-                    for _ in range(self._chance.randrange(1, 6)):
-                        await self.commit(self._chance.choice((1, 10)), durable=False)
+                    for _ in range(self._rng.randrange(1, 6)):
+                        await self.commit(self._rng.choice((1, 10)), durable=False)
                     await self.sync()
                 case "restart":
                     await self.close()

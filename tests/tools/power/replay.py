@@ -45,38 +45,38 @@ F = TypeVar("F", bound=Taken)
 
 
 def crash_points(
-    journal: Journal, chance: random.Random, points: int, facts: F, at_syncs: float = 1.0
+    journal: Journal, rng: random.Random, points: int, facts: F, at_syncs: float = 1.0
 ) -> Iterator[tuple[dict[str, bytes], F]]:
     """Disks, and in `facts` what the program was told by then: before and after syncs, and so many drawn between them.
 
     `at_syncs` is how many of the syncs, as a share.
     """
     events, disk = journal.events, Disk()
-    drawn = set(chance.sample(range(len(events)), min(points, len(events))))
+    drawn = set(rng.sample(range(len(events)), min(points, len(events))))
     for at, event in enumerate(events):
-        at_sync = isinstance(event, Sync) and chance.random() < at_syncs
+        at_sync = isinstance(event, Sync) and rng.random() < at_syncs
         if at_sync or at in drawn:
-            yield disk.crash(chance), facts
+            yield disk.crash(rng), facts
         disk.take(event)
         if at_sync:
-            yield disk.crash(chance), facts
+            yield disk.crash(rng), facts
         if isinstance(event, Mark):
             facts.take(event)
-    yield disk.crash(chance), facts
+    yield disk.crash(rng), facts
 
 
 async def lose_power(scratch: Path, seed: int, blocks: int, points: int) -> Crashes:
     """Record a life of so many turns below `scratch`, and crash it. Raises what the checks raise."""
-    chance, journal = random.Random(seed), Journal()
+    rng, journal = random.Random(seed), Journal()
     folder, again = scratch / "recorded", scratch / "reopened"
     folder.mkdir()
     again.mkdir()
-    life = VotingLife(folder, journal, chance)
+    life = VotingLife(folder, journal, rng)
     with recording(folder, journal):
         await life.live(blocks)
     chain = life.ledger.chain
     beyond: Counter[int] = Counter()
-    for image, facts in crash_points(journal, chance, points, Facts()):
+    for image, facts in crash_points(journal, rng, points, Facts()):
         write_image(image, folder, again)
         wholly = beyond.total() % WHOLLY_EVERY == 0
         height = await check_reopened(again, chain, facts.promise, wholly=wholly)
@@ -102,12 +102,12 @@ class EngineRecord:
         return await check_folder(again, self.life.founding, member, self.blocks, facts, wholly=wholly)
 
 
-async def record_engine(scratch: Path, chance: random.Random, turns: int) -> EngineRecord:
+async def record_engine(scratch: Path, rng: random.Random, turns: int) -> EngineRecord:
     """An engine's life of so many turns below `scratch`."""
     journal = Journal()
     folder, beside = scratch / "recorded", scratch / "beside"
     folder.mkdir()
-    life = EngineLife(folder, beside, journal, chance)
+    life = EngineLife(folder, beside, journal, rng)
     with recording(folder, journal):
         blocks = await life.live(turns)
     return EngineRecord(life, folder, journal, blocks)
@@ -118,11 +118,11 @@ async def lose_engine_power(scratch: Path, seed: int, turns: int, points: int) -
 
     The disk of a crash that fails is left in `scratch/reopened`: that life cannot be had again.
     """
-    chance = random.Random(seed)
-    record = await record_engine(scratch, chance, turns)
+    rng = random.Random(seed)
+    record = await record_engine(scratch, rng, turns)
     journal = record.journal
     beyond: Counter[int] = Counter()
-    for image, facts in crash_points(journal, chance, points, EngineFacts()):
+    for image, facts in crash_points(journal, rng, points, EngineFacts()):
         wholly = beyond.total() % WHOLLY_EVERY == 0
         height = await record.check(image, facts, scratch / "reopened", wholly=wholly)
         beyond[height - max(0, facts.durable)] += 1

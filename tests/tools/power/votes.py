@@ -33,11 +33,11 @@ class Signed:
 class VotingLife:
     """A `Life` with a vote log."""
 
-    def __init__(self, folder: Path, journal: Journal, chance: random.Random) -> None:
-        self.ledger = Life(folder, journal, chance)
+    def __init__(self, folder: Path, journal: Journal, rng: random.Random) -> None:
+        self.ledger = Life(folder, journal, rng)
         self._folder = folder
         self._journal = journal
-        self._chance = chance
+        self._rng = rng
         self._files = RecordingFiles(journal)
         self._log: FileVoteLog | None = None
         self._written = 0
@@ -61,15 +61,15 @@ class VotingLife:
         """One height: two or more appends, the block, and what was signed is forgotten. Raises `StoreError`."""
         assert self._log is not None, "opened"
         height = Height(self.ledger.chain.height + 1)
-        for _ in range(self._chance.randrange(1, 4)):
+        for _ in range(self._rng.randrange(1, 4)):
             await self.sign(height)
-        await self.ledger.commit(self._chance.choice((0, 1, 8)))
+        await self.ledger.commit(self._rng.choice((0, 1, 8)))
         await self._log.forget(height)
 
     async def sign(self, height: Height) -> None:
         """One append of one to three entries. Raises `StoreError`."""
         assert self._log is not None, "opened"
-        entries = tuple(self._entry() for _ in range(self._chance.randrange(1, 4)))
+        entries = tuple(self._entry() for _ in range(self._rng.randrange(1, 4)))
         await self._log.append(height, entries)
         self._journal.mark(Signed(height, entries))
 
@@ -77,7 +77,7 @@ class VotingLife:
         """So many turns of agreeing, catching up, restarting, and writing the log anew. Raises `StoreError`."""
         await self.open()
         for _ in range(heights):
-            match self._chance.choice(("agree", "agree", "agree", "catch up", "restart", "anew")):
+            match self._rng.choice(("agree", "agree", "agree", "catch up", "restart", "anew")):
                 case "agree":
                     await self.agree()
                 case "catch up":
@@ -95,7 +95,7 @@ class VotingLife:
 
     def _entry(self) -> bytes:
         self._written += 1
-        size = LONG_BYTES if self._chance.random() < 0.1 else self._chance.randrange(1, 400)
+        size = LONG_BYTES if self._rng.random() < 0.1 else self._rng.randrange(1, 400)
         return self._written.to_bytes(8, "big") + bytes(size)
 
 

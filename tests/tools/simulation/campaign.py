@@ -32,7 +32,7 @@ class Campaign:
     """Least and most; a seed's number of members follows from the seed."""
     faulty_ms: int = 20_000
     transactions: int = 6
-    liars: int | None = None
+    byzantine: int | None = None
     """At most so many, never more than f; None draws from each seed."""
     twins: bool = False
     real_signatures: bool = False
@@ -47,21 +47,21 @@ class Campaign:
             members=least + seed % (most - least + 1),
             faulty_ms=self.faulty_ms,
             transactions=self.transactions,
-            liars=self.liars,
+            byzantine=self.byzantine,
             real_signatures=self.real_signatures or seed % REAL_SIGNATURES_EVERY == 0,
         )
 
     def command(self, seed: int) -> str:
         """The line that replays one seed."""
-        words = [f"scripts/sim --seed {seed} --seeds 1 --members {self.plan(seed).members}"]
+        arguments = [f"scripts/sim --seed {seed} --seeds 1 --members {self.plan(seed).members}"]
         if self.twins:
-            words.append("--twins")
+            arguments.append("--twins")
         else:
-            words.append(f"--minutes {self.faulty_ms / 60_000:.9g} --transactions {self.transactions}")
-            words.append(f"--byzantine {'drawn' if self.liars is None else self.liars}")
+            arguments.append(f"--minutes {self.faulty_ms / 60_000:.9g} --transactions {self.transactions}")
+            arguments.append(f"--byzantine {'drawn' if self.byzantine is None else self.byzantine}")
         if self.real_signatures:
-            words.append("--ed25519")
-        return " ".join(words)
+            arguments.append("--ed25519")
+        return " ".join(arguments)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ class Failure:
 
     seed: int
     members: int
-    words: str
+    reason: str
     replay: str
 
 
@@ -86,7 +86,7 @@ class CampaignReport:
     blocks: int
     events: int
     crashes: int
-    with_liars: int
+    with_byzantine: int
     rounds_max: int
     progress_ms_max: int
     progress_bound: str
@@ -180,10 +180,10 @@ def _sum_up(
         blocks=sum(outcome.height for outcome in outcomes),
         events=sum(outcome.events for outcome in outcomes),
         crashes=sum(outcome.crashes for outcome in outcomes),
-        with_liars=sum(bool(outcome.liars) for outcome in outcomes),
+        with_byzantine=sum(bool(outcome.byzantine) for outcome in outcomes),
         rounds_max=max((outcome.rounds_max for outcome in outcomes), default=0),
         progress_ms_max=max((outcome.progress_ms for outcome in outcomes), default=0),
-        progress_bound=f"({PROGRESS_TIMEOUTS} + liars + silent) x {TIMEOUT_MAX_MS} ms",
+        progress_bound=f"({PROGRESS_TIMEOUTS} + adversaries + silent) x {TIMEOUT_MAX_MS} ms",
         virtual_s=sum(outcome.virtual_ms for outcome in outcomes) / 1000,
         seconds=seconds,
         jobs=jobs,

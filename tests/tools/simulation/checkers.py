@@ -5,7 +5,7 @@
 - No vote contradicts an earlier one, also across restarts; nothing is sent before it is on disk; no member prepares
   what is not justified, commits without a quorum of prepares, or forgets its lock in a round change.
 - The state is the header's on every member, and so are the receipts, none of which is of a contract's own fault.
-- A correct member is not accused of what only liars do. Memory is bounded.
+- A correct member is not accused of what only adversaries do. Memory is bounded.
 """
 
 from collections import defaultdict
@@ -37,9 +37,9 @@ from node.ledger.genesis import genesis_members
 from node.ledger.memory import MemoryState
 from node.ledger.tree import state_root, updated
 from tests.tools.simulation import coverage
+from tests.tools.simulation.admissions import AdmissionChecker
 from tests.tools.simulation.coverage import Coverage
 from tests.tools.simulation.disk import Disk
-from tests.tools.simulation.entrance import Entrance
 from tests.tools.simulation.oracle import Oracle, proposer, quorum
 
 _MESSAGE: Any = PeerMessage
@@ -62,10 +62,10 @@ class Broken(AssertionError):
     """A rule that must always hold does not."""
 
 
-def require(holds: bool, words: str) -> None:
+def require(holds: bool, reason: str) -> None:
     """Raises `Broken` with the words unless it holds."""
     if not holds:
-        raise Broken(words)
+        raise Broken(reason)
 
 
 class Checkers:
@@ -76,7 +76,7 @@ class Checkers:
         self._read = read
         self.coverage = Coverage()
         self._chain = chain
-        self.liars: frozenset[OrgId] = frozenset()
+        self.byzantine: frozenset[OrgId] = frozenset()
         """Members that keep no rule; the others must keep all of them all the same."""
         self.rotating = False
         """Whether a member presented a card with a new node key."""
@@ -89,7 +89,7 @@ class Checkers:
         """The member set in force at each height, as the chain says it."""
         self._tolerance_ms = genesis.body.parameters.time_tolerance_ms
         self._oracle = Oracle(chain, verify)
-        self._entrance = Entrance(read)
+        self._admissions = AdmissionChecker(read)
         self._receipts: dict[int, bytes] = {}
         self._seen: set[bytes] = set()
         self._prepares: dict[tuple[int, int, Digest], list[Vote]] = defaultdict(list)
@@ -110,7 +110,7 @@ class Checkers:
     # What members do
 
     def posted(self, data: bytes) -> None:
-        """Anybody, liar or not, sends this to anybody."""
+        """Anybody, adversary or not, sends this to anybody."""
         if data in self._seen:
             return
         self._seen.add(data)
@@ -122,7 +122,7 @@ class Checkers:
 
     def persisted(self, org: OrgId, entry: bytes, walls_ms: tuple[int, int]) -> None:
         """An entry is in the member's vote log, synced; its clock shows something between these."""
-        if org in self.liars:
+        if org in self.byzantine:
             return
         self._persisted.add((org, entry))
         if org in self.wiped:
@@ -147,7 +147,7 @@ class Checkers:
 
     def sent(self, org: OrgId, data: bytes) -> None:
         """A member sends a message."""
-        if org in self.liars or (org, data) in self._persisted:
+        if org in self.byzantine or (org, data) in self._persisted:
             return
         message: PeerMessage = self._read(_MESSAGE, data)
         if isinstance(message, Proposal | Vote | RoundChange):
@@ -156,9 +156,9 @@ class Checkers:
 
     def accused(self, org: OrgId, fault: PeerFault) -> None:
         """A member says that a peer did what no correct member does."""
-        if org in self.liars or fault.peer in self.liars:
+        if org in self.byzantine or fault.peer in self.byzantine:
             return
-        blameless = any(words in fault.reason for words in BLAMELESS)
+        blameless = any(text in fault.reason for text in BLAMELESS)
         # Who is a block behind does not know a new key yet, and cannot tell its signature from a bad one.
         blameless = blameless or (self.rotating and "bad-signature" in fault.reason)
         require(blameless, f"{org} accuses the correct member {fault.peer}: {fault.reason}")
@@ -176,12 +176,12 @@ class Checkers:
         No message would show a violation: within a batch of fetched blocks, the replica takes no other input.
         """
         status = replica.height_status
-        if org not in self.liars and status is not None and status.height <= replica.height:
+        if org not in self.byzantine and status is not None and status.height <= replica.height:
             require(status.deadline_ms is None, f"{org} still runs a round at height {status.height}, which is final")
 
     def committed(self, org: OrgId, certified: CertifiedBlock, receipts: Sequence[Receipt], disk: Disk) -> None:
         """A member has written a block."""
-        if org in self.liars:
+        if org in self.byzantine:
             return
         header, certificate = certified.block.header, certified.certificate
         height = header.height
@@ -195,12 +195,12 @@ class Checkers:
         require(told == b"".join(encode(r) for r in receipts), f"{org} has other receipts of height {height}")
         failed = [receipt for receipt in receipts if receipt.reason == CONTRACT_FAILED]
         require(not failed, f"a transaction of height {height} met a fault of its contract")
-        self._entrance.see(certified, receipts, self.sets[height])
+        self._admissions.see(certified, receipts, self.sets[height])
         self._check_sets(org, certified, disk)
         self._check_parent(certified)
         for transaction in certified.block.transactions:
             author = transaction.body.org
-            known = transaction.id in self.submitted or author in self.liars
+            known = transaction.id in self.submitted or author in self.byzantine
             require(transaction.body.chain == self._chain, f"height {height} includes a transaction of another chain")
             require(transaction.body.valid_until_ms >= header.time_ms, f"height {height} includes what was over")
             require(known, f"nobody submitted a transaction of {author} in height {height}")
@@ -312,8 +312,8 @@ class Checkers:
         require(bool(after), f"height {header.height} leaves the member set empty")
         require(len(changed) <= allowed, f"height {header.height} changes {len(changed)} members, at most {allowed}")
         for name in changed - set(before) if is_new else ():
-            require(name in self._entrance.ready, f"{name} votes, whom no quorum admitted or who was not ready")
-            self._entrance.forget(name)
+            require(name in self._admissions.ready, f"{name} votes, whom no quorum admitted or who was not ready")
+            self._admissions.forget(name)
             self.coverage.note(coverage.ADMISSION)
         for name in changed & set(before):
             if name in after:

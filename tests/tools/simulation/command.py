@@ -18,10 +18,10 @@ from tests.tools.simulation.twins import MEMBERS as TWINS_MEMBERS
 TRANSACTIONS_PER_SECOND = 0.3
 PROGRESS_EVERY = 200
 _EXAMPLES = """examples:
-  scripts/sim --seed 1 --seeds 500                     four members, all faults, liars in some seeds
+  scripts/sim --seed 1 --seeds 500                     four members, all faults, adversaries in some seeds
   scripts/sim --seeds 1000 --members 4-10 --jobs 2     each seed with 4 to 10 members
   scripts/sim --twins --seeds 2000 --members 4-7       schedules of twins
-  scripts/sim --byzantine 1 --minutes 2                one liar in every seed, two virtual minutes of faults
+  scripts/sim --byzantine 1 --minutes 2                one adversary in every seed, two virtual minutes of faults
   scripts/sim --bugs --seeds 60                        every seeded bug: caught or not
   scripts/sim --seed 290 --seeds 1 --replay            one seed, twice, compared
 """
@@ -40,9 +40,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
         run = done
         if isinstance(last, Failure):
             failed += 1
-            _tell(f"seed {last.seed} FAILED: {last.words}\n  replay it with: {last.replay}")
+            _tell(f"seed {last.seed} FAILED: {last.reason}\n  replay it with: {last.replay}")
         elif campaign.seeds == 1:
-            _tell(f"seed {last.seed}: height {last.height}, head {last.head.hex()[:16]}, liars {list(last.liars)}")
+            _tell(
+                f"seed {last.seed}: height {last.height}, head {last.head.hex()[:16]}, Byzantine {list(last.byzantine)}"
+            )
         elif done % PROGRESS_EVERY == 0:
             _tell(f"{done} of {campaign.seeds} seeds")
 
@@ -67,9 +69,9 @@ def _hunt(options: argparse.Namespace) -> int:
             results = hunt_all(options.seeds, options.jobs, tell=lambda caught: _tell(_of_bug(caught)))
     except KeyboardInterrupt:
         return signals.interrupted("sim")
-    found = sum(caught.words is not None for caught in results)
+    found = sum(caught.reason is not None for caught in results)
     if options.json:
-        bugs = [{"bug": c.bug.name, "file": f"node/{c.bug.path}", "caught_by": c.words} for c in results]
+        bugs = [{"bug": c.bug.name, "file": f"node/{c.bug.path}", "caught_by": c.reason} for c in results]
         print(json.dumps({"kind": "bugs", "bugs": bugs, "caught": found, "of": len(results)}, indent=1))
     else:
         print(f"{found} of {len(results)} seeded bugs caught; at least {CAUGHT_SHARE_MIN:.0%} must be")
@@ -77,9 +79,8 @@ def _hunt(options: argparse.Namespace) -> int:
 
 
 def _of_bug(caught: Caught) -> str:
-    return (
-        f"{'caught    ' if caught.words else 'NOT CAUGHT'} {caught.bug.name} ({caught.bug.path}): {caught.words or ''}"
-    )
+    verdict = "caught    " if caught.reason else "NOT CAUGHT"
+    return f"{verdict} {caught.bug.name} ({caught.bug.path}): {caught.reason or ''}"
 
 
 def _campaign(options: argparse.Namespace) -> Campaign:
@@ -94,7 +95,7 @@ def _campaign(options: argparse.Namespace) -> Campaign:
         members=options.members or default,
         faulty_ms=faulty_ms,
         transactions=transactions,
-        liars=options.byzantine,
+        byzantine=options.byzantine,
         twins=options.twins,
         real_signatures=options.ed25519,
         replay=options.replay,
@@ -117,7 +118,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--jobs", type=count, default=os.cpu_count() or 1, help="processes (default: one per core)")
     parser.add_argument(
         "--byzantine",
-        type=_liars,
+        type=_byzantine_count,
         default=None,
         metavar="N",
         help="members that lie: a number (never more than f), or `drawn` from each seed (default)",
@@ -152,7 +153,7 @@ def _members(text: str) -> tuple[int, int]:
     return found
 
 
-def _liars(text: str) -> int | None:
+def _byzantine_count(text: str) -> int | None:
     return None if text == "drawn" else count_or_none(text)
 
 
@@ -166,7 +167,7 @@ def _print(report: CampaignReport) -> None:
     )
     print(
         f"{report.virtual_s:.0f} virtual seconds, {report.speed:.0f} per second; blocks {report.blocks}, "
-        f"crashes {report.crashes}, seeds with liars {report.with_liars}, highest round {report.rounds_max}"
+        f"crashes {report.crashes}, seeds with adversaries {report.with_byzantine}, highest round {report.rounds_max}"
     )
     print(f"slowest progress after healing {report.progress_ms_max} ms; bound {report.progress_bound}")
     for name, seeds in report.coverage.items():

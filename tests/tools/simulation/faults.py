@@ -7,10 +7,10 @@ from node.base.codec import encode
 from node.base.types import OrgId
 from node.ledger.contracts import membership
 from node.ledger.contracts.membership.types import Motion, Present, Remove, Support
-from tests.tools.simulation.arrivals import end_halts, plan_arrivals
+from tests.tools.simulation.byzantine import draw_adversary
 from tests.tools.simulation.checkers import require
+from tests.tools.simulation.joins import end_halts, plan_joins
 from tests.tools.simulation.labels import CRASH_PAIRS
-from tests.tools.simulation.liars import draw_liar
 from tests.tools.simulation.member import Crashes, SimulatedMember
 from tests.tools.simulation.network import CALM, Weather
 from tests.tools.simulation.plan import Plan, RunOutcome
@@ -20,7 +20,7 @@ from tests.tools.simulation.snapshots import run_snapshots
 
 PROGRESS_TIMEOUTS = 3
 """Capped time-outs from healing to the next block: one in which the members come to one round, one for a proposer
-that cannot propose yet, one to decide. Each liar may waste one more, as a proposer."""
+that cannot propose yet, one to decide. Each adversary may waste one more, as a proposer."""
 HEALING_MS_MAX = 180_000
 """Until all members, also those that lack much, stand at one head."""
 HEALED_HEIGHTS = 2
@@ -28,8 +28,8 @@ HEALED_HEIGHTS = 2
 SKEW_MS_MAX = 3_000
 """How wrong a correct member's clock is: two of them differ by less than the tolerance of block times."""
 SKEW_LARGE_MS = 3_600_000
-"""How wrong the clock of at most f members is, liars counted, until it heals."""
-LIAR_ACT_MS = 400
+"""How wrong the clock of at most f members is, adversaries counted, until it heals."""
+ADVERSARY_ACT_MS = 400
 BEHIND_EVERY = 4
 """One seed of so many has a member far behind besides, that takes a snapshot, and another one that takes rows."""
 STORM_MS_MAX = 4_000
@@ -39,13 +39,13 @@ STORM_MS_MAX = 4_000
 def run_seed(plan: Plan) -> RunOutcome:
     """Faults, healing, checks. Raises `Broken` with what does not hold."""
     simulation = Simulation(plan)
-    _plan_liars(simulation)
+    _plan_adversaries(simulation)
     _plan_network(simulation)
     _plan_clocks_and_disks(simulation)
     _plan_crashes(simulation)
     _plan_transactions(simulation)
     _plan_membership(simulation)
-    plan_arrivals(simulation)
+    plan_joins(simulation)
     simulation.start()
     simulation.run(plan.faulty_ms)
     heal(simulation)
@@ -57,7 +57,7 @@ def run_seed(plan: Plan) -> RunOutcome:
 
 
 def heal(simulation: Simulation) -> None:
-    """No more faults, but for the liars, who go on lying."""
+    """No more faults, but for the adversaries, who go on lying."""
     simulation.network.weather = CALM
     for member in simulation.members.values():
         member.crashes = Crashes()
@@ -96,7 +96,7 @@ def check_progress(simulation: Simulation) -> None:
 def progress_ms_max(simulation: Simulation) -> int:
     """How long the first block after healing may take: who lies, or has lost its vote log, may be the next proposer."""
     silent = [member for member in _voters(simulation) if _is_silent(member)]
-    timeouts = PROGRESS_TIMEOUTS + len(simulation.checkers.liars) + len(silent)
+    timeouts = PROGRESS_TIMEOUTS + len(simulation.checkers.byzantine) + len(silent)
     return timeouts * simulation.plan.parameters.round_timeout_max_ms
 
 
@@ -127,18 +127,18 @@ def _restless(simulation: Simulation) -> str:
 # What is drawn
 
 
-def _plan_liars(simulation: Simulation) -> None:
+def _plan_adversaries(simulation: Simulation) -> None:
     rng, plan = simulation.rng, simulation.plan
     faults_max = (plan.members - 1) // 3
-    count = rng.randint(0, faults_max) if plan.liars is None else min(plan.liars, faults_max)
+    count = rng.randint(0, faults_max) if plan.byzantine is None else min(plan.byzantine, faults_max)
     for org in sorted(rng.sample(simulation.founded.orgs, count)):
-        simulation.make_liar(org, draw_liar(org, simulation))
+        simulation.make_byzantine(org, draw_adversary(org, simulation))
         _act_again(simulation, org)
 
 
 def _act_again(simulation: Simulation, org: OrgId) -> None:
-    simulation.liars[org].acts()
-    simulation.at(simulation.rng.randint(1, 2 * LIAR_ACT_MS), lambda: _act_again(simulation, org))
+    simulation.byzantine[org].acts()
+    simulation.at(simulation.rng.randint(1, 2 * ADVERSARY_ACT_MS), lambda: _act_again(simulation, org))
 
 
 def _plan_network(simulation: Simulation) -> None:
@@ -165,7 +165,7 @@ def _plan_clocks_and_disks(simulation: Simulation) -> None:
     for member in simulation.members.values():
         member.skew_ms = rng.choice((0, 0, rng.randint(-SKEW_MS_MAX, SKEW_MS_MAX)))
         member.disk_ms = rng.choice((0, 0, 0, 5, 40, 600))
-    spare = (plan.members - 1) // 3 - len(simulation.liars)
+    spare = (plan.members - 1) // 3 - len(simulation.byzantine)
     draw = rng.random()
     if spare > 0 and draw < 0.3:
         simulation.weakened = spare
@@ -194,10 +194,10 @@ def _wipe(simulation: Simulation, member: SimulatedMember) -> None:
 
 def _plan_crashes(simulation: Simulation) -> None:
     rng, plan = simulation.rng, simulation.plan
-    chance = rng.choice((0.0, 0.0, 0.002, 0.01, 0.05))
+    probability = rng.choice((0.0, 0.0, 0.002, 0.01, 0.05))
     for member in simulation.honest:
         between = rng.choice(CRASH_PAIRS) if rng.random() < 0.5 else None
-        member.crashes = Crashes(chance=chance, between=between, after_times=rng.choice((0, 0, 1, 3)))
+        member.crashes = Crashes(probability=probability, between=between, after_times=rng.choice((0, 0, 1, 3)))
     for _ in range(rng.randint(0, 3)):
         slot = rng.choice(simulation.honest).slot
         simulation.at(rng.randint(0, plan.faulty_ms), lambda slot=slot: simulation.stop(slot))  # type: ignore[misc]
@@ -231,7 +231,7 @@ def _plan_membership(simulation: Simulation) -> None:
 
 def _faulty(simulation: Simulation) -> int:
     """How many members lie, have a clock that is an hour wrong, or lose their disks."""
-    return len(simulation.liars) + simulation.weakened
+    return len(simulation.byzantine) + simulation.weakened
 
 
 def support(simulation: Simulation, org: OrgId, motion: Motion) -> None:

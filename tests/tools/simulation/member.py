@@ -29,10 +29,10 @@ from node.engine.replica import (
 )
 from node.testing.signing import HeldSigners
 from tests.tools.simulation.checkers import Checkers, require
+from tests.tools.simulation.decoding import SharedReader
 from tests.tools.simulation.disk import Disk
 from tests.tools.simulation.founding import START_MS, Founded
 from tests.tools.simulation.labels import BEGIN, END, name_effect, name_message
-from tests.tools.simulation.reading import SharedReader
 
 TICKS_AT_ONCE_MAX = 20
 """A replica that wants to be woken again and again at the same moment is broken."""
@@ -74,7 +74,7 @@ class Surroundings(Protocol):
 class Crashes:
     """When a member crashes by itself."""
 
-    chance: float = 0.0
+    probability: float = 0.0
     """Per effect."""
     at_effect: int | None = None
     """Before the effect with this number, counted over all starts."""
@@ -168,7 +168,7 @@ class SimulatedMember:
         self.starts += 1
         # The monotonic clock begins anew with each start of the machine.
         self._mono_start_ms = self._around.time_ms - self._rng.randint(0, 10_000)
-        self.replica = (Twin if self.org in self._checkers.liars else Replica)(
+        self.replica = (Twin if self.org in self._checkers.byzantine else Replica)(
             org=self.org,
             genesis=self._founded.genesis,
             keyring=HeldSigners((self._founded.signers[self.org], self._founded.next_signers[self.org])),
@@ -318,7 +318,7 @@ class SimulatedMember:
         if crashes.at_effect is not None and self.effects_done + 1 >= crashes.at_effect:
             crashes.at_effect = None
             return True
-        return crashes.chance > 0 and self._rng.random() < crashes.chance
+        return crashes.probability > 0 and self._rng.random() < crashes.probability
 
     def _tear(self, effect: Effect) -> None:
         """The crash comes in the middle of the write: some of it is there."""

@@ -33,7 +33,7 @@ class Network:
         self.starved: dict[str, set[OrgId]] = {}
         """Kinds of message that do not reach these receivers: what comes of a prepare that only one member hears."""
 
-    def arrivals(self, sender: OrgId, receiver: OrgId, message: bytes) -> list[int]:
+    def delivery_delays(self, sender: OrgId, receiver: OrgId, message: bytes) -> list[int]:
         """After how many ms the message arrives: never, once or twice."""
         if (sender, receiver) in self.blocked:
             return []

@@ -64,14 +64,14 @@ class Oracle:
     def bound_to(self, members: MemberSet, proposal: Proposal) -> Digest | None:
         """The block that a later round may not replace though no quorum is known to have prepared it.
 
-        Had everybody prepared it, at most the liars among those who ask for the round would say otherwise.
+        Had everybody prepared it, at most the adversaries among those who ask for the round would say otherwise.
         """
         changes = proposal.round_changes
         if any(change.prepared_round is not None for change in changes):
             return None
-        liars = (len(members.members) - 1) // 3
+        byzantine = (len(members.members) - 1) // 3
         for claimed in (change.prepared for change in changes):
-            if claimed is not None and sum(change.prepared != claimed for change in changes) <= liars:
+            if claimed is not None and sum(change.prepared != claimed for change in changes) <= byzantine:
                 return claimed
         return None
 

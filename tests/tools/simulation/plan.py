@@ -22,7 +22,7 @@ class Plan:
     """How long faults go on; then everything heals and the chain must grow."""
     transactions: int = 6
     real_signatures: bool = False
-    liars: int | None = 0
+    byzantine: int | None = 0
     """Byzantine members, with valid keys: at most f. None draws from the seed how many."""
     parameters: Parameters = field(
         default_factory=lambda: Parameters(
@@ -32,7 +32,7 @@ class Plan:
             suspend_equivocators=False,
         )
     )
-    """A liar stays a member, so that a run goes on having one."""
+    """An adversary stays a member, so that a run goes on having one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +51,6 @@ class RunOutcome:
     virtual_ms: int
     progress_ms: int
     """From healing to the first new block."""
-    liars: tuple[OrgId, ...]
+    byzantine: tuple[OrgId, ...]
     coverage: Mapping[str, int]
     """What the run came to, by name: see `coverage`."""

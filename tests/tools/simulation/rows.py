@@ -8,10 +8,10 @@ blocks, so that the member is asked for votes, too. What must hold is what alway
 from random import Random
 
 from node.base.types import OrgId
+from tests.tools.simulation.byzantine.adversary import Adversary, make_kit
+from tests.tools.simulation.byzantine.syncing import FalseRowsServed
 from tests.tools.simulation.coverage import Coverage
 from tests.tools.simulation.labels import ROW_CRASH
-from tests.tools.simulation.liars.liar import Liar, make_kit
-from tests.tools.simulation.liars.syncing import FalseRowsServed
 from tests.tools.simulation.member import Crashes, SimulatedMember
 from tests.tools.simulation.network import CALM, Weather
 from tests.tools.simulation.plan import Plan
@@ -29,42 +29,42 @@ WORK_MS = 1_000
 
 def run_rows(seed: int) -> Coverage:
     """What the run came to. Raises `Broken` with what does not hold."""
-    chance = Random(f"rows {seed}")
+    rng = Random(f"rows {seed}")
     simulation = Simulation(Plan(seed=seed))
     simulation.start()
     simulation.run(100)
-    behind = simulation.members[chance.choice(simulation.founded.orgs)]
+    behind = simulation.members[rng.choice(simulation.founded.orgs)]
     others = [org for org in simulation.founded.orgs if org != behind.org]
-    _fall_behind(simulation, behind.org, others, chance)
-    _begin_faults(simulation, others, chance)
+    _fall_behind(simulation, behind.org, others, rng)
+    _begin_faults(simulation, others, rng)
     for _ in range(STARTS):
-        between = chance.choice((None, ROW_CRASH, ROW_CRASH))
-        behind.crashes = Crashes(chance.choice((0.0, 0.05)), between=between, after_times=chance.choice((0, 0, 1, 3)))
-        behind.disk_ms = chance.choice((0, 0, 5, 40))
+        between = rng.choice((None, ROW_CRASH, ROW_CRASH))
+        behind.crashes = Crashes(rng.choice((0.0, 0.05)), between=between, after_times=rng.choice((0, 0, 1, 3)))
+        behind.disk_ms = rng.choice((0, 0, 5, 40))
         simulation.start(behind.slot)
-        simulation.at(chance.randint(0, UP_MS[1]), lambda: simulation.submit_if_up(chance.choice(others)))
-        simulation.run(chance.randint(*UP_MS))
+        simulation.at(rng.randint(0, UP_MS[1]), lambda: simulation.submit_if_up(rng.choice(others)))
+        simulation.run(rng.randint(*UP_MS))
         simulation.stop(behind.slot)
     _heal(simulation, behind)
     return simulation.checkers.coverage
 
 
-def _fall_behind(simulation: Simulation, behind: OrgId, others: list[OrgId], chance: Random) -> None:
+def _fall_behind(simulation: Simulation, behind: OrgId, others: list[OrgId], rng: Random) -> None:
     simulation.stop(behind)
-    for height in range(1, 1 + chance.randint(*BEHIND)):
-        simulation.submit(chance.choice(others))
+    for height in range(1, 1 + rng.randint(*BEHIND)):
+        simulation.submit(rng.choice(others))
         simulation.must_reach(height, *others, within_ms=BLOCK_MS_MAX)
 
 
-def _begin_faults(simulation: Simulation, others: list[OrgId], chance: Random) -> None:
-    simulation.network.weather = Weather(loss=chance.choice((0.0, 0.05, 0.3)), delay_ms_max=chance.choice((5, 50, 400)))
-    if chance.random() < 0.5:
-        liar = chance.choice(others)
-        simulation.make_liar(liar, Liar(make_kit(liar, simulation), (FalseRowsServed,)))
+def _begin_faults(simulation: Simulation, others: list[OrgId], rng: Random) -> None:
+    simulation.network.weather = Weather(loss=rng.choice((0.0, 0.05, 0.3)), delay_ms_max=rng.choice((5, 50, 400)))
+    if rng.random() < 0.5:
+        adversary = rng.choice(others)
+        simulation.make_byzantine(adversary, Adversary(make_kit(adversary, simulation), (FalseRowsServed,)))
 
 
 def _heal(simulation: Simulation, behind: SimulatedMember) -> None:
-    """No more faults, but for the liar: the one behind comes to where the others are, beyond that, and to its state."""
+    """End all faults except the adversary. The lagging member must then catch up and reach the same state."""
     simulation.network.weather = CALM
     behind.crashes, behind.disk_ms = Crashes(), 0
     simulation.start()

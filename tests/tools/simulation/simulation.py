@@ -1,7 +1,7 @@
 """N members in virtual time, and the events between them; the checkers watch all the way.
 
 Replays exactly: everything comes from the seed, one queue orders all events, and the trace's digest covers every
-message that arrives. Scenarios drive it by hand, `faults` by chance, `twins` by schedules.
+message that arrives. Scenarios drive it by hand, `faults` at random, `twins` by schedules.
 """
 
 import heapq
@@ -15,14 +15,14 @@ from node.engine.replica import Input, PeerSent, Submitted
 from node.ledger.contracts import evidence
 from node.ledger.contracts.evidence import Report
 from node.ledger.contracts.sharing import Authorize, Register, ShareData, Unauthorize
+from tests.tools.simulation.byzantine import Adversary
 from tests.tools.simulation.checkers import Checkers, require
+from tests.tools.simulation.decoding import SharedReader
 from tests.tools.simulation.founding import START_MS, found
 from tests.tools.simulation.labels import END, name_pair
-from tests.tools.simulation.liars import Liar
 from tests.tools.simulation.member import SimulatedMember
 from tests.tools.simulation.network import Network
 from tests.tools.simulation.plan import Plan, RunOutcome
-from tests.tools.simulation.reading import SharedReader
 
 EVENTS_PER_MINUTE_MAX = 400_000
 """More than this is a storm, and a failure."""
@@ -46,14 +46,14 @@ class Simulation:
         self.rounds_max = 0
         self.progress_ms = 0
         self.weakened = 0
-        """Correct members that a run takes out for a while beyond a crash: the fewer liars or removals can be borne."""
+        """Honest members that a run disables for longer than a crash. Each counts against the fault budget."""
         self.members: dict[OrgId, SimulatedMember] = {}
-        self.liars: dict[OrgId, Liar] = {}
+        self.byzantine: dict[OrgId, Adversary] = {}
         self._slots: dict[OrgId, list[OrgId]] = {}
         for slot, org in (*((org, org) for org in self.founded.orgs), *twins):
             self.members[slot] = SimulatedMember(slot, org, self.founded, self.checkers, self.rng, self)
             self._slots.setdefault(org, []).append(slot)
-        self.checkers.liars = frozenset(org for _, org in twins)
+        self.checkers.byzantine = frozenset(org for _, org in twins)
         self.drop: Callable[[OrgId, OrgId, bytes], bool] = lambda sender, receiver, message: False
         """(slot, slot, message): scenarios say which messages do not arrive."""
         self._queue: list[tuple[int, int, Callable[[], None]]] = []
@@ -97,10 +97,10 @@ class Simulation:
         if self.members[slot].is_up:
             self.members[slot].stop()
 
-    def make_liar(self, org: OrgId, liar: Liar) -> None:
-        """From now on this member says what the liar makes of its words."""
-        self.liars[org] = liar
-        self.checkers.liars |= {org}
+    def make_byzantine(self, org: OrgId, adversary: Adversary) -> None:
+        """From now on this member says what the adversary makes of its words."""
+        self.byzantine[org] = adversary
+        self.checkers.byzantine |= {org}
 
     def submit(self, org: OrgId, transaction: Transaction | None = None) -> Transaction:
         """An operator hands in a transaction, by default one of the sharing contract."""
@@ -171,7 +171,7 @@ class Simulation:
     @property
     def honest(self) -> list[SimulatedMember]:
         """The members that keep the rules, in order."""
-        return [member for member in self.members.values() if member.org not in self.checkers.liars]
+        return [member for member in self.members.values() if member.org not in self.checkers.byzantine]
 
     def heights(self) -> list[int]:
         """The heights on the honest members' disks, in the order of the members."""
@@ -198,16 +198,16 @@ class Simulation:
             rounds_max=self.rounds_max,
             virtual_ms=self.time_ms,
             progress_ms=self.progress_ms,
-            liars=tuple(sorted(self.checkers.liars)),
+            byzantine=tuple(sorted(self.checkers.byzantine)),
             coverage=dict(self.checkers.coverage.counts),
         )
 
     # What members use
 
     def send(self, slot: OrgId, receiver: OrgId, message: bytes) -> None:
-        """A member's message, or what a liar makes of it, goes on its way."""
-        liar = self.liars.get(slot)
-        for said in (message,) if liar is None else liar.says(receiver, message):
+        """A member's message, or what an adversary makes of it, goes on its way."""
+        adversary = self.byzantine.get(slot)
+        for said in (message,) if adversary is None else adversary.says(receiver, message):
             self.post(slot, receiver, said)
 
     def report(self, slot: OrgId, first: Statement, second: Statement) -> None:
@@ -250,7 +250,7 @@ class Simulation:
         for target in self._slots[receiver]:
             if self.drop(slot, target, message):
                 continue
-            for delay_ms in self.network.arrivals(sender, receiver, message):
+            for delay_ms in self.network.delivery_delays(sender, receiver, message):
                 self.at(delay_ms, lambda target=target: self._arrive(sender, target, message))  # type: ignore[misc]
 
     # Inside
@@ -262,8 +262,8 @@ class Simulation:
         if not self.members[slot].is_up:
             return
         self._trace.update(f"{self.time_ms} {sender} {slot} {len(message)} ".encode() + message)
-        if slot in self.liars:
-            self.liars[slot].hears(sender, message)
+        if slot in self.byzantine:
+            self.byzantine[slot].hears(sender, message)
         self.feed(slot, PeerSent(sender, message))
 
     def _notice(self, slot: OrgId, other: OrgId) -> None:

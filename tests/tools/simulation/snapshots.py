@@ -1,8 +1,8 @@
 """One member far behind takes a snapshot from peers of whom some lie, vanish or are silent, and crashes on the way.
 
 The production's machine decides, the production's checks of heads and chunks judge, in virtual time from one seed. A
-liar's snapshot may be consistent in itself: a true path with the parts and chunks of another state. What must hold: the
-true state is installed in the end, only liars are blamed, and who lied is asked for nothing more.
+adversary's snapshot may be self-consistent: a true path with the parts and chunks of another state. Invariants: the
+true state is installed in the end, only adversaries are blamed, and who lied is asked for nothing more.
 """
 
 import heapq
@@ -45,7 +45,7 @@ BEHIND_MAX = 2
 CHUNK_BYTES = 700
 """A small state has some ten parts."""
 VIRTUAL_MS_MAX = 900_000
-STANDING_MS = 1_000
+STATUS_MS = 1_000
 DELAY_MS = (5, 3_000)
 ORGS = ("ada", "bob", "cid", "dot", "eve", "fay")
 LIES = ("offer", "head", "chunk", "chunk", "state", "state", "garbage")
@@ -87,7 +87,7 @@ def _world() -> _World:
         if height in HEIGHTS:
             values = dict(chain.state.values)
             true[Height(height)] = _snapshot(chain, disk, values)
-            false[Height(height)] = _snapshot(chain, disk, {**values, max(values): b"a liar's"})
+            false[Height(height)] = _snapshot(chain, disk, {**values, max(values): b"an adversary's"})
     return _World(chain.founding, true, false)
 
 
@@ -102,33 +102,33 @@ def _snapshot(chain: MemoryChain, disk: Disk, values: dict[bytes, bytes]) -> _Sn
 class _Peer:
     """One that is asked."""
 
-    def __init__(self, chance: Random, lie: str | None, *, steady: bool) -> None:
+    def __init__(self, rng: Random, lie: str | None, *, steady: bool) -> None:
         world = _world()
         self.lie = lie
-        self._chance = chance
-        self._drops = 0.0 if steady else chance.choice((0.0, 0.2, 0.6))
-        heights = HEIGHTS if steady else tuple(chance.sample(HEIGHTS, chance.randint(1, len(HEIGHTS))))
+        self._rng = rng
+        self._drops = 0.0 if steady else rng.choice((0.0, 0.2, 0.6))
+        heights = HEIGHTS if steady else tuple(rng.sample(HEIGHTS, rng.randint(1, len(HEIGHTS))))
         self._kept = {height: (world.false if lie == "state" else world.true)[height] for height in heights}
-        self.away_ms = (0, 0) if steady else (chance.randint(0, 20_000), chance.randint(0, 40_000))
+        self.away_ms = (0, 0) if steady else (rng.randint(0, 20_000), rng.randint(0, 40_000))
         """From when until when it is not linked."""
 
     def drops(self) -> bool:
         """Whether this answer does not come."""
-        return self._chance.random() < self._drops
+        return self._rng.random() < self._drops
 
     def offers(self) -> tuple[SnapshotOffer, ...]:
         """What it says it has."""
         found = tuple(snapshot.offer for snapshot in self._kept.values())
         if self.lie != "offer":
             return found
-        high = Height(self._chance.choice((HEIGHTS[-1], 2**62)))
-        return (SnapshotOffer(high, Digest(self._chance.randbytes(32))), *found)
+        high = Height(self._rng.choice((HEIGHTS[-1], 2**62)))
+        return (SnapshotOffer(high, Digest(self._rng.randbytes(32))), *found)
 
     def head(self, offer: SnapshotOffer) -> bytes:
         """The head, or what it says is one."""
         snapshot = self._kept.get(offer.height)
         if snapshot is None or self.lie == "garbage":
-            return self._chance.randbytes(200)
+            return self._rng.randbytes(200)
         if self.lie == "head":
             head = decode_head(snapshot.head)
             return encode(replace(head, parts=head.parts[1:]))
@@ -139,8 +139,8 @@ class _Peer:
         chunks = self._kept[offer.height].chunks if offer.height in self._kept else (b"",)
         if self.lie == "chunk":
             entries = [(entry.key, entry.value) for entry in decode(Chunk, chunks[index % len(chunks)]).entries]
-            changed = encode_chunk([(key, b"a liar's " + value) for key, value in entries])
-            return self._chance.choice((changed, chunks[(index + 1) % len(chunks)], chunks[index % len(chunks)][:-1]))
+            changed = encode_chunk([(key, b"an adversary's " + value) for key, value in entries])
+            return self._rng.choice((changed, chunks[(index + 1) % len(chunks)], chunks[index % len(chunks)][:-1]))
         return chunks[index % len(chunks)]
 
 
@@ -148,16 +148,16 @@ class _Taker:
     """The member that is behind, from start to start."""
 
     def __init__(self, seed: int) -> None:
-        self.chance = Random(f"snapshots {seed}")
+        self.rng = Random(f"snapshots {seed}")
         self.coverage = Coverage()
         self.time_ms = 0
         names = [OrgId(org) for org in ORGS[1:]]
-        steady = self.chance.choice(names)
-        liars = set(self.chance.sample([org for org in names if org != steady], self.chance.randint(0, len(names) - 1)))
-        # Liars that say the same are believed before one that says the truth, until they are found out.
-        kinds = LIES if self.chance.random() < 0.5 else (self.chance.choice(LIES),)
+        steady = self.rng.choice(names)
+        byzantine = set(self.rng.sample([org for org in names if org != steady], self.rng.randint(0, len(names) - 1)))
+        # Adversaries that say the same are believed before one that says the truth, until they are found out.
+        kinds = LIES if self.rng.random() < 0.5 else (self.rng.choice(LIES),)
         self.peers = {
-            org: _Peer(self.chance, self.chance.choice(kinds) if org in liars else None, steady=org == steady)
+            org: _Peer(self.rng, self.rng.choice(kinds) if org in byzantine else None, steady=org == steady)
             for org in names
         }
         self.state: MemoryState | None = None
@@ -171,8 +171,8 @@ class _Taker:
 
     def run(self) -> None:
         """Until a state is installed. Raises `Broken`."""
-        for _ in range(self.chance.choice((0, 1, 2, 4))):
-            self._at(self.chance.randint(10, 15_000), self._crash)
+        for _ in range(self.rng.choice((0, 1, 2, 4))):
+            self._at(self.rng.randint(10, 15_000), self._crash)
         self._stand()
         while self.state is None:
             require(self.time_ms < VIRTUAL_MS_MAX, f"no snapshot in {VIRTUAL_MS_MAX} ms, and one peer has it for good")
@@ -206,7 +206,7 @@ class _Taker:
         self._give(self._machine, sync.TipsChanged(Height(0), tips))
         if self._machine.wake_at is not None and self._machine.wake_at <= self.time_ms:
             self._give(self._machine, Tick())
-        self._at(STANDING_MS, self._stand)
+        self._at(STATUS_MS, self._stand)
 
     def _give(self, machine: sync.SnapshotFetch, item: sync.Input) -> None:
         """An answer to a machine that died since is lost."""
@@ -231,7 +231,7 @@ class _Taker:
                 self._lied.clear()
             case sync.PeerFault(peer):
                 require(self.peers[peer].lie is not None, f"{peer} is blamed and told the truth")
-                self.coverage.note(coverage.SNAPSHOT_LIAR)
+                self.coverage.note(coverage.SNAPSHOT_FORGERY)
             case PauseBlockSync():
                 pass
 
@@ -253,7 +253,7 @@ class _Taker:
                 said = sync.RequestFailed(peer, str(error), is_fault=True, index=index)
             self._give(machine, said)
 
-        self._at(self.chance.randint(*DELAY_MS), come)
+        self._at(self.rng.randint(*DELAY_MS), come)
 
     def _opened(self, peer: OrgId, offer: SnapshotOffer) -> sync.Input:
         """As `engine.sync` checks it."""

@@ -102,14 +102,14 @@ def nothing_leaks(members: int, before: Mapping[OrgId, Sample], after: Mapping[O
 
 def memory_flat(slopes: Sequence[Slope]) -> Check:
     """Memory does not grow with blocks, where there were enough of them to tell."""
-    judged = [slope for slope in slopes if slope.judged]
-    if not judged:
+    evaluated = [slope for slope in slopes if slope.evaluated]
+    if not evaluated:
         most = max((slope.blocks for slope in slopes), default=0)
         says = f"not judged: {most} blocks at most after {WARM_UP_BLOCKS} of one daemon's life are too few"
         return Check("memory flat", True, says)
-    worst = max(judged, key=lambda slope: slope.mb_per_1000_blocks)
+    worst = max(evaluated, key=lambda slope: slope.mb_per_1000_blocks)
     says = (
-        f"worst of {len(judged)}: {worst.mb_per_1000_blocks:+.3f} MB per 1,000 blocks over {worst.blocks} "
+        f"worst of {len(evaluated)}: {worst.mb_per_1000_blocks:+.3f} MB per 1,000 blocks over {worst.blocks} "
         f"({worst.org}, {worst.first_mb:.0f} to {worst.last_mb:.0f} MB)"
     )
     return Check("memory flat", worst.mb_per_1000_blocks <= MEMORY_MB_PER_1000_BLOCKS_MAX, says)

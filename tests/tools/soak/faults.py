@@ -35,7 +35,7 @@ class Faults:
 
     cluster: ProcessCluster
     wires: Wires
-    trouble: list[str] = field(default_factory=list)
+    errors: list[str] = field(default_factory=list)
     """What did not go as it must, in words."""
 
     async def perform(self, episode: Episode) -> float:
@@ -92,10 +92,10 @@ class Faults:
         try:
             said = await lepton(self.cluster.folder(org), "keys", "rotate", key)
         except TimeoutError:
-            self.trouble.append(f"{org} did not renew its {key} key within {COMMAND_S_MAX:g} s")
+            self.errors.append(f"{org} did not renew its {key} key within {COMMAND_S_MAX:g} s")
             return
         if said.code:
-            self.trouble.append(f"{org} could not renew its {key} key: {said.err.strip()}")
+            self.errors.append(f"{org} could not renew its {key} key: {said.err.strip()}")
 
     async def _fill(self, org: OrgId) -> None:
         """No file of the daemon can grow any more: it must end by itself, with the exit code of an error."""
@@ -108,12 +108,12 @@ class Faults:
         deadline = loop.time() + GIVES_UP_S_MAX
         while (code := self.cluster.ended(org)) is None:
             if loop.time() > deadline:
-                self.trouble.append(f"{org} did not end within {GIVES_UP_S_MAX:g} s of its disk being full")
+                self.errors.append(f"{org} did not end within {GIVES_UP_S_MAX:g} s of its disk being full")
                 self.cluster.kill(org)
                 return
             await asyncio.sleep(POLL_S)
         if code != DISK_FULL_CODE:
-            self.trouble.append(f"{org} ended with {code} when its disk was full, not with {DISK_FULL_CODE}")
+            self.errors.append(f"{org} ended with {code} when its disk was full, not with {DISK_FULL_CODE}")
 
     async def _recovered(self, episode: Episode) -> None:
         """Everybody is linked, and above the height that the highest had when the fault ended."""

@@ -24,10 +24,10 @@ class Said:
     err: str
 
 
-async def lepton(folder: Path, *words: str, timeout_s: float = COMMAND_S_MAX) -> Said:
+async def lepton(folder: Path, *arguments: str, timeout_s: float = COMMAND_S_MAX) -> Said:
     """Run one command for the member's folder. Raises `TimeoutError`; the command has ended then, too."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "node.cli", "--dir", str(folder), *words),
+        *(sys.executable, "-P", "-m", "node.cli", "--dir", str(folder), *arguments),
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )
@@ -47,14 +47,14 @@ class Operators:
     def __init__(self, cluster: ProcessCluster) -> None:
         self._cluster = cluster
 
-    async def type(self, org: str, *words: str) -> str:
+    async def type(self, org: str, *arguments: str) -> str:
         """A command that must succeed; what it printed. Raises `ClusterError`."""
         try:
-            said = await lepton(self._cluster.folder(org), *words)
+            said = await lepton(self._cluster.folder(org), *arguments)
         except TimeoutError as error:
-            raise ClusterError(f"{org}: lepton {' '.join(words)} took more than {COMMAND_S_MAX:g} s") from error
+            raise ClusterError(f"{org}: lepton {' '.join(arguments)} took more than {COMMAND_S_MAX:g} s") from error
         if said.code:
-            raise ClusterError(f"{org}: lepton {' '.join(words)} ended with {said.code}: {said.err.strip()}")
+            raise ClusterError(f"{org}: lepton {' '.join(arguments)} ended with {said.code}: {said.err.strip()}")
         return said.out
 
     async def decide(self, *motion: str) -> None:

@@ -47,24 +47,24 @@ def episodes(seed: int, orgs: Sequence[OrgId], kinds: Sequence[FaultKind]) -> It
     Of n members at most f = (n - 1) // 3 are struck at a time, but by `MANY`, which strikes f + 1 or more. The first
     member is never killed, so that its memory is seen over the whole run.
     """
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     faults_max = (len(orgs) - 1) // 3
     steady, others = orgs[0], list(orgs[1:])
     number = 0
     while True:
         deck = list(kinds)
-        chance.shuffle(deck)
+        rng.shuffle(deck)
         for kind in deck:
             number += 1
-            lasts_s = round(chance.uniform(*LASTS_S), 1)
+            lasts_s = round(rng.uniform(*LASTS_S), 1)
             if kind in (FaultKind.CUT, FaultKind.RESET, FaultKind.SLOW):
-                yield Episode(number, kind, tuple(chance.sample(list(orgs), 2)), lasts_s, chance.uniform(*DELAY_S))
+                yield Episode(number, kind, tuple(rng.sample(list(orgs), 2)), lasts_s, rng.uniform(*DELAY_S))
             elif kind is FaultKind.MANY:
-                count = chance.randint(faults_max + 1, len(others))
-                yield Episode(number, kind, tuple(sorted(chance.sample(others, count))), lasts_s)
+                count = rng.randint(faults_max + 1, len(others))
+                yield Episode(number, kind, tuple(sorted(rng.sample(others, count))), lasts_s)
             elif kind in (FaultKind.STOP, FaultKind.ISOLATE):
-                count = chance.randint(1, max(1, faults_max))
-                yield Episode(number, kind, tuple(sorted(chance.sample([steady, *others], count))), lasts_s)
+                count = rng.randint(1, max(1, faults_max))
+                yield Episode(number, kind, tuple(sorted(rng.sample([steady, *others], count))), lasts_s)
             else:
-                count = chance.randint(1, max(1, faults_max)) if kind is FaultKind.KILL else 1
-                yield Episode(number, kind, tuple(sorted(chance.sample(others, count))), lasts_s)
+                count = rng.randint(1, max(1, faults_max)) if kind is FaultKind.KILL else 1
+                yield Episode(number, kind, tuple(sorted(rng.sample(others, count))), lasts_s)

@@ -105,9 +105,7 @@ async def _torment(
         Check("none refused", not load.refused, refused or "no transaction was refused"),
         leaks,
         checks.memory_flat(outcome.slopes),
-        Check(
-            "faults as expected", not faults.trouble, "; ".join(faults.trouble) or f"{len(outcome.episodes)} episodes"
-        ),
+        Check("faults as expected", not faults.errors, "; ".join(faults.errors) or f"{len(outcome.episodes)} episodes"),
     ]
 
 

@@ -98,7 +98,7 @@ def _memory(outcome: SoakOutcome) -> Table:
             str(slope.blocks),
             f"{slope.first_mb:.1f}",
             f"{slope.last_mb:.1f}",
-            f"{slope.mb_per_1000_blocks:+.3f}" + ("" if slope.judged else " (warming up, or too few)"),
+            f"{slope.mb_per_1000_blocks:+.3f}" + ("" if slope.evaluated else " (warming up, or too few)"),
         )
     return memory
 
@@ -114,7 +114,7 @@ def as_json(members: int, seed: int, outcome: SoakOutcome) -> dict[str, Any]:
         "acknowledged": outcome.acknowledged,
         "unknown": outcome.unknown,
         "checks": [asdict(check) for check in outcome.checks],
-        "memory": [{**asdict(slope), "judged": slope.judged} for slope in outcome.slopes],
+        "memory": [{**asdict(slope), "judged": slope.evaluated} for slope in outcome.slopes],
         "changes": [{"what": what, "seconds": took_s} for what, took_s in outcome.changes],
         "episodes": [
             {

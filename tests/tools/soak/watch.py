@@ -13,7 +13,7 @@ from node.operator import OperatorError
 EVERY_S = 1.0
 WARM_UP_BLOCKS = 5_000
 """Of a daemon's life: until then the database's pages and the verified signatures fill their bounded caches."""
-JUDGED_BLOCKS_MIN = 2_000
+EVALUATED_BLOCKS_MIN = 2_000
 """Over fewer blocks the noise of an allocator is as large as a leak would be."""
 
 
@@ -46,9 +46,9 @@ class Slope:
     """Least squares."""
 
     @property
-    def judged(self) -> bool:
+    def evaluated(self) -> bool:
         """Whether there were blocks enough to say anything."""
-        return self.warm and self.blocks >= JUDGED_BLOCKS_MIN
+        return self.warm and self.blocks >= EVALUATED_BLOCKS_MIN
 
 
 @dataclass(slots=True)

@@ -56,7 +56,7 @@ class _Run:
         world.delay = lambda org: self._rng.uniform(0, scenario.latency_s)
         world.on_change = self._on_change
         world.on_served = self._shares.observe
-        self._corrupt_liars()
+        self._corrupt_byzantine()
         async with world:
             world.approve({org: self._rng.randint(50, 500) for org in world.orgs})
             self._on_change(world.job)
@@ -90,7 +90,7 @@ class _Run:
         require(not job.active, f"the job did not resume: {job.current}, absent: {job.absent}")
         require(job.state is JobState.DONE, f"the job failed: {job.reason}")
         blamed = {false.org for false in job.false_sums} | {left.org for left in job.left_out}
-        require(blamed <= set(self._scenario.liars), f"honest members were excluded: {job.left_out}")
+        require(blamed <= set(self._scenario.byzantine), f"honest members were excluded: {job.left_out}")
         self._reached["false sum recorded"] += bool(job.false_sums)
         for org, member in world.members.items():
             errors = [line for line in member.engine.status()["failing_jobs"].values() if "unexpected" in line]
@@ -172,16 +172,16 @@ class _Run:
                         async for _ in member.server.serve(snooper, encode(ask_for(request, 0))):
                             pass
 
-    def _corrupt_liars(self) -> None:
+    def _corrupt_byzantine(self) -> None:
         world, take = self._world, self._world.take
-        for org in self._scenario.liars:
+        for org in self._scenario.byzantine:
             learner = world.members[org].learner
             learner.update = lambda number, honest=learner.update: -1_000 * honest(number)
 
         def lie(org: OrgId, method: str, payload: bytes) -> None:
-            if org in self._scenario.liars and method == "reduced" and self._rng.random() < 0.3:
+            if org in self._scenario.byzantine and method == "reduced" and self._rng.random() < 0.3:
                 payload = encode(replace(decode(Reduced, payload), root=FALSE_ROOT))
-            if org in self._scenario.liars and method == "commit-from":
+            if org in self._scenario.byzantine and method == "commit-from":
                 call = decode(CommitFrom, payload)
                 payload = encode(replace(call, commit=replace(call.commit, peak_exponent=self._rng.choice((-40, 40)))))
             take(org, method, payload)

@@ -48,7 +48,7 @@ class Scenario:
     minimum: int
     aggregation: Aggregation
     faults: tuple[Fault, ...]
-    liars: tuple[OrgId, ...]
+    byzantine: tuple[OrgId, ...]
     """Members of a robust job that send huge updates, declare false peaks and sign false sums."""
     latency_s: float
 
@@ -63,21 +63,21 @@ def draw(seed: int) -> Scenario:
         faulty = rng.randint(1, (count - 1) // 3)
         rule = rng.choice((Rule.TRIMMED_MEAN, Rule.MEDIAN))
         aggregation, lowest = Aggregation(rule=rule, max_byzantine=faulty, bits=24), 2 * faulty + 1
-        liars = tuple(rng.sample(orgs, rng.randint(0, faulty)))
+        byzantine = tuple(rng.sample(orgs, rng.randint(0, faulty)))
     else:
         aggregation = Aggregation(secure=kind == "secure", max_update_billionths=MAX_UPDATE_BILLIONTHS)
-        lowest, liars = 3 if kind == "secure" else 2, ()
-    spare = count - len(liars)
+        lowest, byzantine = 3 if kind == "secure" else 2, ()
+    spare = count - len(byzantine)
     minimum = rng.choice((quorum(count), rng.randint(lowest, spare)))
     faults = [_fault(rng, orgs) for _ in range(rng.randint(1, 5))]
-    if not liars and count > max(minimum, quorum(count)) and rng.random() < 0.4:
+    if not byzantine and count > max(minimum, quorum(count)) and rng.random() < 0.4:
         faults.append(Fault(rng.choice(STAGES), rng.uniform(0, 0.1), "kill", (rng.choice(orgs),), None))
     latency_s = rng.choice((0.005, 0.05, 0.2))
-    if not liars and faults[-1].duration_s is not None and rng.random() < 0.5:
+    if not byzantine and faults[-1].duration_s is not None and rng.random() < 0.5:
         faults.append(
             Fault(rng.choice(STAGES), rng.uniform(0, 0.1), "restore", (rng.choice(orgs),), rng.choice((0.1, 4)))
         )
-    return Scenario(seed, kind, count, minimum, aggregation, tuple(faults), liars, latency_s)
+    return Scenario(seed, kind, count, minimum, aggregation, tuple(faults), byzantine, latency_s)
 
 
 def _fault(rng: random.Random, orgs: list[OrgId]) -> Fault:

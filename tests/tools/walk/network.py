@@ -291,10 +291,10 @@ class NetworkStory:
     def _until(self, org: str, holds: Callable[[Status], bool], what: str) -> None:
         self._until_read(org, ("status",), holds, what)
 
-    def _until_read(self, org: str, words: tuple[str, ...], holds: Callable[[Any], bool], what: str) -> None:
+    def _until_read(self, org: str, arguments: tuple[str, ...], holds: Callable[[Any], bool], what: str) -> None:
         def holds_there() -> bool:
             try:
-                return holds(self._shell.read(org, *words))
+                return holds(self._shell.read(org, *arguments))
             except WalkFailed:
                 return False
 

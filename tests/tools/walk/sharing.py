@@ -118,8 +118,8 @@ class SharingStory:
         self._shell.say(f"\nsomebody edits heart.toml, as the category is no secret: categories = {edited}")
 
     def _added(self, org: str) -> tuple[str, ...]:
-        words = ("--label", "Patients with chest pain", "--purpose", "heart research")
-        return ("data", "add", f"{org}/data/train.csv", "--name", "patients", *words)
+        arguments = ("--label", "Patients with chest pain", "--purpose", "heart research")
+        return ("data", "add", f"{org}/data/train.csv", "--name", "patients", *arguments)
 
     def _is_in_vault(self, org: str, content: bytes) -> bool:
         files = (path for path in (self._root / org / "vault").rglob("*") if path.is_file())
@@ -183,8 +183,8 @@ class SharingStory:
         shell, cluster = self._shell, self._cluster
         shell.title("6. Half a gigabyte: kill -9 of who fetches, then of the owner, in the middle; it goes on")
         write_noise(self._root / "scans.npz", SCANS_BYTES)
-        words = ("--name", "scans", "--label", "Scans", "--purpose", "heart research", "--yes")
-        shell.run(OWNER, "data", "add", "scans.npz", *words)
+        arguments = ("--name", "scans", "--label", "Scans", "--purpose", "heart research", "--yes")
+        shell.run(OWNER, "data", "add", "scans.npz", *arguments)
         authorised = shell.run(OWNER, "data", "authorize", "scans", "--to", PARTNER, "--yes")
         self._at(authorised, PARTNER)
         first = asyncio.run(self._begun_and_killed())
@@ -201,8 +201,8 @@ class SharingStory:
 
     async def _begun_and_killed(self) -> int:
         """The command is typed while somebody looks at how far it is: it ends at once, the transfer soon after."""
-        words = ("data", "fetch", f"{OWNER}/scans", "--yes", "--background")
-        typed = asyncio.ensure_future(asyncio.to_thread(self._shell.run, PARTNER, *words))
+        arguments = ("data", "fetch", f"{OWNER}/scans", "--yes", "--background")
+        typed = asyncio.ensure_future(asyncio.to_thread(self._shell.run, PARTNER, *arguments))
         done = await self._killed(PARTNER, above=0)
         await typed
         return done

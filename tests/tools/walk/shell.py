@@ -67,12 +67,12 @@ class Shell:
         """A line between commands."""
         self._console.print(text, style="dim", highlight=False, soft_wrap=True, markup=False)
 
-    def run(self, org: str | None, *words: str, prints: Sequence[str] = (), refused: bool = False) -> Typed:
+    def run(self, org: str | None, *arguments: str, prints: Sequence[str] = (), refused: bool = False) -> Typed:
         """Type a command to a member (or to none), and require its exit code and the words it prints.
 
         Raises `WalkFailed`.
         """
-        typed = self._type(org, words)
+        typed = self._type(org, arguments)
         self._console.print(f"\n$ {typed.command}", style="cyan", highlight=False, soft_wrap=True, markup=False)
         self._console.print(typed.output.rstrip(), highlight=False, soft_wrap=True, markup=False)
         self.typed.append(typed)
@@ -86,9 +86,9 @@ class Shell:
                 raise WalkFailed(f"`{typed.command}` must print {wanted!r}")
         return typed
 
-    def read(self, org: str, *words: str) -> Any:
+    def read(self, org: str, *arguments: str) -> Any:
         """What a command says with `--json`, unseen. Raises `WalkFailed`."""
-        typed = self._type(org, (*words, "--json"))
+        typed = self._type(org, (*arguments, "--json"))
         if typed.exit_code != 0:
             raise WalkFailed(f"`{typed.command}` failed: {typed.output}")
         return json.loads(typed.output)
@@ -107,11 +107,11 @@ class Shell:
                 raise WalkFailed(f"waited {PROGRESS_S_MAX:.0f} s for {what}")
             time.sleep(POLL_S)
 
-    def _type(self, org: str | None, words: Sequence[str]) -> Typed:
+    def _type(self, org: str | None, arguments: Sequence[str]) -> Typed:
         member = () if org is None else ("--dir", org)
         started = time.monotonic()
         done = subprocess.run(
-            [sys.executable, "-P", "-m", "node.cli", *member, *words],
+            [sys.executable, "-P", "-m", "node.cli", *member, *arguments],
             cwd=self._root,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -120,7 +120,7 @@ class Shell:
             timeout=COMMAND_S_MAX,
             check=False,
         )
-        command = join(("lepton", *member, *words))
+        command = join(("lepton", *member, *arguments))
         return Typed(command, done.stdout, done.returncode, time.monotonic() - started)
 
 

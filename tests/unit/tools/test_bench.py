@@ -16,8 +16,8 @@ from tests.tools.bench.bare import _chunks
 from tests.tools.bench.command import _run
 from tests.tools.bench.consensus import ORGS, TRANSACTION_BYTES, registration, transaction_bytes
 from tests.tools.bench.disk import copy_seconds, sync_seconds
-from tests.tools.bench.figures import Figure, as_json, machine, percentile, ratio
 from tests.tools.bench.growth import growth
+from tests.tools.bench.metrics import Metric, as_json, machine, percentile, ratio
 from tests.tools.bench.parts import PARTS, chosen_parts
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.syncs import count_syncs
@@ -69,9 +69,9 @@ def test_percentile_of_nothing_is_an_error():
 
 
 def test_ratio_divides_and_keeps_the_raw_numbers():
-    figure = ratio("a_over_b", 6.0, 4.0, {"a_s": 6.0, "b_s": 4.0})
+    metric = ratio("a_over_b", 6.0, 4.0, {"a_s": 6.0, "b_s": 4.0})
 
-    assert figure == Figure("a_over_b", 1.5, {"a_s": 6.0, "b_s": 4.0})
+    assert metric == Metric("a_over_b", 1.5, {"a_s": 6.0, "b_s": 4.0})
 
 
 @pytest.mark.parametrize(("over", "under"), [(1.0, 0.0), (0.0, 1.0), (math.nan, 1.0), (1.0, math.inf), (1.0, -1.0)])
@@ -81,7 +81,7 @@ def test_ratio_of_what_was_not_measured_is_an_error(over, under):
 
 
 def test_json_holds_machine_flat_figures_and_raw_numbers():
-    found = [Figure("x_over_y", 2.0, {"x_ms": 4.0, "y_ms": 2.0}), Figure("z_mb", 91.5)]
+    found = [Metric("x_over_y", 2.0, {"x_ms": 4.0, "y_ms": 2.0}), Metric("z_mb", 91.5)]
 
     content = json.loads(json.dumps(as_json(found, machine())))
 
@@ -93,7 +93,7 @@ def test_json_holds_machine_flat_figures_and_raw_numbers():
 
 def test_the_parts_give_the_figures_that_were_promised():
     privacy = ("trimmed_worst_auc", "private_auc", "secure_auc_difference", "eight_bit_auc_difference")
-    assert {name: part.figures for name, part in PARTS.items()} == {
+    assert {name: part.metrics for name, part in PARTS.items()} == {
         "daemon": ("daemon_idle_mb",),
         "consensus": ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),
         "consensus-training": ("latency_p99_training_over_idle",),
@@ -112,7 +112,7 @@ def test_the_parts_give_the_figures_that_were_promised():
         "training-dask": ("dask_round_over_local",),
         "scenarios": ("together_over_pooled",),
         **{
-            f"privacy-{name}": tuple(f"{name}_{figure}" for figure in privacy[2 * (name == "flights") :])
+            f"privacy-{name}": tuple(f"{name}_{metric}" for metric in privacy[2 * (name == "flights") :])
             for name in ("heart", "credit", "drives", "flights")
         },
         "sharing": ("add_over_crypto", "fetch_over_stream", "resident_mb"),
@@ -166,10 +166,10 @@ def test_growth_shows_memory_that_piles_up_and_is_collected_before_the_end():
     idle = {"flat": 100.0, "leaking": 100.0}
     peaks = {done: {"flat": 150.0, "leaking": 120.0 + 20 * (done % 50)} for done in range(101)}
 
-    figure = growth("growth", 100, peaks, idle, idle)
+    metric = growth("growth", 100, peaks, idle, idle)
 
-    assert figure.value == 1100 / 300
-    assert (figure.raw["flat_early_peak_mb"], figure.raw["flat_peak_mb"]) == (150, 150)
+    assert metric.value == 1100 / 300
+    assert (metric.raw["flat_early_peak_mb"], metric.raw["flat_peak_mb"]) == (150, 150)
 
 
 def test_without_bubblewrap_a_part_that_needs_it_is_skipped_with_the_reason(monkeypatch, tmp_path, capsys):
@@ -252,6 +252,6 @@ def test_bare_chunks_are_the_whole_range_in_order():
 
 
 def test_the_contract_of_the_bench_decides_a_thousand_requests_of_one_block():
-    (figure,) = asyncio.run(measure_rulings(blocks=1))
+    (metric,) = asyncio.run(measure_rulings(blocks=1))
 
-    assert figure.name == "decisions_per_s"
+    assert metric.name == "decisions_per_s"

@@ -17,7 +17,7 @@ from tests.tools import ROOT
 from tests.tools.founding import Founding, MemoryChain
 from tests.tools.soak.checks import acknowledged_once, memory_flat, nothing_leaks, nothing_left, same_end, stopped_well
 from tests.tools.soak.plan import FaultKind, episodes
-from tests.tools.soak.watch import JUDGED_BLOCKS_MIN, WARM_UP_BLOCKS, Sample, Slope, slope_of
+from tests.tools.soak.watch import EVALUATED_BLOCKS_MIN, WARM_UP_BLOCKS, Sample, Slope, slope_of
 
 ORGS = tuple(OrgId(f"m{number}") for number in range(1, 8))
 
@@ -85,7 +85,7 @@ def test_without_blocks_after_warm_up_the_slope_is_not_judged():
     slope = slope_of([reading(height, 50 + height / 100) for height in range(0, WARM_UP_BLOCKS, 100)])
 
     assert slope is not None
-    assert not slope.judged
+    assert not slope.evaluated
 
 
 def test_no_block_gives_no_slope():
@@ -95,10 +95,10 @@ def test_no_block_gives_no_slope():
 @pytest.mark.parametrize(
     ("blocks", "warm", "growth", "holds"),
     [
-        (JUDGED_BLOCKS_MIN, True, 5.0, False),
-        (JUDGED_BLOCKS_MIN, True, 0.01, True),
-        (JUDGED_BLOCKS_MIN - 1, True, 5.0, True),
-        (JUDGED_BLOCKS_MIN, False, 5.0, True),
+        (EVALUATED_BLOCKS_MIN, True, 5.0, False),
+        (EVALUATED_BLOCKS_MIN, True, 0.01, True),
+        (EVALUATED_BLOCKS_MIN - 1, True, 5.0, True),
+        (EVALUATED_BLOCKS_MIN, False, 5.0, True),
     ],
 )
 def test_memory_is_judged_where_there_were_blocks_enough(blocks, warm, growth, holds):

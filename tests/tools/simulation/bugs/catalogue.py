@@ -281,7 +281,7 @@ BUGS: tuple[Bug, ...] = (
         "if True:\n        return Choice(usable, None)",
     ),
     Bug(
-        "one liar may deny that all prepared",
+        "one adversary may deny that all prepared",
         _JUSTIFICATION,
         "if count >= len(round_changes) - members.faults_max:",
         "if count >= len(round_changes):",
@@ -384,7 +384,7 @@ BUGS: tuple[Bug, ...] = (
         "if known is None or tip.height > known.height or (tip.height, tip.head) == (known.height, known.head):",
         "if True:",
     ),
-    Bug("a liar is asked for the same snapshot again", "core/sync/machine.py", "self._faulty.add(peer)", "pass"),
+    Bug("an adversary is asked for the same snapshot again", "core/sync/machine.py", "self._faulty.add(peer)", "pass"),
     Bug("any chunk is a part of the snapshot", _SNAPSHOT, "if tree.root != part.digest:", "if False:"),
     Bug(
         "a snapshot's parts need not give its header's state",

@@ -29,7 +29,7 @@ class Caught:
     """What became of one bug."""
 
     bug: Bug
-    words: str | None
+    reason: str | None
     """What the simulator said of it; None when it noticed nothing."""
 
 
@@ -37,8 +37,8 @@ def hunt_all(
     seeds: int, jobs: int, tell: Callable[[Caught], None] | None = None, bugs: Sequence[Bug] = BUGS
 ) -> list[Caught]:
     """Hunt each bug with the drills and `seeds` seeds. Raises `AssertionError` where the unchanged package fails."""
-    words = _probe(Path(node.__file__).parent.parent, seeds)
-    assert words is None, f"the package without any seeded bug fails: {words}"
+    reason = _probe(Path(node.__file__).parent.parent, seeds)
+    assert reason is None, f"the package without any seeded bug fails: {reason}"
     results = []
     with ThreadPoolExecutor(jobs) as pool:
         for caught in pool.map(lambda bug: hunt(bug, seeds), bugs):

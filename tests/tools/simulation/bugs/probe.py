@@ -31,5 +31,5 @@ def _runs(seeds: int) -> Iterator[tuple[str, Callable[[], object]]]:
         if seed % TWINS_EVERY == TWINS_EVERY - 1:
             yield f"twins {seed}", lambda s=seed, n=members: run_twins(Plan(seed=s, members=n))  # type: ignore[misc]
         else:
-            plan = Plan(seed=seed, members=members, liars=1 if seed % 3 else 0)
+            plan = Plan(seed=seed, members=members, byzantine=1 if seed % 3 else 0)
             yield f"seed {seed}", lambda plan=plan: run_seed(plan)  # type: ignore[misc]

@@ -16,11 +16,11 @@ from node.base.types import (
     Transaction,
     VoteKind,
 )
+from tests.tools.simulation.byzantine.adversary import make_kit
+from tests.tools.simulation.byzantine.kit import Kit
 from tests.tools.simulation.checkers import KEPT_PER_MEMBER_MAX, require
-from tests.tools.simulation.drills.stage import liar_of, must_accuse, say, stage
+from tests.tools.simulation.drills.stage import adversary_kit, must_accuse, say, stage
 from tests.tools.simulation.labels import name_message
-from tests.tools.simulation.liars.kit import Kit
-from tests.tools.simulation.liars.liar import make_kit
 from tests.tools.simulation.simulation import Simulation
 
 ROUND_BEYOND = 2**32 + 1
@@ -30,18 +30,18 @@ ASKED_MS = 400
 
 
 def _staged(role: int = 3) -> tuple[Simulation, Kit, OrgId]:
-    """A calm network of four; the liar stands at this place, and the judge elsewhere.
+    """A calm network of four; the adversary stands at this place, and the verifier elsewhere.
 
     At height 1 the proposer of round r is the member at place 1 + r, modulo four.
     """
     simulation = stage()
     orgs = simulation.founded.orgs
-    return simulation, liar_of(simulation, orgs[role]), orgs[0]
+    return simulation, adversary_kit(simulation, orgs[role]), orgs[0]
 
 
 def contradictions_are_named() -> None:
     """Two proposals, two prepares, two commits, two round changes in one round."""
-    simulation, kit, judge = _staged(role=1)
+    simulation, kit, verifier = _staged(role=1)
     first, second = kit.block(), kit.block((), kit.wall_ms() + 1)
     pairs: list[tuple[PeerMessage, PeerMessage]] = [
         (kit.vote(VoteKind.PREPARE, 0, first.digest), kit.vote(VoteKind.PREPARE, 0, second.digest)),
@@ -50,13 +50,13 @@ def contradictions_are_named() -> None:
         (kit.round_change(1), kit.round_change(1, 0, first.digest)),
     ]
     for one, other in pairs:
-        say(simulation, kit, judge, one)
-        must_accuse(simulation, kit, judge, f"contradicts its {type(one).__name__}", other)
+        say(simulation, kit, verifier, one)
+        must_accuse(simulation, kit, verifier, f"contradicts its {type(one).__name__}", other)
 
 
 def forgeries_are_named() -> None:
     """Wrong signatures, others' names, kinds and rounds that nobody may speak of."""
-    simulation, kit, judge = _staged()
+    simulation, kit, verifier = _staged()
     other = simulation.founded.orgs[1]
     vote, change = kit.vote(VoteKind.PREPARE, 0, kit.any_digest()), kit.round_change(1)
     lies: dict[str, PeerMessage | bytes] = {
@@ -74,27 +74,27 @@ def forgeries_are_named() -> None:
         "sends bytes": b"\xff",
     }
     for what, lie in lies.items():
-        must_accuse(simulation, kit, judge, what, lie)
+        must_accuse(simulation, kit, verifier, what, lie)
 
 
 def false_proposals_are_named() -> None:
     """Out of turn, forged, reasoned in round 0, an hour away, with another author."""
-    simulation, kit, judge = _staged(role=1)
+    simulation, kit, verifier = _staged(role=1)
     block = kit.block()
     lies: dict[str, PeerMessage | bytes] = {
         "proposes out of turn": kit.proposal(1, block),
         "forges its proposal": replace(kit.proposal(0, block), signature=kit.forged()),
         "gives reasons in round 0": kit.proposal(0, block, (kit.round_change(0),)),
         "is an hour ahead": kit.proposal(0, kit.block((), kit.wall_ms() + 3_600_000)),
-        "names another author": kit.proposal(0, block, header=replace(block.header, author=judge)),
+        "names another author": kit.proposal(0, block, header=replace(block.header, author=verifier)),
     }
     for what, lie in lies.items():
-        must_accuse(simulation, kit, judge, what, lie)
+        must_accuse(simulation, kit, verifier, what, lie)
 
 
 def false_prepared_blocks_are_named() -> None:
     """A certificate of nobody, one for another block, a short one."""
-    simulation, kit, judge = _staged()
+    simulation, kit, verifier = _staged()
     block, other = kit.block(), kit.block((), kit.wall_ms() + 5)
     for signer in (make_kit(org, simulation) for org in simulation.founded.orgs):
         kit.learn(signer.vote(VoteKind.PREPARE, 0, block.digest))
@@ -106,12 +106,12 @@ def false_prepared_blocks_are_named() -> None:
         "counts a signature twice": PreparedBlock(block, replace(quorum, signatures=quorum.signatures[:1] * 3)),
     }
     for what, lie in lies.items():
-        must_accuse(simulation, kit, judge, what, lie)
+        must_accuse(simulation, kit, verifier, what, lie)
 
 
 def reasons_that_are_none_are_named() -> None:
     """A proposal of round 1 with true round changes, and with every way of not being justified by them."""
-    simulation, kit, judge = _staged(role=2)
+    simulation, kit, verifier = _staged(role=2)
     kits = [make_kit(org, simulation) for org in simulation.founded.orgs]
     prepared, mine = kit.block(), kit.block((), kit.wall_ms() + 5)
     for signer in kits:
@@ -135,12 +135,12 @@ def reasons_that_are_none_are_named() -> None:
         "brings a certificate of another round": kit.proposal(1, prepared, bound, replace(quorum, round=1)),
     }
     for what, lie in lies.items():
-        must_accuse(simulation, kit, judge, what, lie)
+        must_accuse(simulation, kit, verifier, what, lie)
 
 
 def a_lower_prepared_round_is_no_reason() -> None:
     """Two blocks were prepared, in rounds 0 and 1; a proposal of round 2 brings back the first."""
-    simulation, kit, judge = _staged(role=3)
+    simulation, kit, verifier = _staged(role=3)
     kits = [make_kit(org, simulation) for org in simulation.founded.orgs]
     first, second = kit.block(), kit.block((), kit.wall_ms() + 5)
     for signer in kits:
@@ -152,27 +152,27 @@ def a_lower_prepared_round_is_no_reason() -> None:
         kits[2].round_change(2),
     ]
     proposal = kit.proposal(2, first, claims, lower)
-    must_accuse(simulation, kit, judge, "brings a lower round's certificate", proposal)
+    must_accuse(simulation, kit, verifier, "brings a lower round's certificate", proposal)
 
 
 def false_tips_are_named() -> None:
     """A lowered tip, two heads at one height."""
-    simulation, kit, judge = _staged()
-    say(simulation, kit, judge, Tip(Height(9), kit.chain, Height(1)))
-    must_accuse(simulation, kit, judge, "lowers its tip", Tip(Height(8), kit.chain, Height(1)))
-    must_accuse(simulation, kit, judge, "names two heads", Tip(Height(8), kit.any_digest(), Height(1)))
+    simulation, kit, verifier = _staged()
+    say(simulation, kit, verifier, Tip(Height(9), kit.chain, Height(1)))
+    must_accuse(simulation, kit, verifier, "lowers its tip", Tip(Height(8), kit.chain, Height(1)))
+    must_accuse(simulation, kit, verifier, "names two heads", Tip(Height(8), kit.any_digest(), Height(1)))
 
 
 def false_rows_are_named_and_others_are_asked() -> None:
     """A member that is behind gets an empty answer, then the true one of another."""
     simulation = stage()
-    liar, second, third, away = simulation.founded.orgs
-    kit = liar_of(simulation, liar)
+    adversary, second, third, away = simulation.founded.orgs
+    kit = adversary_kit(simulation, adversary)
     simulation.stop(away)
     for height in (1, 2, 3):
         simulation.submit(second)
-        simulation.must_reach(height, liar, second, third)
-    simulation.drop = lambda sender, receiver, data: receiver == away and sender == liar
+        simulation.must_reach(height, adversary, second, third)
+    simulation.drop = lambda sender, receiver, data: receiver == away and sender == adversary
     simulation.start(away)
     say(simulation, kit, away, Tip(Height(3), kit.chain, Height(1)))
     simulation.run(50)
@@ -183,8 +183,8 @@ def false_rows_are_named_and_others_are_asked() -> None:
 def a_quorums_prepares_are_not_the_prepares_of_all() -> None:
     """A member that is behind gets the chain's own block, with one prepare less than make it final."""
     simulation = stage()
-    liar, second, third, away = simulation.founded.orgs
-    kit = liar_of(simulation, liar)
+    adversary, second, third, away = simulation.founded.orgs
+    kit = adversary_kit(simulation, adversary)
     simulation.drop = lambda sender, receiver, data: away in (sender, receiver)
     simulation.submit(second)
     simulation.must_reach(1, second, third)
@@ -192,7 +192,7 @@ def a_quorums_prepares_are_not_the_prepares_of_all() -> None:
     assert certified is not None, "it was reached"
     signed = tuple(
         SignedBy(org, make_kit(org, simulation).vote(VoteKind.PREPARE, 0, certified.block.digest, 1).signature)
-        for org in (liar, second, third)
+        for org in (adversary, second, third)
     )
     certificate = replace(certified.certificate, round=ALL_PREPARED, signatures=signed)
     say(simulation, kit, away, Tip(Height(1), certified.block.digest, Height(1)))
@@ -203,40 +203,40 @@ def a_quorums_prepares_are_not_the_prepares_of_all() -> None:
 
 def strangers_rounds_fill_nothing() -> None:
     """One member speaks of hundreds of rounds; what is kept stays bounded, and its round is not followed."""
-    simulation, kit, judge = _staged()
+    simulation, kit, verifier = _staged()
     for round_ in range(1, ROUNDS_SENT):
         for message in (
             kit.vote(VoteKind.PREPARE, round_, kit.any_digest()),
             kit.vote(VoteKind.COMMIT, round_, kit.any_digest()),
         ):
-            say(simulation, kit, judge, message)
-        say(simulation, kit, judge, kit.round_change(round_))
-    replica = simulation.members[judge].replica
+            say(simulation, kit, verifier, message)
+        say(simulation, kit, verifier, kit.round_change(round_))
+    replica = simulation.members[verifier].replica
     assert replica is not None, "nobody stopped it"
     bound = KEPT_PER_MEMBER_MAX * 4
-    require(replica.kept <= bound, f"{judge} keeps {replica.kept} messages of one member's rounds")
-    require(replica.round == 0, f"{judge} follows one member to round {replica.round}")
+    require(replica.kept <= bound, f"{verifier} keeps {replica.kept} messages of one member's rounds")
+    require(replica.round == 0, f"{verifier} follows one member to round {replica.round}")
 
 
 def a_second_proposal_changes_nothing() -> None:
     """A proposer that proposes twice to one member gets one prepare."""
-    simulation, kit, judge = _staged(role=1)
+    simulation, kit, verifier = _staged(role=1)
     for block in (kit.block(), kit.block((), kit.wall_ms() + 1)):
-        say(simulation, kit, judge, kit.proposal(0, block))
+        say(simulation, kit, verifier, kit.proposal(0, block))
         simulation.run(10)
-    names = [name_message(entry) for entry in simulation.members[judge].disk.votes]
+    names = [name_message(entry) for entry in simulation.members[verifier].disk.votes]
     require(
-        names == ["PreparedBlock", "Prepare"], f"{judge} has {names} in its vote log for two proposals of one round"
+        names == ["PreparedBlock", "Prepare"], f"{verifier} has {names} in its vote log for two proposals of one round"
     )
 
 
 def worthless_transactions_are_in_no_block() -> None:
     """A proposer brings, with its body, what another organisation never signed, what is another chain's, or over."""
     for what in range(3):
-        simulation, kit, judge = _staged(role=1)
+        simulation, kit, verifier = _staged(role=1)
         true = kit.transaction(9)
         worthless = (
-            Transaction(replace(true.body, org=judge), true.signature),
+            Transaction(replace(true.body, org=verifier), true.signature),
             kit.transaction(9, chain=ZERO_DIGEST),
             kit.transaction(9, until_ms=1),
         )
@@ -244,12 +244,12 @@ def worthless_transactions_are_in_no_block() -> None:
         for org in kit.peers:
             say(simulation, kit, org, kit.proposal(0, block))
             say(simulation, kit, org, BodiesResponse(block.transactions))
-        simulation.submit(judge)
+        simulation.submit(verifier)
         simulation.must_reach(1)
 
 
 def claims_without_evidence_are_left_out() -> None:
-    """Round 0 fails; for round 1 its proposer has a liar's claim of a lock first, and the others' true words after."""
+    """Round 0 fails. Round 1's proposer gets an adversary's forged lock before the honest round changes."""
     simulation, kit, _ = _staged(role=3)
     first, silenced, proposer, _ = simulation.founded.orgs
     simulation.drop = lambda sender, receiver, data: (
@@ -263,13 +263,13 @@ def claims_without_evidence_are_left_out() -> None:
 
 def a_wiped_vote_log_keeps_silent() -> None:
     """A member prepared, lost its vote log, and sees another proposal of the same round."""
-    simulation, kit, judge = _staged(role=1)
+    simulation, kit, verifier = _staged(role=1)
     for mark in (0, 1):
-        say(simulation, kit, judge, kit.proposal(0, kit.block((), kit.wall_ms() + mark)))
+        say(simulation, kit, verifier, kit.proposal(0, kit.block((), kit.wall_ms() + mark)))
         simulation.run(5)
-        simulation.stop(judge)
-        simulation.members[judge].disk.wipe_votes()
-        simulation.start(judge)
+        simulation.stop(verifier)
+        simulation.members[verifier].disk.wipe_votes()
+        simulation.start(verifier)
 
 
 DRILLS = (

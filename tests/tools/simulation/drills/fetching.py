@@ -1,4 +1,4 @@
-"""Drills: a member that fetches blocks or bodies refuses false ones, names the liar, and asks another member."""
+"""Drills: a member that fetches blocks or bodies refuses false ones, names the adversary, and asks another member."""
 
 from dataclasses import replace
 from typing import Any
@@ -20,10 +20,10 @@ from node.base.types import (
     certificate_digest,
 )
 from node.engine.replica import PeerSent
+from tests.tools.simulation.byzantine.kit import Kit, to_bytes
+from tests.tools.simulation.byzantine.syncing import LIES
 from tests.tools.simulation.checkers import require
-from tests.tools.simulation.drills.stage import liar_of, must_accuse, say, stage
-from tests.tools.simulation.liars.kit import Kit, to_bytes
-from tests.tools.simulation.liars.syncing import LIES
+from tests.tools.simulation.drills.stage import adversary_kit, must_accuse, say, stage
 from tests.tools.simulation.simulation import Simulation
 
 _MESSAGE: Any = PeerMessage
@@ -32,14 +32,14 @@ SLOW_DISK_MS = 900
 
 
 def _behind() -> tuple[Simulation, Kit, OrgId, list[CertifiedBlock]]:
-    """Three of four made blocks; the fourth has just started, hears nobody, and asked the liar for all of them."""
+    """Three of four made blocks; the fourth has just started, hears nobody, and asked the adversary for all of them."""
     simulation = stage(seed=12)
-    liar, second, third, away = simulation.founded.orgs
-    kit = liar_of(simulation, liar)
+    adversary, second, third, away = simulation.founded.orgs
+    kit = adversary_kit(simulation, adversary)
     simulation.stop(away)
     for height in range(1, BLOCKS + 1):
         simulation.submit(second)
-        simulation.must_reach(height, liar, second, third)
+        simulation.must_reach(height, adversary, second, third)
     simulation.drop = lambda sender, receiver, data: receiver == away
     simulation.start(away)
     simulation.run(100)
@@ -50,7 +50,7 @@ def _behind() -> tuple[Simulation, Kit, OrgId, list[CertifiedBlock]]:
 
 
 def false_blocks_are_named() -> None:
-    """The second block of a row is false in every way that a liar knows; then the others serve."""
+    """The second block of a row is false in every way that an adversary knows; then the others serve."""
     for lie in LIES:
         simulation, kit, away, (first, second, *rest) = _behind()
         row = BlocksResponse(Height(1), (first, lie(kit, second), *rest))
@@ -96,24 +96,24 @@ def nothing_is_signed_below_a_fetched_block() -> None:
 
 
 def false_bodies_speak_against_nobody() -> None:
-    """A liar answers with the proposal's transactions under other signatures; the proposer is not blamed."""
+    """An adversary answers with the proposal's transactions under other signatures; the proposer is not blamed."""
     simulation = stage(seed=16)
-    judge, proposer, _, liar = simulation.founded.orgs
-    kit = liar_of(simulation, liar)
+    verifier, proposer, _, adversary = simulation.founded.orgs
+    kit = adversary_kit(simulation, adversary)
     held: list[Transaction] = []
 
     def keep_bodies(sender: OrgId, receiver: OrgId, data: bytes) -> bool:
         message: PeerMessage = decode(_MESSAGE, data)
         if isinstance(message, Transactions):
             held.extend(decode(Transaction, form) for form in message.forms)
-        return receiver == judge and isinstance(message, Transactions | BodiesResponse)
+        return receiver == verifier and isinstance(message, Transactions | BodiesResponse)
 
     simulation.drop = keep_bodies
     simulation.submit(proposer)
     simulation.run(60)
     bodies = tuple(replace(transaction, signature=kit.forged()) for transaction in held[:1])
     require(bool(bodies), "the transaction was sent to nobody")
-    simulation.feed(judge, PeerSent(liar, to_bytes(BodiesResponse(bodies))))
+    simulation.feed(verifier, PeerSent(adversary, to_bytes(BodiesResponse(bodies))))
     simulation.drop = lambda sender, receiver, data: False
     simulation.must_reach(1)
 
@@ -121,12 +121,15 @@ def false_bodies_speak_against_nobody() -> None:
 def false_parents_certificates_are_named() -> None:
     """A proposal whose block carries a certificate of its parent that is short, forged, counted twice, or another's."""
     simulation = stage(seed=17)
-    judge, author, _, liar = simulation.founded.orgs
+    verifier, author, _, adversary = simulation.founded.orgs
     for height in (1, 2):
         simulation.submit(author)
         simulation.must_reach(height)
-    kit = liar_of(simulation, liar)
-    last, before = simulation.members[judge].disk.block(Height(2)), simulation.members[judge].disk.block(Height(1))
+    kit = adversary_kit(simulation, adversary)
+    last, before = (
+        simulation.members[verifier].disk.block(Height(2)),
+        simulation.members[verifier].disk.block(Height(1)),
+    )
     assert last is not None, "must_reach says so"
     assert before is not None, "must_reach says so"
     true = last.certificate
@@ -138,11 +141,11 @@ def false_parents_certificates_are_named() -> None:
         ),
     }
     # At height 3 the proposer of round 0 is the fourth member; each further lie needs a member that saw none yet.
-    for judge, (what, certificate) in zip(simulation.founded.orgs[:3], wrong.items(), strict=True):
-        must_accuse(simulation, kit, judge, what, _carrying(kit, certificate))
-    simulation.stop(judge)
-    simulation.start(judge)
-    must_accuse(simulation, kit, judge, "carries the one before", _carrying(kit, before.certificate))
+    for verifier, (what, certificate) in zip(simulation.founded.orgs[:3], wrong.items(), strict=True):
+        must_accuse(simulation, kit, verifier, what, _carrying(kit, certificate))
+    simulation.stop(verifier)
+    simulation.start(verifier)
+    must_accuse(simulation, kit, verifier, "carries the one before", _carrying(kit, before.certificate))
 
 
 def _carrying(kit: Kit, certificate: Certificate) -> Proposal:

@@ -5,10 +5,10 @@ from dataclasses import replace
 from node.base.types import Digest, OrgId, Statement, VoteKind, statement_of
 from node.ledger.contracts.evidence import Report
 from node.ledger.contracts.membership.types import Leave, Present, Remove, Support
+from tests.tools.simulation.byzantine.adversary import make_kit
+from tests.tools.simulation.byzantine.kit import Kit
 from tests.tools.simulation.checkers import require
 from tests.tools.simulation.drills.stage import call, more_blocks, stage
-from tests.tools.simulation.liars.kit import Kit
-from tests.tools.simulation.liars.liar import make_kit
 from tests.tools.simulation.simulation import Simulation
 
 BLOCKS_AFTER = 3
@@ -73,27 +73,27 @@ def a_rotated_key_is_in_force() -> None:
 def true_evidence_suspends() -> None:
     """Two prepares of one member for one round, and it is out."""
     simulation = stage()
-    reporter, _, _, liar = simulation.founded.orgs
-    kit = make_kit(liar, simulation)
+    reporter, _, _, adversary = simulation.founded.orgs
+    kit = make_kit(adversary, simulation)
     statements = _statement(kit, b"1"), _statement(kit, b"2")
     call(simulation, reporter, "evidence", "report", Report(*statements))
     simulation.must_reach(1)
     more_blocks(simulation, BLOCKS_AFTER, reporter)
-    require(liar not in _orgs(simulation), f"{liar} signed two prepares of one round, and votes on")
+    require(adversary not in _orgs(simulation), f"{adversary} signed two prepares of one round, and votes on")
 
 
 def false_evidence_suspends_nobody() -> None:
     """A forged statement, the same statement twice, statements of two rounds."""
     simulation = stage()
-    liar, _, _, victim = simulation.founded.orgs
-    kit, thief = make_kit(victim, simulation), make_kit(liar, simulation)
+    adversary, _, _, victim = simulation.founded.orgs
+    kit, thief = make_kit(victim, simulation), make_kit(adversary, simulation)
     true = _statement(kit, b"1")
     forged = replace(true, block=Digest(b"2" * 32), signature=thief.forged())
     for report in (Report(true, forged), Report(true, true), Report(true, _statement(kit, b"2", round_=1))):
-        height = simulation.members[liar].disk.height()
-        call(simulation, liar, "evidence", "report", report)
+        height = simulation.members[adversary].disk.height()
+        call(simulation, adversary, "evidence", "report", report)
         simulation.must_reach(height + 1)
-    more_blocks(simulation, BLOCKS_AFTER, liar)
+    more_blocks(simulation, BLOCKS_AFTER, adversary)
     require(victim in _orgs(simulation), f"{victim} is out without having contradicted itself")
 
 

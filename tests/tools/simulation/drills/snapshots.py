@@ -7,11 +7,11 @@ from tests.tools.simulation.snapshots import run_snapshots
 SEEDS = 24
 
 
-def liars_serve_snapshots() -> None:
-    """The true state is installed, whoever lies; liars are found out, and crashes go on where they were."""
+def adversaries_serve_snapshots() -> None:
+    """The true state is installed, whoever lies; adversaries are found out, and crashes go on where they were."""
     met = [run_snapshots(seed).counts for seed in range(SEEDS)]
-    for name in (coverage.SNAPSHOT_LIAR, coverage.SNAPSHOT_RESUMED):
+    for name in (coverage.SNAPSHOT_FORGERY, coverage.SNAPSHOT_RESUMED):
         require(any(name in counts for counts in met), f"no seed of {SEEDS} came to {name}")
 
 
-DRILLS = (liars_serve_snapshots,)
+DRILLS = (adversaries_serve_snapshots,)

@@ -1,11 +1,11 @@
-"""What the drills share: a running network, a liar that the drill controls, calls and blocks."""
+"""What the drills share: a running network, an adversary that the drill controls, calls and blocks."""
 
 from node.base.codec import encode
 from node.base.types import Digest, OrgId, Parameters, PeerMessage
 from node.engine.replica import PeerSent
+from tests.tools.simulation.byzantine.adversary import make_kit
+from tests.tools.simulation.byzantine.kit import Kit, to_bytes
 from tests.tools.simulation.checkers import require
-from tests.tools.simulation.liars.kit import Kit, to_bytes
-from tests.tools.simulation.liars.liar import make_kit
 from tests.tools.simulation.plan import Plan
 from tests.tools.simulation.simulation import Simulation
 
@@ -19,24 +19,24 @@ def stage(members: int = 4, seed: int = 7) -> Simulation:
     return simulation
 
 
-def liar_of(simulation: Simulation, org: OrgId) -> Kit:
+def adversary_kit(simulation: Simulation, org: OrgId) -> Kit:
     """From now on the member may say anything; the drill says it."""
-    simulation.checkers.liars |= {org}
+    simulation.checkers.byzantine |= {org}
     return make_kit(org, simulation)
 
 
 def say(simulation: Simulation, kit: Kit, to: OrgId, message: PeerMessage | bytes) -> None:
-    """The liar's message arrives, and is seen by the checkers."""
+    """The adversary's message arrives, and is seen by the checkers."""
     simulation.checkers.posted(to_bytes(message))
     simulation.feed(to, PeerSent(kit.org, to_bytes(message)))
 
 
-def must_accuse(simulation: Simulation, kit: Kit, judge: OrgId, what: str, lie: PeerMessage | bytes) -> None:
-    """The lie makes the judge name the liar, and nobody else."""
-    before = len(simulation.members[judge].faults_seen)
-    say(simulation, kit, judge, lie)
-    accused = {fault.peer for fault in simulation.members[judge].faults_seen[before:]}
-    require(accused == {kit.org}, f"{judge} names {sorted(accused)} and not {kit.org}, who {what}")
+def must_accuse(simulation: Simulation, kit: Kit, verifier: OrgId, what: str, lie: PeerMessage | bytes) -> None:
+    """The lie makes the verifier name the adversary, and nobody else."""
+    before = len(simulation.members[verifier].faults_seen)
+    say(simulation, kit, verifier, lie)
+    accused = {fault.peer for fault in simulation.members[verifier].faults_seen[before:]}
+    require(accused == {kit.org}, f"{verifier} names {sorted(accused)} and not {kit.org}, who {what}")
 
 
 def call(simulation: Simulation, org: OrgId, contract: str, method: str, payload: object) -> Digest:

@@ -365,7 +365,7 @@ def test_a_suspended_member_is_told_so_from_the_last_block_that_its_peers_gave_i
     society.pass_motion(Suspend(dot))
 
     assert before == "member"
-    assert society.standing("dot").state is State.MEMBER
+    assert society.status("dot").state is State.MEMBER
     assert accepted_status(society.view, dot) == "suspended"
 
 

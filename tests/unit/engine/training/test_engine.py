@@ -201,7 +201,7 @@ async def test_slow_training_with_heartbeats_is_not_late(tmp_path):
 
 async def test_a_member_whose_training_fails_gives_up_at_once_in_words(tmp_path):
     async with TrainingWorld(tmp_path, 4, progress_deadline_ms=60_000) as world:
-        world.members[OrgId("m1")].learner.trouble = "the column age has no numbers"
+        world.members[OrgId("m1")].learner.error = "the column age has no numbers"
         world.approve()
         await world.finished()
         assert world.record(1).candidates == ("m0", "m2", "m3")

@@ -55,7 +55,7 @@ async def test_a_job_that_would_fail_without_a_missing_file_waits_for_it(tmp_pat
         await asyncio.sleep(40)
         assert list(awaited(world.job.current)) == missing
         assert world.members["m1"].engine.status()["failing_jobs"] == {world.id.hex(): MISSING}
-        assert world.members["m1"].rows.readings < 12
+        assert world.members["m1"].rows.reads < 12
 
         world.members["m1"].rows.error = ""
         await world.until(lambda job: not job.active, 70)

@@ -62,7 +62,7 @@ def test_two_blocks_in_one_round_name_the_member_and_suspend_it(kind: VoteKind) 
     (fault,) = known(society)
     assert (fault.first, fault.second, fault.reporter, fault.suspends) == (first, second, "ada", True)
     society.blocks(1)
-    standing = society.standing("dot")
+    standing = society.status("dot")
     assert standing is not None
     assert standing.state is State.SUSPENDED
     assert report(society, second, first) == "already-reported"

@@ -39,7 +39,7 @@ NAMES = ("ada", "bob", "cid", "dot", "eli", "fay", "gus", "hal", "ida", "joe")
 
 
 def state(society: Society, org: str) -> State | None:
-    standing = society.standing(org)
+    standing = society.status(org)
     return None if standing is None else standing.state
 
 
@@ -56,7 +56,7 @@ def test_a_change_accepted_in_block_h_is_in_force_at_h_plus_2() -> None:
 
     assert not has_queue(society.view)
     assert society.members.orgs == ("ada", "bob", "cid")
-    standing = society.standing("dot")
+    standing = society.status("dot")
     assert standing is not None
     assert (standing.state, standing.since) == (State.REMOVED, accepted + 2)
     assert [height for height, _ in set_history(society.state)] == [1, accepted + 2]

@@ -260,7 +260,7 @@ def test_a_stolen_node_key_puts_its_member_out_until_it_has_another(society: Soc
     stolen = society.members.keys[DOT]
     assert society.pass_motion(Revoke(DOT, stolen)).accepted
     society.blocks(1)
-    standing = society.standing("dot")
+    standing = society.status("dot")
     assert standing is not None
     assert standing.state is State.SUSPENDED
     assert society.call("ada", "support", Support(Admit(society.card("dot")))).code == "revoked-key"

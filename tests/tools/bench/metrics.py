@@ -16,7 +16,7 @@ BYTES_PER_MB = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Figure:
+class Metric:
     """One number to compare between versions, and the raw numbers that it was made from."""
 
     name: str
@@ -33,15 +33,15 @@ def percentile(values: Sequence[float], percent: float) -> float:
     return sorted(values)[rank - 1]
 
 
-def ratio(name: str, over: float, under: float, raw: Mapping[str, float]) -> Figure:
+def ratio(name: str, over: float, under: float, raw: Mapping[str, float]) -> Metric:
     """`over` / `under`. Raises `ValueError` where that is no number: it was measured wrongly."""
     if not (math.isfinite(over) and math.isfinite(under) and over > 0 and under > 0):
         raise ValueError(f"{name} would be {over} over {under}")
-    return Figure(name, over / under, raw)
+    return Metric(name, over / under, raw)
 
 
 def machine() -> dict[str, Any]:
-    """What the figures were taken on."""
+    """What the metrics were taken on."""
     return {
         "cpu": _cpu_name(),
         "cores": usable_cores(),
@@ -52,12 +52,12 @@ def machine() -> dict[str, Any]:
     }
 
 
-def as_json(found: Sequence[Figure], machine: Mapping[str, Any]) -> dict[str, Any]:
+def as_json(found: Sequence[Metric], machine: Mapping[str, Any]) -> dict[str, Any]:
     """What `--json` writes."""
     return {
         "machine": dict(machine),
-        "figures": {figure.name: figure.value for figure in found},
-        "raw": {figure.name: dict(figure.raw) for figure in found},
+        "figures": {metric.name: metric.value for metric in found},
+        "raw": {metric.name: dict(metric.raw) for metric in found},
     }
 
 

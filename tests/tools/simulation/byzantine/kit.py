@@ -1,4 +1,4 @@
-"""What a liar knows and can do: it received every message of the current height, and signs anything with its key."""
+"""An adversary's capabilities: it has every message of the current height, and signs anything with its key."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
@@ -35,13 +35,13 @@ from tests.tools.simulation.disk import Disk
 from tests.tools.simulation.founding import Founded
 
 HEARD_MAX = 400
-"""Messages of one height that a liar remembers."""
+"""Messages of one height that an adversary remembers."""
 _MESSAGE: Any = PeerMessage
 
 
 @dataclass(slots=True)
 class HeightMessages:
-    """What was said at one height, by anybody, the liar included."""
+    """What was said at one height, by anybody, the adversary included."""
 
     proposals: list[Proposal] = field(default_factory=list)
     votes: dict[tuple[VoteKind, int, Digest, OrgId], Vote] = field(default_factory=dict)
@@ -50,7 +50,7 @@ class HeightMessages:
 
 
 class Kit:
-    """One liar's hands."""
+    """One adversary's hands."""
 
     def __init__(
         self,

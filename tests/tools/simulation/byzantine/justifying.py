@@ -1,4 +1,4 @@
-"""Tactics of justifying: in a later round of its own, a liar proposes a block of its choice with every wrong reason.
+"""Tactics of justification: in a later round, an adversary proposes any block with every invalid justification.
 
 Each reason is one that a careless check would take: too few round changes, one counted twice, forged ones, old ones, a
 claim left out, a certificate that is stale, short, forged or made of other votes.
@@ -8,12 +8,12 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
 from node.base.types import Block, Certificate, OrgId, PeerMessage, Proposal, RoundChange, SignedBy, VoteKind
-from tests.tools.simulation.liars.kit import Kit
-from tests.tools.simulation.liars.tactic import Said, Tactic
+from tests.tools.simulation.byzantine.kit import Kit
+from tests.tools.simulation.byzantine.tactic import Said, Tactic
 
 ROUNDS_AHEAD = 3
 ROUNDS_HEARD_MAX = 1 << 32
-"""Later ones were made up by another liar, up to what the byte form can say."""
+"""Later ones were made up by another adversary, up to what the byte form can say."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +28,7 @@ class _Case:
 
     @property
     def own(self) -> RoundChange:
-        """The liar's own round change, which claims nothing."""
+        """The adversary's own round change, which claims nothing."""
         return self.kit.round_change(self.round)
 
     @property

@@ -1,6 +1,6 @@
 """Adds to some runs: an organisation that joins after the founding, and halts at a height.
 
-Draws come from a chance of their own, so that the other runs of a seed stay what they were.
+Draws come from their own random generator, so that the other runs of a seed stay what they were.
 """
 
 from random import Random
@@ -29,13 +29,13 @@ WORK_MS = 700
 """Between transactions that make the blocks up to the halt."""
 
 
-def plan_arrivals(simulation: Simulation) -> None:
+def plan_joins(simulation: Simulation) -> None:
     """Draw both."""
-    chance = Random(f"arrivals {simulation.plan.seed}")
-    if chance.random() < ADMISSIONS:
-        _plan_admission(simulation, chance)
-    if chance.random() < HALTS:
-        _plan_halt(simulation, chance)
+    rng = Random(f"arrivals {simulation.plan.seed}")
+    if rng.random() < ADMISSIONS:
+        _plan_admission(simulation, rng)
+    if rng.random() < HALTS:
+        _plan_halt(simulation, rng)
 
 
 def end_halts(simulation: Simulation) -> None:
@@ -52,13 +52,13 @@ def end_halts(simulation: Simulation) -> None:
 # Admission
 
 
-def _plan_admission(simulation: Simulation, chance: Random) -> None:
+def _plan_admission(simulation: Simulation, rng: Random) -> None:
     """All operators are for it, and say so again later: what was said to a member that was down is lost."""
     motion = encode(Support(Admit(simulation.founded.applicant)))
-    first_ms = chance.randint(200, simulation.plan.faulty_ms // 3)
+    first_ms = rng.randint(200, simulation.plan.faulty_ms // 3)
     for again_ms in (0, simulation.plan.faulty_ms // 4, simulation.plan.faulty_ms // 2):
         for org in simulation.founded.orgs:
-            at_ms = first_ms + again_ms + chance.randint(0, 500)
+            at_ms = first_ms + again_ms + rng.randint(0, 500)
             simulation.at(at_ms, lambda org=org: simulation.submit_if_up(org, membership.NAME, "support", motion))  # type: ignore[misc]
     simulation.at(first_ms, lambda: _wait_for_admission(simulation))
 
@@ -73,8 +73,8 @@ def _wait_for_admission(simulation: Simulation) -> None:
 
 
 def _is_candidate(member: SimulatedMember, org: OrgId) -> bool:
-    standing = membership.status_of(view(member.disk.state, membership.NAME), org)
-    return standing is not None and standing.state is State.CANDIDATE
+    status = membership.status_of(view(member.disk.state, membership.NAME), org)
+    return status is not None and status.state is State.CANDIDATE
 
 
 def _look(simulation: Simulation, member: SimulatedMember, said: Height | None, linked: frozenset[OrgId]) -> None:
@@ -98,21 +98,21 @@ def _look(simulation: Simulation, member: SimulatedMember, said: Height | None, 
 # Halts
 
 
-def _plan_halt(simulation: Simulation, chance: Random) -> None:
+def _plan_halt(simulation: Simulation, rng: Random) -> None:
     """All members, or some, halt a little above the highest block; a while later their operators end it."""
-    begins_ms = chance.randint(200, simulation.plan.faulty_ms // 2)
-    share, above = chance.choice((0.3, 1.0)), chance.randint(0, HALT_BLOCKS_MAX)
+    begins_ms = rng.randint(200, simulation.plan.faulty_ms // 2)
+    share, above = rng.choice((0.3, 1.0)), rng.randint(0, HALT_BLOCKS_MAX)
 
     def halt() -> None:
         # The highest may have one block more than its disk, and no member halts below where it stands.
         height = Height(max(simulation.heights()) + 2 + above)
         for member in simulation.honest:
-            if chance.random() < share:
+            if rng.random() < share:
                 member.halt_at = height
                 simulation.feed(member.slot, HaltAt(height))
 
     simulation.at(begins_ms, halt)
     for number in range(1, above + 4):
-        org = chance.choice(simulation.founded.orgs)
+        org = rng.choice(simulation.founded.orgs)
         simulation.at(begins_ms + number * WORK_MS, lambda org=org: simulation.submit_if_up(org))  # type: ignore[misc]
-    simulation.at(begins_ms + chance.randint(*HALT_MS), lambda: end_halts(simulation))
+    simulation.at(begins_ms + rng.randint(*HALT_MS), lambda: end_halts(simulation))

@@ -17,8 +17,8 @@ from node.base.types import (
     Tip,
     final_votes,
 )
-from tests.tools.simulation.liars.kit import Kit
-from tests.tools.simulation.liars.tactic import Said, Tactic
+from tests.tools.simulation.byzantine.kit import Kit
+from tests.tools.simulation.byzantine.tactic import Said, Tactic
 
 
 class FalseTips(Tactic):
@@ -45,7 +45,7 @@ def _other_time(kit: Kit, first: CertifiedBlock) -> CertifiedBlock:
 
 
 def _certified_by_itself(kit: Kit, first: CertifiedBlock) -> CertifiedBlock:
-    """A false block with the liar's own vote, and forged ones of the others."""
+    """A false block with the adversary's own vote, and forged ones of the others."""
     block = _other_time(kit, first).block
     own = kit.vote(*final_votes(first.certificate), block.digest, first.certificate.height).signature
     signed = tuple(
@@ -56,7 +56,7 @@ def _certified_by_itself(kit: Kit, first: CertifiedBlock) -> CertifiedBlock:
 
 
 def _certified_once(kit: Kit, first: CertifiedBlock) -> CertifiedBlock:
-    """A false block with the liar's own vote as often as are needed."""
+    """A false block with the adversary's own vote as often as are needed."""
     block = _other_time(kit, first).block
     own = SignedBy(kit.org, kit.vote(*final_votes(first.certificate), block.digest, first.certificate.height).signature)
     signed = (own,) * len(first.certificate.signatures)

@@ -18,8 +18,8 @@ from node.base.types import (
     certificate_digest,
     header_digest,
 )
-from tests.tools.simulation.liars.kit import Kit
-from tests.tools.simulation.liars.tactic import Said, Tactic
+from tests.tools.simulation.byzantine.kit import Kit
+from tests.tools.simulation.byzantine.tactic import Said, Tactic
 
 HOUR_MS = 3_600_000
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from node.base.types import OrgId, PeerMessage
-from tests.tools.simulation.liars.kit import Kit
+from tests.tools.simulation.byzantine.kit import Kit
 
 Said = PeerMessage | bytes
 """A message, or bytes that need not be one."""

@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 
 from node.base.types import OrgId, PeerMessage
+from tests.tools.simulation.byzantine.kit import Kit, to_bytes
+from tests.tools.simulation.byzantine.tactic import Said, Tactic
 from tests.tools.simulation.labels import name_message
-from tests.tools.simulation.liars.kit import Kit, to_bytes
-from tests.tools.simulation.liars.tactic import Said, Tactic
 
 _WITHHELD = (
     frozenset({"Prepare"}),

@@ -13,7 +13,7 @@ from node.ledger.contracts.membership.types import Admit, Ready, Support, Withdr
 from tests.tools.simulation.oracle import quorum
 
 
-class Entrance:
+class AdmissionChecker:
     """Sees each block once."""
 
     def __init__(self, read: Callable[[Any, bytes], Any]) -> None:

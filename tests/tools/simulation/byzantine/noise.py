@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from node.base.types import Digest, OrgId, PeerMessage, Transactions
-from tests.tools.simulation.liars.kit import Kit, to_bytes
-from tests.tools.simulation.liars.tactic import Said, Tactic
+from tests.tools.simulation.byzantine.kit import Kit, to_bytes
+from tests.tools.simulation.byzantine.tactic import Said, Tactic
 
 GARBAGE_BYTES_MAX = 300
 REPEATED_MAX = 40
@@ -13,7 +13,7 @@ REPEATED_MAX = 40
 
 
 class Garbage(Tactic):
-    """Bytes by chance, and own messages with a bit turned, cut off, or with something behind."""
+    """Random bytes, and own messages with a bit turned, cut off, or with something behind."""
 
     def says(self, peer: OrgId, message: PeerMessage) -> Iterable[Said]:
         """Sometimes spoilt."""
@@ -25,7 +25,7 @@ class Garbage(Tactic):
         return (bytes(data), to_bytes(message)[: rng.randrange(len(data))], bytes(data) + b"\x00")
 
     def acts(self) -> None:
-        """Bytes by chance."""
+        """Random bytes."""
         rng = self.kit.rng
         self.kit.post_all(rng.randbytes(rng.randint(0, GARBAGE_BYTES_MAX)))
 

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from node.base.types import OrgId, PeerMessage, Proposal, RoundChange, Vote, VoteKind, header_digest
-from tests.tools.simulation.liars.kit import Kit
-from tests.tools.simulation.liars.tactic import Said, Tactic
+from tests.tools.simulation.byzantine.kit import Kit
+from tests.tools.simulation.byzantine.tactic import Said, Tactic
 
 ROUNDS = (-(2**63), -1, 0, 1, 2, 3, 5, 100, 2**32 - 1, 2**32, 2**32 + 1, 2**63 - 1)
 """Rounds that no member is in, most of them, and the edges of what fits."""

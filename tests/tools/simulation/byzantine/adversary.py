@@ -1,4 +1,4 @@
-"""A liar, which applies several tactics one after the other."""
+"""An adversary, which applies several tactics one after the other."""
 
 from collections.abc import Iterable
 from random import Random
@@ -6,12 +6,12 @@ from typing import Any, Protocol
 
 from node.base.codec import DecodeError
 from node.base.types import OrgId, PeerMessage
+from tests.tools.simulation.byzantine import justifying, noise, proposing, silence, syncing, voting
+from tests.tools.simulation.byzantine.kit import Kit, to_bytes
+from tests.tools.simulation.byzantine.tactic import Said, Tactic
+from tests.tools.simulation.decoding import SharedReader
 from tests.tools.simulation.founding import Founded
-from tests.tools.simulation.liars import justifying, noise, proposing, silence, syncing, voting
-from tests.tools.simulation.liars.kit import Kit, to_bytes
-from tests.tools.simulation.liars.tactic import Said, Tactic
 from tests.tools.simulation.member import SimulatedMember
-from tests.tools.simulation.reading import SharedReader
 
 TACTICS: tuple[type[Tactic], ...] = (
     *silence.TACTICS,
@@ -24,7 +24,7 @@ TACTICS: tuple[type[Tactic], ...] = (
 _MESSAGE: Any = PeerMessage
 
 
-class Liar:
+class Adversary:
     """Stands between a member's replica and the network."""
 
     def __init__(self, kit: Kit, tactics: Iterable[type[Tactic]]) -> None:
@@ -57,7 +57,7 @@ class Liar:
 
 
 class World(Protocol):
-    """What a liar needs of the simulation."""
+    """What an adversary needs of the simulation."""
 
     rng: Random
     founded: Founded
@@ -83,6 +83,6 @@ def make_kit(org: OrgId, world: World) -> Kit:
     )
 
 
-def draw_liar(org: OrgId, world: World) -> Liar:
-    """A liar with one to three tactics by chance."""
-    return Liar(make_kit(org, world), world.rng.sample(TACTICS, world.rng.choice((1, 1, 2, 3))))
+def draw_adversary(org: OrgId, world: World) -> Adversary:
+    """An adversary with one to three random tactics."""
+    return Adversary(make_kit(org, world), world.rng.sample(TACTICS, world.rng.choice((1, 1, 2, 3))))
