@@ -15,9 +15,9 @@ from node.api.shapes import Job, JobSummary, Status
 from node.api.tables import find_schema
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import JobProposal, check_proposal, read_job_file, read_proposal, terms_from_file
-from node.app.formats.protection_tables import UPGRADE, max_update_of, read_aggregation
-from node.app.jobs.protections import aggregation_from_json
+from node.app.formats.jobfile import JobFile, JobProposal, read_job_file, read_proposal, terms_from_file
+from node.app.formats.protection_tables import UPGRADE
+from node.app.jobs.options import options_from_json
 from node.app.tasks.allowlist import local_learner
 from node.learning.spec.recipe import custom_program_in, parse_recipe
 from node.ledger.contracts import training
@@ -156,34 +156,25 @@ class Jobs:
         from node.learning.worker import one_shot
 
         file, data, session = Path(file), Path(data), self._session
-        terms = self.read(file, rounds=rounds)
-        proposal, job = check_proposal(file, rounds=rounds), read_job_file(file)
-        max_update = max_update_of(job)
+        job = JobFile.read(file, warn=session.say, rounds=rounds)
+        terms, proposal, limit = job.terms(file), job.check(file), job.update_limit
 
         def show(done: int) -> None:
             progress(done, terms.rounds)
 
         if custom_program_in(terms.recipe) is None:
-            trial = await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show, max_update))
+            trial = await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show, limit))
         else:
             learner = local_learner(session.folder, file.parent, show_output=True)
             trial = await run_in_thread(
-                lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show, max_update)
+                lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show, limit)
             )
-        secure = proposal.aggregation.secure and (bool(terms.participants) or read_aggregation(job).secure)
-        return Tried(terms, trial, secure, proposal.terms.minimum if terms.participants or "minimum" in job else None)
+        secure = proposal.aggregation.secure and (bool(terms.participants) or job.aggregation.secure)
+        return Tried(terms, trial, secure, proposal.terms.minimum if terms.participants or job.minimum else None)
 
     def read(self, file: Path | str, *, rounds: int | None = None) -> training.JobTerms:
         """Parse a job file. Raises `JobFileError` or `LearnerError` if the job is invalid."""
-        return terms_from_file(
-            Path(file),
-            rounds=rounds,
-            participants=(),
-            minimum=None,
-            count=1,
-            deadline_ms=None,
-            warn=self._session.say,
-        )
+        return terms_from_file(Path(file), rounds=rounds, warn=self._session.say)
 
     async def propose(
         self,
@@ -258,12 +249,12 @@ class Jobs:
         previous = await self.get(job)
         orgs = participants_after(previous["participants"], [parse_org(org) for org in participants], without)
         terms = continued({**previous, "participants": orgs}, Folder(self._session.folder), rounds)
-        # With no more participants than an early start needs, the new job needs them all.
-        start_with = previous["start_with"] if (previous["start_with"] or 0) < len(orgs) else None
-        aggregation = aggregation_from_json(previous["aggregation"])
-        proposal = JobProposal(terms, aggregation, previous["patience"], start_with=start_with)
+        options = options_from_json(previous)
+        if (options.start_with or 0) >= len(orgs):
+            # With no more participants than an early start needs, the new job needs them all.
+            options = replace(options, start_with=None)
         protocol = (await self._session.client.status())["protocol"]
-        return await self._session.send("training", *proposal.call(protocol))
+        return await self._session.send("training", *JobProposal(terms, options).call(protocol))
 
     async def approve(
         self,

@@ -11,20 +11,28 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.app.folder.data_links import link_folder
-from node.app.formats.jobfile import read_job_file, terms_from_file, with_program
+from node.app.formats.jobfile import JobFile, read_job_file, with_program
+from node.app.formats.program_table import ProgramTable
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import is_org_id
 from node.learning.data.holdout import local_test_mask
 from node.learning.data.split import deal, split, write_table
 from node.learning.data.table import read_table
-from node.learning.spec.recipe import Latest
+from node.learning.spec.columns import Numeric, Survival
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import Program, Recipe
 from node.local.processes import ClusterError
 from node.programs.data_folder import scan
 from node.tables.matching import match_names
 
 SCENARIOS = Path(__file__).parent / "scenarios"
 HELD_OUT = 1 / 4
-SETTINGS = ("minimum", "deadline_ms", "patience", "aggregation", "privacy")
+SETTINGS = tuple(
+    name
+    for name, field in JobFile.model_fields.items()
+    if not field.is_required() and name not in ("participants", "start_with", "members")
+)
+"""The optional fields that a scenario passes on to its job. All its members take part, and approve at once."""
 _STRATUM = "\0stratum"
 _IS_TEST = "\0is test"
 _INVALID_NAME = "is not a valid organisation name: use 1 to 63 characters from a-z, 0-9, '-' and '_'"
@@ -47,18 +55,22 @@ class Scenario:
     """False if the program splits the data itself. Each member then gets its file or folder as it is."""
 
     @property
+    def spec(self) -> JobSpec:
+        """The recipe, without the `privacy` in `settings`."""
+        return JobSpec.from_json(self.recipe)
+
+    @property
     def label(self) -> str:
         """The name of the label column; empty if the job has none."""
-        label = self.recipe.get("label") or ""
-        return str(label["name"] if isinstance(label, dict) else label)
+        return self.spec.recipe.label_name
 
     @property
     def stratum(self) -> str:
         """The column to stratify splits by: the label's classes, or a survival label's event. Empty for regression."""
-        label = self.recipe.get("label")
-        if not isinstance(label, dict):
-            return self.label
-        return "" if label["kind"] == "numeric" else str(label.get("event", self.label))
+        label = self.spec.recipe.label
+        if isinstance(label, Survival):
+            return label.event
+        return "" if isinstance(label, Numeric) else self.label
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,9 +104,12 @@ def read_scenario(named: str) -> Scenario:
     if path is None:
         raise ClusterError(f"{folder} has no job.json or job.toml; draft one from your data with `lepton job new`")
     # Validate the job before any daemon is started.
-    terms = terms_from_file(path, rounds=None, participants=[], minimum=None, count=1, deadline_ms=None)
     job = read_job_file(path)
-    files = _named_files(path, job["members"]) if "members" in job else _discover_files(folder, job["recipe"])
+    terms = JobFile.read(path, job).terms(path)
+    if "members" in job:
+        files = _named_files(path, job["members"])
+    else:
+        files = _discover_files(folder, JobSpec.parse(terms.recipe).recipe, ProgramTable.of(job["recipe"]))
     if terms.participants and set(terms.participants) != files.keys():
         raise ClusterError(f"{path}: every organisation with a data file participates; remove `participants`")
     settings = {name: job[name] for name in SETTINGS if name in job}
@@ -122,12 +137,13 @@ def _named_files(path: Path, members: Any) -> dict[str, str]:
     return members
 
 
-def _discover_files(folder: Path, recipe: dict[str, Any]) -> dict[str, str]:
+def _discover_files(folder: Path, recipe: Recipe, program: ProgramTable | None) -> dict[str, str]:
     """The tables in the folder, each named after its organisation. Without any, the folders that a program can load."""
     entries = [path for path in sorted(folder.iterdir()) if not path.name.startswith((".", "__"))]
     paths = [path for path in entries if path.suffix.lower() in TABLE_KINDS]
-    if not paths and not recipe.get("columns"):
-        named = (recipe["model"].get("file", ""), *recipe["model"].get("files", ()))
+    if not paths and recipe.uses_load_data:
+        assert isinstance(recipe.model, Program), "only a program loads its own data"
+        named = (*recipe.model.files, *((program.file,) if program is not None else ()))
         of_program = {part for name in named for part in Path(name).parts[:1]}
         paths = [path for path in entries if path.is_dir() and path.name not in of_program]
     files: dict[str, str] = {}
@@ -202,7 +218,7 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
                 raise ClusterError(f"cannot divide {file} among {parts} members: it is not a table")
             continue
         table = read_table(scenario.folder / file)
-        inputs = [str(column["name"]) for column in scenario.recipe.get("columns", ())]
+        inputs = [column.name for column in scenario.spec.recipe.columns]
         columns = list(dict.fromkeys(filter(None, [scenario.label, scenario.stratum, *inputs])))
         renames = match_names(columns, table.column_names)
         table = table.rename_columns([renames.get(name, name) for name in table.column_names])
@@ -229,10 +245,9 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
 
 def _with_test_mask(table: pa.Table, scenario: Scenario, file: str, seed: int) -> pa.Table:
     """Mark the test rows if the job splits by group or time, so that all members that share the file agree on them."""
-    setting = scenario.recipe.get("held_out", False)
-    if isinstance(setting, bool):
+    held_out = scenario.spec.recipe.held_out
+    if isinstance(held_out, bool):
         return table
-    held_out = setting if isinstance(setting, str) else Latest(**setting)
     return table.append_column(_IS_TEST, pa.array(local_test_mask(scenario.folder / file, held_out, seed)))
 
 

@@ -170,7 +170,19 @@ class JobAhead(TypedDict):
     """The participants of both jobs."""
 
 
-class JobSummary(TypedDict):
+class JobOptions(TypedDict):
+    """A job's optional terms."""
+
+    patience: int | None
+    """The job ends after this many consecutive rounds without improvement."""
+    start_with: int | None
+    """The number of approvals with which the proposer may start the job; None if it needs all."""
+    aggregation: Aggregation
+    privacy_cost: int | None
+    """Each participant's Gaussian DP cost, μ² in millionths; None without differential privacy."""
+
+
+class JobSummary(JobOptions):
     """An entry in the list of training jobs."""
 
     id: str
@@ -181,17 +193,11 @@ class JobSummary(TypedDict):
     reason: str
     proposer: str
     rounds: int
-    patience: int | None
     minimum: int
-    start_with: int | None
-    """The number of approvals with which the proposer may start the job; None if it needs all."""
     queued_behind: list[JobAhead]
     """For a job that is preparing, the earlier jobs that its participants must finish first."""
     deadline_ms: int
     weight_cap: float
-    aggregation: Aggregation
-    privacy_cost: int | None
-    """Each participant's Gaussian DP cost, μ² in millionths; None without differential privacy."""
     participants: list[str]
     approved: list[str]
     rows: dict[str, int]

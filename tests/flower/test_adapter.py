@@ -13,7 +13,7 @@ import pytest
 import torch
 from torch import nn
 
-from node.app.formats.jobfile import check_proposal
+from node.app.formats.jobfile import JobFile
 from node.app.jobs.flower import draft_flower
 from node.learning.data.datasets import PARTITION_VARIABLE
 from node.learning.evaluation.dry_run import try_job
@@ -39,6 +39,10 @@ app, arrays = ServerApp(), ArrayRecord([np.zeros((1, 8)), np.zeros(1)])
 @app.main()
 def main(grid, context):
 """
+
+
+def check_proposal(file):
+    return JobFile.read(file).check(file)
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import pytest
 
 from node.app.formats.jobfile import JobProposal
 from node.base.types import OrgId
-from node.ledger.contracts.training import Aggregation, JobTerms
+from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
 from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
@@ -37,7 +37,7 @@ def write_rows(member, count):
 async def trained(cluster, rows=ROWS):
     """The id of a job that all members have trained."""
     terms = JobTerms("Illness", "tests", (), ROUNDS, 2, json.dumps(RECIPE).encode())
-    proposed = await cluster["m1"].submit("training", *JobProposal(terms, Aggregation(), 3).call(LATEST))
+    proposed = await cluster["m1"].submit("training", *JobProposal(terms, JobOptions(patience=3)).call(LATEST))
     await cluster.until_height(proposed.height)
     job = proposed.receipt.transaction
     for member in cluster.running:

@@ -20,7 +20,8 @@ from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import recipe_for_display
-from node.app.jobs.protections import aggregation_as_json, describe, privacy_as_json
+from node.app.jobs.options import options_as_json
+from node.app.jobs.protections import describe, privacy_as_json
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import StateReader, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
@@ -317,14 +318,11 @@ class Backend:
             "reason": job.reason,
             "proposer": job.proposer,
             "rounds": job.terms.rounds,
-            "patience": job.patience,
             "minimum": job.terms.minimum,
-            "start_with": job.start_with,
             "queued_behind": queue.ahead_of(job),
             "deadline_ms": job.terms.progress_deadline_ms,
             "weight_cap": job.terms.weight_cap_permille / 1000,
-            "aggregation": aggregation_as_json(job.aggregation),
-            "privacy_cost": job.privacy_cost,
+            **options_as_json(job.options),
             "participants": list(job.terms.participants),
             "approved": [approval.org for approval in job.approvals],
             "rows": {approval.org: approval.rows for approval in job.approvals},

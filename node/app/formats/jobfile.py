@@ -1,24 +1,35 @@
-"""Parses a job file into `JobTerms`, the job specification that is proposed on the ledger.
-
-The file is TOML or JSON. `name`, `purpose`, `rounds` and `recipe` (the model and training configuration) are required.
-`FIELDS` lists all fields.
-"""
+"""`JobFile` declares the fields of a job file, and turns them into a proposal for the ledger."""
 
 import json
 import tomllib
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, fields, replace
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any, Final, Self
+
+from pydantic import (
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    SkipValidation,
+    ValidationError,
+    ValidationInfo,
+    field_validator,
+    model_validator,
+)
+from pydantic_core import PydanticCustomError
 
 from node.app.formats import protection_tables as tables
-from node.app.formats.program_table import read_model_table
+from node.app.formats.field_errors import explain_fields
+from node.app.formats.program_table import ProgramTable
 from node.base.codec import encode
 from node.base.documents import read_json
-from node.base.errors import ExplainedError
+from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId, is_org_id
-from node.learning.spec.recipe import custom_program_in, parse_recipe, privacy_in
+from node.learning.spec.fields import StrictModel
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import PrivacySettings
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.training import (
@@ -32,11 +43,9 @@ from node.ledger.contracts.training import (
     ROUNDS_MAX,
     START_WITH_MIN,
     Aggregation,
-    AggregationTerms,
     EarlyStartTerms,
     JobOptions,
     JobTerms,
-    LeafTerms,
     ProposeJob,
     aggregation_terms,
     named_terms,
@@ -46,28 +55,196 @@ from node.ledger.contracts.training import (
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
 from node.programs.bundle import BundleError
 
-FILE_BYTES_MAX = 1 << 20
-FIELDS = frozenset(
-    (
-        "name",
-        "purpose",
-        "rounds",
-        "patience",
-        "recipe",
-        "participants",
-        "minimum",
-        "start_with",
-        "deadline_ms",
-        "members",
-    )
-) | frozenset(tables.TABLES)
-"""`members` is only used by scenarios, where it names each organisation's data file."""
-DEADLINE_MS = 5_000
+FILE_BYTES_MAX: Final = 1 << 20
+DEADLINE_MS: Final = 5_000
 """The default for `deadline_ms`."""
+_LEGACY_TERMS: Final = ("aggregation", "holds_out", "leaf_values_max", "patience", "privacy_cost", "start_with")
+"""The terms that the methods before `propose-job` can carry."""
+
+Warn = Callable[[str], None]
 
 
 class JobFileError(ExplainedError):
     """The job file is invalid."""
+
+
+def _require_org(name: object) -> object:
+    if not isinstance(name, str) or not is_org_id(name):
+        raise ValueError(f"{name!r} is not a valid organisation name")
+    return name
+
+
+class JobFile(StrictModel):
+    """A training job, in TOML if the file's name ends in `.toml`, and otherwise in JSON.
+
+    Unknown top-level fields are ignored with a warning, unless they resemble a setting of `[aggregation]` or
+    `[privacy]`.
+    """
+
+    model_config = ConfigDict(extra="ignore")
+
+    name: str = Field(min_length=1, max_length=NAME_CHARACTERS_MAX)
+    """The name that members see when they are asked to approve the job."""
+    purpose: str = Field(min_length=1, max_length=PURPOSE_CHARACTERS_MAX)
+    """What the model is for. Granted data can only be used if the grant's purpose matches exactly."""
+    rounds: int = Field(ge=1, le=ROUNDS_MAX)
+    """The number of training rounds. `--rounds` overrides it."""
+    patience: int | None = Field(default=None, ge=1, le=ROUNDS_MAX)
+    """Early stopping: end the job after this many consecutive rounds without a better model. Off by default.
+
+    Requires members that report metrics, so it needs `held_out` and excludes `[privacy]`. `--patience` overrides it.
+    """
+    # Not a `Recipe`: the ledger gets the fields as they were written, without the defaults.
+    recipe: dict[str, Any]
+    """The features, model and training settings."""
+    participants: Sequence[Annotated[OrgId, BeforeValidator(_require_org)]] = ()
+    """The members that train, such as `["north", "south"]`; at most 64. Default: all. `--participant` overrides it."""
+    minimum: int | None = Field(default=None, ge=1, le=PARTICIPANTS_MAX)
+    """The minimum number of contributors per round. `--minimum` overrides it.
+
+    Default: half of the participants, but at least two if there are two; in secure and robust jobs, more than two
+    thirds.
+    """
+    start_with: int | None = Field(default=None, ge=START_WITH_MIN, le=PARTICIPANTS_MAX)
+    """The number of approvals with which the proposer may start the job without the others. Default: all must approve.
+
+    At least `minimum`, and what the aggregation rule needs. `--start-with` overrides it.
+    """
+    deadline_ms: int = Field(default=DEADLINE_MS, ge=DEADLINE_MS_MIN, le=DEADLINE_MS_MAX)
+    """A member that shows no progress for this long may be declared late. `--deadline-ms` overrides it."""
+    aggregation: tables.AggregationTable = tables.AggregationTable()
+    """How updates are encoded, protected and combined. Needs protocol version 2."""
+    privacy: PrivacySettings | None = None
+    """Differential privacy; off by default. Needs protocol version 2.
+
+    The proposal copies this table into the recipe on the ledger, together with the number of rounds.
+    """
+    members: SkipValidation[dict[str, str] | None] = None
+    """Only for `lepton spawn`: the data file of each organisation, in the same folder.
+
+    By default, each file is named after its organisation.
+    """
+
+    @field_validator("*", mode="before")
+    @classmethod
+    def _reject_null(cls, value: object, info: ValidationInfo) -> object:
+        if value is None and info.field_name != "members":
+            raise PydanticCustomError("null", "must not be null")
+        return value
+
+    @field_validator("name", "purpose")
+    @classmethod
+    def _check_printable(cls, text: str) -> str:
+        if not is_text(text, len(text)):
+            raise PydanticCustomError("string_unprintable", "must be printable")
+        return text
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        listed = len(set(self.participants))
+        if listed > PARTICIPANTS_MAX:
+            raise ValueError(f"a job has at most {PARTICIPANTS_MAX} participants, not {listed}")
+        if 0 < listed < (self.minimum or 0):
+            raise ValueError(f"`minimum` is {self.minimum}, but `participants` lists only {listed}")
+        if self.aggregation.max_update is not None and self.aggregation.secure is False and self.privacy is None:
+            raise ValueError("max_update applies only to secure and private jobs; remove it, or set secure = true")
+        if self.patience is not None and self.privacy is not None:
+            raise ValueError(
+                "`patience` cannot be combined with [privacy], because early stopping would publish metrics without "
+                "noise; remove one of them"
+            )
+        return self
+
+    @classmethod
+    def read(
+        cls, file: Path, job: Mapping[str, Any] | None = None, warn: Warn | None = None, **overrides: Any
+    ) -> "JobFile":
+        """Read and validate a job file, except for its recipe. Raises `JobFileError`.
+
+        `job` replaces the file's contents. `overrides` replace single fields, unless they are None or an empty list.
+        `warn` is called for each unknown field.
+        """
+        assert overrides.keys() <= cls.model_fields.keys(), "only fields can be overridden"
+        job = read_job_file(file) if job is None else job
+        for name in sorted(job.keys() - cls.model_fields.keys()):
+            (closest,) = get_close_matches(name, sorted(cls.model_fields), n=1, cutoff=0)
+            if warn is not None:
+                warn(f"{file}: ignoring unknown field `{name}`; did you mean `{closest}`?")
+        given = {name: value for name, value in overrides.items() if value not in (None, (), [])}
+        try:
+            return cls.model_validate({**job, **given})
+        except ValidationError as error:
+            is_file_valid = all(fault["loc"] and fault["loc"][0] in given for fault in error.errors())
+            raise JobFileError(("" if is_file_valid else f"{file}: ") + explain_fields(cls, error)) from error
+
+    @property
+    def update_limit(self) -> float | None:
+        """The limit on each value's change that the job has in a large enough network; None if it has none."""
+        table = self.aggregation
+        may_be_secure = table.secure is not False and not table.conflict
+        return table.update_limit if may_be_secure or self.privacy is not None else None
+
+    def terms(self, file: Path, count: int = 1) -> JobTerms:
+        """The basic terms, without aggregation, in a network of `count` members. Raises `JobFileError`, `LearnerError`.
+
+        Programs are read from the folder of `file`.
+        """
+        recipe = with_program(file, self.recipe)
+        if self.privacy is not None:
+            recipe = {**recipe, "privacy": {**self.privacy.model_dump(), "rounds": self.rounds}}
+        spec, orgs = JobSpec.from_json(recipe), tuple(sorted(set(self.participants)))
+        _ = spec.recipe
+        return JobTerms(
+            name=self.name,
+            purpose=self.purpose,
+            participants=orgs,
+            rounds=self.rounds,
+            minimum=self.minimum or tables.default_minimum(Aggregation(), len(orgs) or count),
+            recipe=spec.encoded,
+            progress_deadline_ms=self.deadline_ms,
+        )
+
+    def proposal(self, file: Path, count: int, protocol: int) -> "JobProposal":
+        """The proposal to a network of `count` members. Raises `JobFileError`, `LearnerError`."""
+        terms = self.terms(file, count)
+        count = len(terms.participants) or count
+        secure, reason = self.aggregation.resolve_secure(count, self.minimum, supported=protocol >= AGGREGATION_SINCE)
+        aggregation = self.aggregation.terms(count, secure=secure, private=self.privacy is not None)
+        terms = replace(terms, minimum=self.minimum or tables.default_minimum(aggregation, count))
+        cost = None if self.privacy is None else self.privacy.cost
+        options = JobOptions(aggregation, privacy_cost=cost, **{name: getattr(self, name) for name in FILE_TERMS})
+        refusal = why_not_aggregation(
+            aggregation, participants=count, minimum=terms.minimum, privacy_cost=cost, patience=self.patience
+        )
+        if refusal is None and self.start_with is not None:
+            refusal = why_not_early_start(EarlyStartTerms(aggregation_terms(terms, options), self.start_with), count)
+        if refusal is not None:
+            raise JobFileError(f"{file}: {refusal.reason}")
+        return JobProposal(terms, options, (reason,) if reason else ())
+
+    def check(self, file: Path) -> "JobProposal":
+        """The proposal to a network whose size suits the job. Raises `JobFileError` if there is no such network.
+
+        Also raises `LearnerError`.
+        """
+        # The smallest sufficient size: in a larger network, a robust rule's default needs a higher minimum.
+        faulty, start_with = self.aggregation.max_byzantine or 0, self.start_with or 0
+        count = min(max(tables.AUTO_PARTICIPANTS_MIN, self.minimum or 0, 3 * faulty + 1, start_with), PARTICIPANTS_MAX)
+        # The default minimum grows with the network, so only the real proposal can tell whether it is too high.
+        is_undecided = not self.participants and self.minimum is None and start_with < count
+        job = self.model_copy(update={"start_with": None}) if is_undecided else self
+        proposal = job.proposal(file, count, AGGREGATION_SINCE)
+        size, program = len(proposal.terms.recipe), JobSpec.parse(proposal.terms.recipe).program
+        # A source that is named by its digest is removed from the recipe before the proposal.
+        if (program is None or program.sha256 is None) and size > RECIPE_BYTES_MAX:
+            raise JobFileError(f"{file}: the recipe has {size:,} bytes; the limit is {RECIPE_BYTES_MAX:,}")
+        return proposal
+
+
+FILE_TERMS: Final = tuple(
+    term.name for term in fields(JobOptions) if term.name in JobFile.model_fields and term.name != "aggregation"
+)
+"""The terms that have the same name and value in a job file, on the ledger and in a job's JSON."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,34 +252,39 @@ class JobProposal:
     """Everything that a proposal puts on the ledger."""
 
     terms: JobTerms
-    aggregation: Aggregation
-    patience: int | None
+    options: JobOptions
+    """`call` sets those that follow from the recipe, and the leaf size."""
     notes: tuple[str, ...] = ()
     """Explanations for the proposer, such as how `secure = "auto"` was resolved."""
-    start_with: int | None = None
-    """The number of approvals with which the proposer may start the job; None if it needs all."""
+
+    @property
+    def aggregation(self) -> Aggregation:
+        """The aggregation terms."""
+        return self.options.aggregation
 
     def call(self, protocol: int) -> tuple[str, bytes]:
         """The method and payload for a network at this protocol version. Raises `JobFileError`."""
-        recipe, aggregation = parse_recipe(self.terms.recipe), self.aggregation
+        recipe, aggregation = JobSpec.parse(self.terms.recipe).recipe, self.aggregation
         if aggregation.bits == Aggregation().bits and not aggregation.secure:
             # Unmasked values fit into 24 bits, so the precision is the same.
             aggregation = replace(aggregation, bits=24)
-        options = JobOptions(
+        options = replace(
+            self.options,
             aggregation=aggregation,
             holds_out=bool(recipe.held_out),
             leaf_values_max=LEAF_VALUES_MAX,
-            patience=self.patience,
             privacy_cost=None if recipe.privacy is None else recipe.privacy.cost,
-            start_with=self.start_with,
         )
+        named = named_terms(options)
         if protocol >= PROPOSE_JOB_SINCE:
-            return "propose-job", encode(ProposeJob(self.terms, named_terms(options)))
+            return "propose-job", encode(ProposeJob(self.terms, named))
+        if newer := [term.name for term in named if term.name not in _LEGACY_TERMS]:
+            raise JobFileError(f"{newer[0]} needs a newer protocol version; to adopt it, run: lepton network upgrade")
         proposal = aggregation_terms(self.terms, options)
-        if self.start_with is not None:
+        if options.start_with is not None:
             if protocol < EARLY_START_SINCE:
                 raise JobFileError(f"start_with {tables.UPGRADE}")
-            return "propose-with-early-start", encode(EarlyStartTerms(proposal, self.start_with))
+            return "propose-with-early-start", encode(EarlyStartTerms(proposal, options.start_with))
         if protocol >= AGGREGATION_SINCE:
             return "propose-with-aggregation", encode(proposal)
         if recipe.privacy is None and self.aggregation == Aggregation():
@@ -116,159 +298,17 @@ def read_proposal(
     *,
     count: int,
     protocol: int,
-    job: dict[str, Any] | None = None,
-    rounds: int | None = None,
-    participants: Sequence[str] = (),
-    minimum: int | None = None,
-    deadline_ms: int | None = None,
-    patience: int | None = None,
-    start_with: int | None = None,
-    warn: Callable[[str], None] = lambda _warning: None,
+    job: Mapping[str, Any] | None = None,
+    warn: Warn | None = None,
+    **overrides: Any,
 ) -> JobProposal:
-    """The proposal of the job in `file` to a network of `count` members. Raises `JobFileError`, `LearnerError`.
-
-    `job` replaces the file's contents, and the other optional arguments override single fields. `warn` is called for
-    each unknown field.
-    """
-    job = read_job_file(file) if job is None else job
-    terms = _terms(file, job, rounds, participants, minimum, count, deadline_ms, warn)
-    count = len(terms.participants) or count
-    chosen_minimum = terms.minimum if minimum is not None or "minimum" in job else None
-    try:
-        patience = _patience(file, job, patience)
-        table = tables.read_aggregation(job)
-        secure, reason = tables.resolve_secure(table, count, chosen_minimum, supported=protocol >= AGGREGATION_SINCE)
-        aggregation = tables.aggregation_terms(table, count, secure=secure, private="privacy" in job)
-    except ValueError as error:
-        raise JobFileError(f"{file}: {error}") from error
-    terms = replace(terms, minimum=chosen_minimum or tables.default_minimum(aggregation, count))
-    privacy = privacy_in(terms.recipe)
-    cost = None if privacy is None else privacy.cost
-    if refusal := why_not_aggregation(
-        aggregation, participants=count, minimum=terms.minimum, privacy_cost=cost, patience=patience
-    ):
-        raise JobFileError(f"{file}: {refusal.reason}")
-    if start_with is None and "start_with" in job:
-        start_with = _integer_field(file, job, "start_with", START_WITH_MIN, PARTICIPANTS_MAX)
-    if start_with is not None:
-        proposal = AggregationTerms(LeafTerms(terms, LEAF_VALUES_MAX, patience), aggregation, cost)
-        if refusal := why_not_early_start(EarlyStartTerms(proposal, start_with), count):
-            raise JobFileError(f"{file}: {refusal.reason}")
-    return JobProposal(terms, aggregation, patience, (reason,) if reason else (), start_with)
+    """`JobFile.read`, then `JobFile.proposal`."""
+    return JobFile.read(file, job, warn, **overrides).proposal(file, count, protocol)
 
 
-def check_proposal(file: Path, *, rounds: int | None = None) -> JobProposal:
-    """The proposal of the job to a network whose size suits it. Raises `JobFileError` if there is no such network.
-
-    Also raises `LearnerError`.
-    """
-    job = read_job_file(file)
-    terms = _terms(file, job, rounds, (), None, 1, None, lambda _warning: None)
-    for field, limit in (("name", NAME_CHARACTERS_MAX), ("purpose", PURPOSE_CHARACTERS_MAX)):
-        if not job[field] or not is_text(job[field], limit):
-            raise JobFileError(f"{file}: `{field}` must have 1 to {limit} printable characters")
-    program = custom_program_in(terms.recipe)
-    # A source that is named by its digest is removed from the recipe before the proposal.
-    if (program is None or program.sha256 is None) and len(terms.recipe) > RECIPE_BYTES_MAX:
-        raise JobFileError(f"{file}: the recipe has {len(terms.recipe):,} bytes; the limit is {RECIPE_BYTES_MAX:,}")
-    listed = len(terms.participants)
-    if listed > PARTICIPANTS_MAX:
-        raise JobFileError(f"{file}: a job has at most {PARTICIPANTS_MAX} participants, not {listed}")
-    if 0 < listed < terms.minimum:
-        raise JobFileError(f"{file}: `minimum` is {terms.minimum}, but `participants` lists only {listed}")
-    # The smallest sufficient size: in a larger network, a robust rule's default needs a higher minimum.
-    faulty = tables.read_aggregation(job).max_byzantine or 0
-    count = min(max(tables.AUTO_PARTICIPANTS_MIN, terms.minimum, 3 * faulty + 1), PARTICIPANTS_MAX)
-    if "start_with" in job:
-        start_with = _integer_field(file, job, "start_with", START_WITH_MIN, PARTICIPANTS_MAX)
-        count = max(count, start_with)
-        if not listed and start_with < count:
-            # The default minimum grows with the network, so only the proposal can tell whether it is too high.
-            job = {name: value for name, value in job.items() if name != "start_with" or "minimum" in job}
-    return read_proposal(file, job=job, count=count, protocol=AGGREGATION_SINCE, rounds=rounds)
-
-
-def terms_from_file(
-    file: Path,
-    *,
-    rounds: int | None,
-    participants: Sequence[str],
-    minimum: int | None,
-    count: int,
-    deadline_ms: int | None,
-    warn: Callable[[str], None] = lambda _warning: None,
-) -> JobTerms:
-    """Validate a job file without a network, and return its basic terms. Raises `JobFileError`, `LearnerError`.
-
-    The terms lack the aggregation settings: to propose the job, use `read_proposal`, which has the same arguments.
-    """
-    return _terms(file, read_job_file(file), rounds, participants, minimum, count, deadline_ms, warn)
-
-
-def _terms(
-    file: Path,
-    job: dict[str, Any],
-    rounds: int | None,
-    participants: Sequence[str],
-    minimum: int | None,
-    count: int,
-    deadline_ms: int | None,
-    warn: Callable[[str], None],
-) -> JobTerms:
-    for field in sorted(job.keys() - FIELDS):
-        (closest,) = get_close_matches(field, sorted(FIELDS), n=1, cutoff=0)
-        warn(f"{file}: ignoring unknown field `{field}`; did you mean `{closest}`?")
-    for field in ("name", "purpose"):
-        if not isinstance(job[field], str):
-            raise JobFileError(f"{file}: `{field}` must be a string, not {job[field]!r}")
-    if rounds is None:
-        rounds = _integer_field(file, job, "rounds", 1, ROUNDS_MAX)
-    if minimum is None and "minimum" in job:
-        minimum = _integer_field(file, job, "minimum", 1, PARTICIPANTS_MAX)
-    if deadline_ms is None and "deadline_ms" in job:
-        deadline_ms = _integer_field(file, job, "deadline_ms", DEADLINE_MS_MIN, DEADLINE_MS_MAX)
-    names = participants or job.get("participants", [])
-    if not isinstance(names, Sequence) or isinstance(names, str):
-        raise JobFileError(f"{file}: `participants` must be a list of organisations, not {names!r}")
-    invalid = [org for org in names if not isinstance(org, str) or not is_org_id(org)]
-    if invalid:
-        raise JobFileError(f"{invalid[0]!r} is not a valid organisation name")
-    orgs = {OrgId(org) for org in names}
-    count = len(orgs) or count
-    content = _with_privacy(file, job, with_program(file, job["recipe"]), rounds)
-    recipe = json.dumps(content, sort_keys=True, separators=(",", ":")).encode()
-    parse_recipe(recipe)
-    return JobTerms(
-        name=job["name"],
-        purpose=job["purpose"],
-        participants=tuple(sorted(orgs)),
-        rounds=rounds,
-        minimum=minimum if minimum is not None else tables.default_minimum(Aggregation(), count),
-        recipe=recipe,
-        progress_deadline_ms=deadline_ms if deadline_ms is not None else DEADLINE_MS,
-    )
-
-
-def _with_privacy(file: Path, job: dict[str, Any], recipe: Any, rounds: int) -> Any:
-    """Validate the protection settings, and copy `[privacy]` into the recipe."""
-    try:
-        tables.read_aggregation(job)
-        _patience(file, job, None)
-        privacy = tables.read_privacy(job, rounds)
-    except ValueError as error:
-        raise JobFileError(f"{file}: {error}") from error
-    return {**recipe, "privacy": privacy.model_dump()} if privacy and isinstance(recipe, dict) else recipe
-
-
-def _patience(file: Path, job: dict[str, Any], patience: int | None) -> int | None:
-    if patience is None and "patience" in job:
-        patience = _integer_field(file, job, "patience", 1, ROUNDS_MAX)
-    if patience is not None and "privacy" in job:
-        raise JobFileError(
-            f"{file}: `patience` cannot be combined with [privacy], because early stopping would publish metrics "
-            "without noise; remove one of them"
-        )
-    return patience
+def terms_from_file(file: Path, *, count: int = 1, warn: Warn | None = None, **overrides: Any) -> JobTerms:
+    """`JobFile.read`, then `JobFile.terms`. To propose the job, use `read_proposal`."""
+    return JobFile.read(file, None, warn, **overrides).terms(file, count)
 
 
 def with_program(file: Path, recipe: Any) -> Any:
@@ -278,17 +318,20 @@ def with_program(file: Path, recipe: Any) -> Any:
 
     Raises `JobFileError`.
     """
-    model = recipe.get("model") if isinstance(recipe, dict) else None
-    if not isinstance(model, dict) or not isinstance(name := model.get("file"), str):
+    try:
+        table = ProgramTable.of(recipe)
+    except ValidationError as error:
+        raise JobFileError(f"{file}: invalid [recipe.model]: {describe_errors(error)}") from error
+    if table is None:
         return recipe
     try:
-        return {**recipe, "model": read_model_table(file.parent, model)}
+        return {**recipe, "model": table.read(file.parent)}
     except (BundleError, OSError, ValueError) as error:
-        raise JobFileError(f"{file}: cannot read the program {name} or one of its files: {error}") from error
+        raise JobFileError(f"{file}: cannot read the program {table.file} or one of its files: {error}") from error
 
 
 def read_job_file(file: Path) -> dict[str, Any]:
-    """Parse a job file (TOML if it ends in .toml, otherwise JSON) and check that it has the required fields.
+    """Decode a job file (TOML if it ends in .toml, otherwise JSON) and check that it has the required fields.
 
     TOML has no null, so omitting `batch_rows` means full-batch training. Raises `JobFileError`.
     """
@@ -309,12 +352,8 @@ def read_job_file(file: Path) -> dict[str, Any]:
     if not isinstance(job, dict) or not {"name", "purpose", "rounds", "recipe"} <= job.keys():
         what = "must have" if form == "TOML" else "must be a JSON object with"
         raise JobFileError(f"{file} {what} `name`, `purpose`, `rounds` and `recipe`")
-    for field in ("name", "purpose"):
-        # JSON can escape lone surrogates, which the ledger cannot store.
-        if isinstance(text := job[field], str) and any("\ud800" <= char <= "\udfff" for char in text):
-            raise JobFileError(f"{text!r} is not UTF-8; fix `{field}` in {file}")
     try:
-        tables.check_placement(job, FIELDS)
+        tables.check_placement(job, JobFile.model_fields)
     except (ValueError, RecursionError) as error:
         raise JobFileError(f"{file}: {error}") from error
     training = job["recipe"].get("training") if isinstance(job["recipe"], dict) else None
@@ -335,16 +374,6 @@ def read_toml(text: str) -> dict[str, Any]:
     if isinstance(recipe, dict) and isinstance(recipe.get("training"), dict):
         recipe["training"].setdefault("batch_rows", None)
     return job
-
-
-def _integer_field(file: Path, job: dict[str, Any], field: str, minimum_value: int, maximum_value: int) -> int:
-    number = job[field]
-    # `isinstance` would accept booleans.
-    if type(number) is not int or not minimum_value <= number <= maximum_value:
-        raise JobFileError(
-            f"{file}: `{field}` must be an integer from {minimum_value} to {maximum_value}, not {number!r}"
-        )
-    return number
 
 
 def recipe_for_display(recipe: bytes) -> Any:

@@ -2,10 +2,12 @@
 
 import hashlib
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any, Self
+
+from pydantic import BaseModel, BeforeValidator, ConfigDict, field_validator, model_validator
 
 from node.learning.program.catalog import builtin_programs
 from node.learning.spec.recipe import EXTRA_FILES_MAX, SOURCE_CHARACTERS_MAX
@@ -20,23 +22,56 @@ def source_fields(source: str) -> dict[str, str]:
     return {"source": source, "sha256": hashlib.sha256(source.encode()).hexdigest()}
 
 
-def read_model_table(folder: Path, table: Mapping[str, Any]) -> dict[str, Any]:
-    """The recipe's `model` for a table with `file`. Raises `BundleError`, `OSError`, `ValueError`."""
-    path, files, share = folder / table["file"], table.get("files", []), table.get("share_files", False)
-    builtin = builtin_programs().get(table["file"].removesuffix(".py"))
-    # A folder of data can have a built-in program's name.
-    is_local = path.is_file() or (path.is_dir() and any(path.glob("*.py")))
-    source = builtin if builtin is not None and not is_local else read_program(path)
-    if not isinstance(share, bool) or (share and not (isinstance(files, list) and files)):
-        raise ValueError("`share_files` must be true or false, and true needs a list of `files`")
-    if isinstance(files, list):
-        names = list(islice((name for entry in files for name in _expand(folder, str(entry))), EXTRA_FILES_MAX + 1))
-        if len(names) > EXTRA_FILES_MAX:
-            raise ValueError(f"`files` includes more than {EXTRA_FILES_MAX} files")
-        files = {name: digest_of(folder / name) for name in names}
-    shared = {"shared": {name: (folder / name).stat().st_size for name in files}} if share else {}
-    others = {field: value for field, value in table.items() if field not in ("file", "share_files")}
-    return {"kind": "program", **others, **shared, "files": files, **source_fields(source)}
+class ProgramTable(BaseModel):
+    """`[recipe.model]` for a program. The recipe validates its other fields, such as `config`."""
+
+    model_config = ConfigDict(frozen=True, extra="allow", strict=True)
+
+    file: str
+    """The program: a Python file or a folder of modules next to the job file, or the name of a built-in program.
+
+    The proposal holds a file's `source`, or the digest of a folder or a large file.
+    """
+    files: list[Annotated[str, BeforeValidator(str)]] | dict[str, Any] = []
+    """Extra files or folders next to the job file, with at most 64 files. The proposal lists their SHA-256 digests."""
+    share_files: bool = False
+    """Whether participants download the extra files from the proposer."""
+
+    @field_validator("files", mode="before")
+    @classmethod
+    def _check_files(cls, files: object) -> object:
+        if not isinstance(files, list | dict):
+            raise ValueError('must be a list of names, such as ["weights.pt"]')
+        return files
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.share_files and not (isinstance(self.files, list) and self.files):
+            raise ValueError("`share_files` = true needs a list of `files`")
+        return self
+
+    @classmethod
+    def of(cls, recipe: Any) -> Self | None:
+        """The table in a job file's recipe; None unless its model names a `file`. Raises `ValidationError`."""
+        match recipe:
+            case {"model": {"file": str()} as model}:
+                return cls.model_validate(model)
+        return None
+
+    def read(self, folder: Path) -> dict[str, Any]:
+        """The recipe's `model`, with the files read from `folder`. Raises `BundleError`, `OSError`, `ValueError`."""
+        path, files = folder / self.file, self.files
+        builtin = builtin_programs().get(self.file.removesuffix(".py"))
+        # A folder of data can have a built-in program's name.
+        is_local = path.is_file() or (path.is_dir() and any(path.glob("*.py")))
+        source = builtin if builtin is not None and not is_local else read_program(path)
+        if isinstance(files, list):
+            names = list(islice((name for entry in files for name in _expand(folder, entry)), EXTRA_FILES_MAX + 1))
+            if len(names) > EXTRA_FILES_MAX:
+                raise ValueError(f"`files` includes more than {EXTRA_FILES_MAX} files")
+            files = {name: digest_of(folder / name) for name in names}
+        shared = {"shared": {name: (folder / name).stat().st_size for name in files}} if self.share_files else {}
+        return {"kind": "program", **(self.model_extra or {}), **shared, "files": files, **source_fields(source)}
 
 
 def _expand(folder: Path, name: str) -> Iterator[str]:

@@ -5,47 +5,51 @@ A setting that is ignored would silently remove a protection, so anything that r
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from difflib import get_close_matches
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal, Self
 
-from pydantic import Field, ValidationError, field_validator
+from pydantic import Field, field_validator, model_validator
 
-from node.base.errors import describe_errors
 from node.learning.spec.fields import StrictModel
-from node.learning.spec.recipe import Privacy
+from node.learning.spec.recipe import PrivacySettings
 from node.ledger.contracts.training import PARTICIPANTS_MAX, Aggregation, Rule, quorum
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
+from node.operator import shapes
 
-TABLES: Final = ("aggregation", "privacy")
 AUTO_PARTICIPANTS_MIN: Final = 4
 """With fewer participants, a secure job could not tolerate a dropout."""
 MAX_UPDATE: Final = 4.0
 """The default for `max_update`."""
 UPGRADE: Final = "needs protocol version 2; to adopt it, run: lepton network upgrade"
 
-_TABLE_OF: Final = {
-    **dict.fromkeys(("aggregation", "secure", "rule", "max_byzantine", "bits", "max_update"), "aggregation"),
-    **dict.fromkeys(("secagg", "robust", "byzantine", "trimmed_mean"), "aggregation"),
-    **dict.fromkeys(("privacy", "private", "epsilon", "delta", "max_grad_norm"), "privacy"),
-    **dict.fromkeys(("dp", "eps", "ε", "noise", "noise_multiplier"), "privacy"),
-}
-"""Words that reveal the intent to protect a job, and the table for each."""
-_STRONG_WORDS: Final = frozenset(("aggregation", "secure", "privacy", "epsilon"))
-"""These also count as part of a longer name, such as `differential_privacy`."""
 _SIMILARITY_MIN: Final = 0.8
-_Table = TypeVar("_Table", bound=StrictModel)
 
 
 class AggregationTable(StrictModel):
-    """The `[aggregation]` table."""
+    """The `[aggregation]` table. A mistyped, misplaced or incompatible setting is an error."""
 
     secure: bool | Literal["auto"] = False
+    """Secure aggregation. `"auto"` is on with 4 or more participants, unless another setting rules it out.
+
+    Needs a `minimum` of at least 3, and excludes robust rules and `bits`.
+    """
     rule: Literal["fedavg", "trimmed_mean", "median"] = "fedavg"
+    """How updates are combined. `trimmed_mean` and `median` are robust rules."""
     max_byzantine: int | None = Field(default=None, ge=1, le=PARTICIPANTS_MAX)
+    """f, the number of malicious participants that a robust rule tolerates. Default: (participants - 1) // 3.
+
+    Needs 3f + 1 participants and a `minimum` of 2f + 1.
+    """
     bits: Literal[8] | None = None
+    """8 sends one byte per value. Default: full precision."""
     max_update: float | None = Field(default=None, ge=1e-6, le=1e6)
+    """In secure and private jobs, the largest change of one value in a round. Default: 4.
+
+    Larger changes are clipped. The precision is 2⁻²¹ of the smallest power of two that is at least this large.
+    """
     momentum: float = Field(default=0.0, ge=0, le=0.999999)
+    """Server momentum (FedAvgM)."""
 
     @field_validator("secure", mode="before")
     @classmethod
@@ -61,6 +65,24 @@ class AggregationTable(StrictModel):
             raise ValueError("must be 8; omit it for full precision")
         return value
 
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.secure is True and self.conflict:
+            raise ValueError(
+                f"secure = true cannot be combined with {self.conflict}, which needs the values that masks hide; "
+                "remove one of them"
+            )
+        if self.max_byzantine is not None and self.rule == "fedavg":
+            raise ValueError(
+                'max_byzantine needs rule = "trimmed_mean" or "median": FedAvg tolerates no malicious member'
+            )
+        return self
+
+    @property
+    def update_limit(self) -> float:
+        """`max_update`, or its default."""
+        return self.max_update or MAX_UPDATE
+
     @property
     def conflict(self) -> str:
         """The setting that needs unmasked values, if any."""
@@ -68,8 +90,82 @@ class AggregationTable(StrictModel):
             return f'rule = "{self.rule}"'
         return "" if self.bits is None else f"bits = {self.bits}"
 
+    def resolve_secure(self, count: int, minimum: int | None, *, supported: bool) -> tuple[bool, str]:
+        """Decide whether a job of `count` participants is secure. For "auto", also return the reason.
 
-def check_placement(job: Mapping[str, Any], known: frozenset[str]) -> None:
+        `supported` says whether the network's protocol version has secure aggregation.
+        """
+        if isinstance(self.secure, bool):
+            return self.secure, ""
+        if self.conflict:
+            reason = f"{self.conflict} needs the values that masks hide"
+        elif count < AUTO_PARTICIPANTS_MIN:
+            reason = f"it needs {AUTO_PARTICIPANTS_MIN} participants to tolerate a dropout, and the job has {count}"
+        elif minimum is not None and minimum < SECURE_MINIMUM:
+            reason = f"it needs a minimum of {SECURE_MINIMUM} contributors, and the job's is {minimum}"
+        elif not supported:
+            reason = f"it {UPGRADE}"
+        else:
+            return True, f'secure = "auto": secure aggregation is on, because the job has {count} participants.'
+        return False, f'secure = "auto": secure aggregation is off, because {reason}.'
+
+    def terms(self, count: int, *, secure: bool, private: bool) -> Aggregation:
+        """The ledger's terms for a job of `count` participants, with the defaults filled in."""
+        resolved = {
+            "secure": secure,
+            "max_byzantine": 0 if self.rule == "fedavg" else self.max_byzantine or (count - 1) // 3,
+            "bits": self.bits or 32,
+            "max_update": self.update_limit if secure or private else None,
+        }
+        return aggregation_from_json(self.model_dump() | resolved)
+
+
+_SETTINGS_OF: Final = {"aggregation": AggregationTable.model_fields, "privacy": PrivacySettings.model_fields}
+_TABLE_OF: Final = {
+    # Local training has a `momentum` too.
+    **{key: table for table, keys in _SETTINGS_OF.items() for key in (table, *keys) if key != "momentum"},
+    **dict.fromkeys(("secagg", "robust", "byzantine", "trimmed_mean"), "aggregation"),
+    **dict.fromkeys(("private", "dp", "eps", "ε", "noise", "noise_multiplier"), "privacy"),
+}
+"""Words that reveal the intent to protect a job, and the table for each."""
+_STRONG_WORDS: Final = frozenset(("aggregation", "secure", "privacy", "epsilon"))
+"""These also count as part of a longer name, such as `differential_privacy`."""
+
+
+def aggregation_as_json(aggregation: Aggregation) -> shapes.Aggregation:
+    """The aggregation terms in the units of a job file."""
+    return {
+        "secure": aggregation.secure,
+        "rule": aggregation.rule.name.lower(),
+        "max_byzantine": aggregation.max_byzantine,
+        "bits": aggregation.bits,
+        "max_update": aggregation.max_update_billionths / 1e9 or None,
+        "momentum": aggregation.momentum_millionths / 1e6,
+    }
+
+
+def aggregation_from_json(document: Mapping[str, Any]) -> Aggregation:
+    """The inverse of `aggregation_as_json`."""
+    return Aggregation(
+        secure=document["secure"],
+        rule=Rule[document["rule"].upper()],
+        max_byzantine=document["max_byzantine"],
+        bits=document["bits"],
+        max_update_billionths=round((document["max_update"] or 0) * 1e9),
+        momentum_millionths=round(document["momentum"] * 1e6),
+    )
+
+
+def explain_unknown(table: str, key: str) -> str:
+    """Why a table cannot have this key, and what to do."""
+    if (table, key) == ("privacy", "rounds"):
+        return "[privacy] has no `rounds`: epsilon covers all of the job's rounds"
+    if (other := _TABLE_OF.get(key, table)) != table:
+        return f"`{table}.{key}` belongs in the top-level [{other}] table"
+    return f"[{table}] has no setting `{key}`; its settings are {', '.join(_SETTINGS_OF[table])}"
+
+
+def check_placement(job: Mapping[str, Any], known: Container[str]) -> None:
     """Raise `ValueError` if a protection setting is mistyped or outside its table. `known` lists the valid fields."""
     recipe, members = job.get("recipe"), job.get("members")
     # The recipe rejects unknown keys itself, but without saying where they belong.
@@ -94,97 +190,11 @@ def reject_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return dict(pairs)
 
 
-def read_aggregation(job: Mapping[str, Any]) -> AggregationTable:
-    """Parse `[aggregation]`, and check all that doesn't depend on the network. Raises `ValueError`."""
-    table = _validate(AggregationTable, "aggregation", _table(job, "aggregation"))
-    if table.secure is True and table.conflict:
-        raise ValueError(
-            f"secure = true cannot be combined with {table.conflict}, which needs the values that masks hide; "
-            "remove one of them"
-        )
-    if table.max_byzantine is not None and table.rule == "fedavg":
-        raise ValueError('max_byzantine needs rule = "trimmed_mean" or "median": FedAvg tolerates no malicious member')
-    if table.max_update is not None and table.secure is False and "privacy" not in job:
-        raise ValueError("max_update applies only to secure and private jobs; remove it, or set secure = true")
-    return table
-
-
-def read_privacy(job: Mapping[str, Any], rounds: int) -> Privacy | None:
-    """Parse `[privacy]` for a job with this many rounds. Raises `ValueError`."""
-    if "privacy" not in job:
-        return None
-    table = _table(job, "privacy")
-    if "rounds" in table:
-        raise ValueError("[privacy] has no `rounds`: epsilon covers all of the job's rounds")
-    return _validate(Privacy, "privacy", {**table, "rounds": rounds})
-
-
-def resolve_secure(table: AggregationTable, count: int, minimum: int | None, *, supported: bool) -> tuple[bool, str]:
-    """Decide whether a job of `count` participants is secure. For "auto", also return the reason.
-
-    `supported` says whether the network's protocol version has secure aggregation.
-    """
-    if isinstance(table.secure, bool):
-        return table.secure, ""
-    if table.conflict:
-        reason = f"{table.conflict} needs the values that masks hide"
-    elif count < AUTO_PARTICIPANTS_MIN:
-        reason = f"it needs {AUTO_PARTICIPANTS_MIN} participants to tolerate a dropout, and the job has {count}"
-    elif minimum is not None and minimum < SECURE_MINIMUM:
-        reason = f"it needs a minimum of {SECURE_MINIMUM} contributors, and the job's is {minimum}"
-    elif not supported:
-        reason = f"it {UPGRADE}"
-    else:
-        return True, f'secure = "auto": secure aggregation is on, because the job has {count} participants.'
-    return False, f'secure = "auto": secure aggregation is off, because {reason}.'
-
-
-def aggregation_terms(table: AggregationTable, count: int, *, secure: bool, private: bool) -> Aggregation:
-    """The ledger's terms for a job of `count` participants, with the defaults filled in."""
-    rule = Rule[table.rule.upper()]
-    max_byzantine = 0 if rule is Rule.FEDAVG else table.max_byzantine or (count - 1) // 3
-    return Aggregation(
-        secure=secure,
-        rule=rule,
-        max_byzantine=max_byzantine,
-        bits=table.bits or 32,
-        max_update_billionths=round((table.max_update or MAX_UPDATE) * 1e9) if secure or private else 0,
-        momentum_millionths=round(table.momentum * 1e6),
-    )
-
-
-def max_update_of(job: Mapping[str, Any]) -> float | None:
-    """The limit on updates that a valid job file has in a large enough network; None if it has none."""
-    table = read_aggregation(job)
-    may_be_secure = table.secure is not False and not table.conflict
-    return (table.max_update or MAX_UPDATE) if may_be_secure or "privacy" in job else None
-
-
 def default_minimum(aggregation: Aggregation, count: int) -> int:
     """The default for `minimum`: a quorum in secure and robust jobs; otherwise half, but two if there are that many."""
     if aggregation.secure or aggregation.is_robust:
         return quorum(count)
     return max(min(count, 2), count // 2)
-
-
-def _table(job: Mapping[str, Any], name: str) -> dict[str, Any]:
-    table = job.get(name, {})
-    if not isinstance(table, dict):
-        example = 'secure = "auto"' if name == "aggregation" else "epsilon = 4"
-        raise ValueError(f"`{name}` must be a table, such as [{name}] with {example}, not {table!r}")
-    return table
-
-
-def _validate(model: type[_Table], name: str, table: dict[str, Any]) -> _Table:
-    keys = [key for key in model.model_fields if key != "rounds"]
-    for key in sorted(table.keys() - model.model_fields.keys()):
-        if (other := _TABLE_OF.get(key, name)) != name:
-            raise ValueError(f"`{name}.{key}` belongs in the top-level [{other}] table")
-        raise ValueError(f"[{name}] has no setting `{key}`; its settings are {', '.join(keys)}")
-    try:
-        return model.model_validate(table)
-    except ValidationError as error:
-        raise ValueError(f"invalid [{name}]: {describe_errors(error)}") from error
 
 
 def _paths(value: Any, prefix: str = "") -> Iterator[str]:

@@ -8,7 +8,7 @@ from node.base.text import unsafe_character
 from node.learning.spec.open_categories import ADDED_PER_COLUMN_MAX
 from node.learning.spec.recipe import privacy_in
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
-from node.ledger.contracts.training import Aggregation, JobView, Rule
+from node.ledger.contracts.training import JobView
 from node.ml.accounting import DEFAULT_DELTA, epsilon_of
 from node.operator import shapes
 
@@ -85,30 +85,6 @@ class Protection:
     def text(self, translate: Callable[[str], str] = str) -> str:
         """The sentences with their values."""
         return " ".join(translate(sentence).format_map(self.values) for sentence in self.sentences)
-
-
-def aggregation_as_json(aggregation: Aggregation) -> shapes.Aggregation:
-    """The aggregation terms in the units of a job file."""
-    return {
-        "secure": aggregation.secure,
-        "rule": aggregation.rule.name.lower(),
-        "max_byzantine": aggregation.max_byzantine,
-        "bits": aggregation.bits,
-        "max_update": aggregation.max_update_billionths / 1e9 or None,
-        "momentum": aggregation.momentum_millionths / 1e6,
-    }
-
-
-def aggregation_from_json(document: shapes.Aggregation) -> Aggregation:
-    """The inverse of `aggregation_as_json`."""
-    return Aggregation(
-        secure=document["secure"],
-        rule=Rule[document["rule"].upper()],
-        max_byzantine=document["max_byzantine"],
-        bits=document["bits"],
-        max_update_billionths=round((document["max_update"] or 0) * 1e9),
-        momentum_millionths=round(document["momentum"] * 1e6),
-    )
 
 
 def privacy_as_json(job: JobView) -> shapes.Privacy | None:

@@ -15,7 +15,9 @@ class Numeric(StrictModel):
     added = ("range",)
     kind: Literal["numeric"]
     name: Text
+    """The column's name in the data."""
     unit: Text | None = None
+    """The unit that all members must use, such as "mg/dl". Values are not converted."""
     missing: tuple[Number | Text, ...] = Field(default=(), max_length=16)
     """Values that mean "missing" in addition to an empty cell, such as -999 or "?"."""
     transform: Literal["none", "signed_log"] = "none"
@@ -23,7 +25,7 @@ class Numeric(StrictModel):
     indicate_missing: bool = True
     """Whether to add a missing-value indicator feature."""
     range: tuple[Number, Number] | None = None
-    """Plausible minimum and maximum. If most values fall outside, the column probably uses another unit."""
+    """Plausible minimum and maximum. Data with most values outside is rejected: it probably uses another unit."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -38,14 +40,18 @@ class Categorical(StrictModel):
     added = ("open",)
     kind: Literal["categorical"]
     name: Text
+    """The column's name in the data."""
     categories: tuple[Text, ...] = Field(max_length=CATEGORIES_MAX)
+    """The categories. The list may be empty if the column is open."""
     open: bool = False
-    """Whether the participants add their own categories in round 0. See `open_categories`."""
+    """Whether the participants add their own categories in round 0."""
     missing: tuple[Text, ...] = Field(default=(), max_length=16)
+    """Values that mean "missing" in addition to an empty cell, such as "?"."""
     unknown: Literal["count", "refuse"] = "count"
     """How to handle undeclared categories: `count` reports them and encodes them as zeros; `refuse` rejects the data.
     """
     indicate_missing: bool = True
+    """Whether to add a missing-value indicator feature."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -65,7 +71,9 @@ class Boolean(StrictModel):
 
     kind: Literal["boolean"]
     name: Text
+    """The column's name in the data."""
     indicate_missing: bool = True
+    """Whether to add a missing-value indicator feature."""
 
 
 DatePart = Literal["month", "weekday", "hour"]
@@ -77,8 +85,11 @@ class Date(StrictModel):
 
     kind: Literal["date"]
     name: Text
+    """The column's name in the data."""
     parts: tuple[DatePart, ...] = Field(min_length=1, max_length=len(PART_SIZES))
+    """The calendar features to derive."""
     indicate_missing: bool = True
+    """Whether to add a missing-value indicator feature."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:

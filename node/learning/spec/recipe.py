@@ -69,6 +69,7 @@ class Perceptron(StrictModel):
     added = ("bins", "bins_limit")
     kind: Literal["mlp"]
     hidden: tuple[Annotated[int, Field(ge=1, le=16_384)], ...] = Field(min_length=1, max_length=8)
+    """The width of each hidden layer, such as `[64, 32]`."""
     bins: int = Field(default=0, ge=0, le=256, multiple_of=2)
     """Number of bins in the piecewise-linear encoding of each numeric column (Gorishniy et al. 2022); 0 for none."""
     bins_limit: int = Field(default=3, ge=1, le=100)
@@ -127,6 +128,7 @@ class Start(StrictModel):
     """A reference to the file of initial parameters that the proposer distributes."""
 
     sha256: Sha256
+    """SHA-256 of the file."""
     values: int = Field(ge=1, le=PARAMETERS_MAX)
     """Number of float32 values in the file."""
     frozen: Sha256 | None = None
@@ -150,21 +152,29 @@ class Training(StrictModel):
     epochs: int = Field(ge=1, le=1000)
     """Passes over the member's rows per training round."""
     batch_rows: int | None = Field(ge=1, le=1_000_000)
-    """Batch size. Values below 5 are raised to 5, except with `load_data`. None means full-batch training."""
+    """Batch size. Values below 5 are raised to 5, except with `load_data`.
+
+    For full-batch training, write `null` in JSON, or omit it in TOML.
+    """
     optimiser: Literal["sgd", "adam"]
+    """`adam` is AdamW, so a job file may also spell it `adamw`; the recipe on the ledger says `adam`."""
     learning_rate: float = Field(gt=0, le=100)
+    """The initial learning rate."""
     learning_rate_decay: float = Field(default=1.0, gt=0, le=1)
-    """Round r uses learning_rate * learning_rate_decay ** r."""
+    """Round r uses `learning_rate * learning_rate_decay ** r`.
+
+    After `lepton job continue`, r continues from the round of the starting model.
+    """
     momentum: float = Field(default=0.0, ge=0, lt=1)
     """SGD momentum. The velocity is reset every round."""
     weight_decay: float = Field(default=0.0, ge=0, le=100)
     """Applies to weights but not biases: an L2 penalty with `sgd`, decoupled (AdamW) with `adam`."""
     positive_weight: float = Field(default=1.0, gt=0, le=10_000)
-    """Loss weight of positive rows relative to negative ones."""
+    """Loss weight of positive rows relative to negative ones. Only for 0/1 labels."""
     class_weights: dict[Text, Annotated[float, Field(gt=0, le=10_000)]] = {}
-    """Loss weight of each class. Unlisted classes have weight 1."""
+    """Loss weight of each class, such as `{"rare": 5}`. Unlisted classes have weight 1."""
     proximal_mu: float = Field(default=0.0, ge=0, le=1000)
-    """FedProx (Li et al., 2020): adds proximal_mu * (parameters - base model) to the gradient."""
+    """FedProx (Li et al., 2020): adds `proximal_mu * (parameters - base model)` to the gradient."""
 
     added = ("class_weights", "proximal_mu")
 
@@ -175,15 +185,19 @@ class Training(StrictModel):
         return self
 
 
-class Privacy(StrictModel):
+class PrivacySettings(StrictModel):
     """The differential privacy guarantee for each row, over the whole job."""
 
     epsilon: float = Field(gt=0, le=1000)
+    """The ε of differential privacy for each row, over all rounds of the job.
+
+    Needs a `range` for every numeric column, and excludes `patience`, `held_out.latest`, open columns and a survival
+    label.
+    """
     delta: float = Field(default=DEFAULT_DELTA, gt=0, lt=1)
+    """The δ of that guarantee."""
     max_grad_norm: float = Field(default=1.0, ge=1e-6, le=1e6)
     """Each example's gradient is clipped to this L2 norm."""
-    rounds: int = Field(ge=1, le=100_000)
-    """The job's number of rounds, over which the guarantee is spread."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -195,6 +209,13 @@ class Privacy(StrictModel):
     def cost(self) -> int:
         """What the job charges to each participant's privacy budget: μ² in millionths."""
         return cost_of(self.epsilon, self.delta)
+
+
+class Privacy(PrivacySettings):
+    """A job file's privacy settings, as the recipe has them."""
+
+    rounds: int = Field(ge=1, le=100_000)
+    """The job's number of rounds, over which the guarantee is spread."""
 
 
 class Latest(StrictModel):
@@ -210,8 +231,13 @@ class Metric(StrictModel):
     name: Annotated[str, StringConstraints(pattern=METRIC_NAME)]
     """`loss`, a built-in metric of the label, or a name that the program's `evaluate` returns."""
     direction: Literal["maximize", "minimize"]
+    """Whether higher or lower values are better."""
     range: tuple[Number, Number] | None = None
-    """With a range, the metric is published in 50 equal steps. Without one, it is published in steps of 2%."""
+    """With a range, the metric is published in 50 equal steps, and a score outside it as the nearest end.
+
+    Without one, it is published in steps of 2%. Whatever the range, a member on 0.4.0 or later publishes nothing finer
+    than the default grid: steps of 0.02 for a metric from 0 to 1, and otherwise of 2% of its value.
+    """
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -231,25 +257,39 @@ class Recipe(StrictModel):
     Optional with `load_data`: the program then defines its own targets and loss.
     """
     columns: tuple[Column, ...] = Field(default=(), max_length=COLUMNS_MAX)
-    """Input columns. Empty if the program loads the data with `load_data`."""
+    """The features, in order. Other columns of the data are ignored. Empty if the program has `load_data`."""
     clip: float = Field(default=10.0, gt=0, le=1000)
     """Standardized values are clipped to [-clip, clip]."""
     model: Model
+    """Logistic regression, an MLP or a custom program, selected by its `kind`."""
     training: Training
+    """The hyperparameters of local training."""
     seed: int = Field(ge=0, lt=2**53)
+    """Seeds the initial parameters and, except in a custom program, the order of rows."""
     reproducible: bool = False
-    """Whether a custom program's seeds are derived from `seed` rather than secret. A private job ignores this."""
+    """Whether the seeds of a custom program or Flower app are derived from `seed` rather than secret.
+
+    Any noise that the program adds then gives no differential privacy. No effect with `[privacy]`. Participants need
+    Lepton 0.4.0 or later.
+    """
     start: Start | None = None
-    """If None, the initial parameters are derived from `seed`."""
+    """The initial parameters. Written by `lepton job propose` for a program, and by `lepton job continue`.
+
+    Without it, they are derived from `seed`.
+    """
     weight: Text | None = None
-    """The column of sample weights. It is not a model input."""
+    """The column of sample weights, which is not a feature. Weights are capped at ten times the mean."""
     held_out: bool | Text | Latest = False
     """Whether each participant holds out a fifth of its rows to evaluate every round's model.
 
-    A column name, such as a patient id, keeps rows with the same value on the same side of the split.
+    A column name, such as a patient id, keeps rows with the same value on the same side of the split; the column need
+    not be a feature. `{ latest = "day" }` holds out the latest fifth by that column.
     """
     metric: Metric | None = None
-    """Defaults to AUC for classification, R² for regression, the C-index for survival, and the loss without a label."""
+    """The metric that selects the best model. Requires `held_out`.
+
+    Defaults to AUC for classification, R² for regression, the C-index for survival, and the loss without a label.
+    """
     privacy: Privacy | None = None
     """Set from the job file's `[privacy]` table."""
 

@@ -3,7 +3,7 @@
 import pytest
 
 from node.api.shapes import Job
-from node.app.jobs.protections import aggregation_as_json
+from node.app.formats.protection_tables import aggregation_as_json
 from node.cli.common import console
 from node.cli.jobterms import print_job
 from node.ledger.contracts.training import Aggregation

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.formats.jobfile import JobFileError, check_proposal, read_proposal, terms_from_file
+from node.app.formats.jobfile import JobFile, JobFileError, read_proposal, terms_from_file
 from node.app.tasks.builtin.inputs import InputError, job_in
 from node.base.codec import decode
 from node.learning.spec.recipe import parse_recipe
@@ -36,6 +36,10 @@ AUTO = '[aggregation]\nsecure = "auto"\n'
 SECURE = "[aggregation]\nsecure = true\n"
 ROBUST = '[aggregation]\nrule = "trimmed_mean"\n'
 PRIVATE = "[privacy]\nepsilon = 4\n"
+
+
+def check_proposal(file):
+    return JobFile.read(file).check(file)
 
 
 @pytest.fixture
