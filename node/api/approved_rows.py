@@ -11,6 +11,7 @@ from node.app.folder.settings import Folder
 from node.app.jobs.partitions import proposed_participants
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit
+from node.learning.spec.job import JobSpec
 
 
 @asynccontextmanager
@@ -22,7 +23,7 @@ async def approved_rows(session: Session, job: Job, version: ModelVersion) -> As
     org, folder, id_ = session.settings.org, Folder(session.folder), Digest(bytes.fromhex(job["id"]))
     if org not in job["rows"]:
         raise InvalidArgument(f"{org} did not take part in this job; to score the model: lepton model evaluate --data")
-    if not (job["recipe"] or {}).get("held_out"):
+    if not JobSpec.from_json(job["recipe"]).holds_out:
         raise InvalidArgument(
             "this job held out no validation rows, so its model was trained on all of yours. Run the job with "
             "held_out = true, or score the model on other rows with: lepton model evaluate --data FILE"

@@ -1,7 +1,6 @@
 """Downloads the files that a job's proposer shares: the program's source, and extra files."""
 
 import hashlib
-import json
 from contextlib import suppress
 
 from node.api.errors import InvalidArgument
@@ -11,13 +10,14 @@ from node.app.folder.program_files import extra_files_of, shared_store
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.base.types import Digest
-from node.learning.spec.recipe import Program, custom_program_in
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import Program
 from node.programs.bundle import SOURCE_BYTES_MAX, files_in
 
 
 async def program_of(session: Session, job: Digest) -> Program | None:
     """A job's program with its source, which is downloaded if necessary. None if the job has no valid program."""
-    program = custom_program_in(json.dumps((await session.client.job(job))["recipe"]).encode())
+    program = JobSpec.from_json((await session.client.job(job))["recipe"]).program
     if program is None:
         return None
     folder = Folder(session.folder)
@@ -34,10 +34,11 @@ async def program_of(session: Session, job: Digest) -> Program | None:
 async def fetch_shared_files(session: Session, job: Digest) -> None:
     """Download the shared extra files that this member lacks, if it could approve the job with them."""
     details, folder = await session.client.job(job), Folder(session.folder)
-    program = custom_program_in(json.dumps(details["recipe"]).encode())
+    spec = JobSpec.from_json(details["recipe"])
+    program = spec.program
     if program is None or not program.shared or details["state"] != "proposed":
         return
-    Programs(folder).require_allowed(json.dumps(details["recipe"]).encode(), job.hex()[:16])
+    Programs(folder).require_allowed(spec.encoded, job.hex()[:16])
     files = extra_files_of(folder, session.settings).for_job(job)
     missing = await run_in_thread(
         lambda: {

@@ -19,7 +19,7 @@ from node.app.formats.jobfile import JobFile, JobProposal, read_job_file, read_p
 from node.app.formats.protection_tables import UPGRADE
 from node.app.jobs.options import options_from_json
 from node.app.tasks.allowlist import local_learner
-from node.learning.spec.recipe import custom_program_in, parse_recipe
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
 from node.operator import Outcome, topics
@@ -162,7 +162,7 @@ class Jobs:
         def show(done: int) -> None:
             progress(done, terms.rounds)
 
-        if custom_program_in(terms.recipe) is None:
+        if JobSpec.lenient(terms.recipe).program is None:
             trial = await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show, limit))
         else:
             learner = local_learner(session.folder, file.parent, show_output=True)
@@ -224,9 +224,9 @@ class Jobs:
             warn=session.say,
         )
         terms = proposal.terms
-        if protocol < PROPOSE_JOB_SINCE and parse_recipe(terms.recipe).reproducible:
+        if protocol < PROPOSE_JOB_SINCE and JobSpec.parse(terms.recipe).recipe.reproducible:
             session.say("Only members with Lepton 0.4.0 or later can approve a job with `reproducible = true`.")
-        if custom_program_in(terms.recipe) is not None:
+        if JobSpec.lenient(terms.recipe).program is not None:
             # Imported lazily: loads torch.
             from node.app.jobs.proposal import ready_to_propose
 

@@ -20,8 +20,8 @@ from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
-from node.learning.spec.recipe import custom_program_in, start_in
 from node.ledger.contracts.training import ROUNDS_MAX
 
 FLOAT32_BYTES = 4
@@ -210,7 +210,7 @@ class Models:
         if version is None:
             raise InvalidArgument("fine-tuning needs a job, such as 3f9a, because a model file names no approved rows")
         job = await self._job_of(model)
-        start = start_in(json.dumps(job["recipe"]).encode())
+        start = JobSpec.from_json(job["recipe"]).start
         search = Search(rounds or default_rounds(job["rounds"] + (start.rounds if start else 0)), learning_rate)
 
         def run_finetuning(source: Path, split: JobSplit) -> ModelComparison:
@@ -339,7 +339,7 @@ class Models:
 
 def _has_custom_program(model_file: bytes) -> bool:
     preprocessing, _ = open_model(model_file)
-    return custom_program_in(preprocessing) is not None
+    return JobSpec.within(preprocessing).program is not None
 
 
 def _read(path: Path) -> bytes:

@@ -21,7 +21,8 @@ from node.base.types import Digest
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
-from node.learning.spec.recipe import WITHOUT_LABEL, Program, parse_recipe
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import WITHOUT_LABEL, Program
 from node.ml.ports import LearnerError
 from node.operator import topics
 from node.programs.bundle import SOURCE_BYTES_MAX, BundleError, files_in, read_program, require_reviewable
@@ -157,7 +158,7 @@ class Programs:
 
         def run(changes: dict[str, Any]) -> "tuple[bytes, Trial]":
             content = json.dumps({**recipe, **changes, "model": {"kind": "program", **source_fields(source)}}).encode()
-            parse_recipe(content)
+            JobSpec.parse(content)
             learner = local_learner(self._session.folder, path.parent, show_output=True)
             try:
                 trial = one_shot.try_program(learner, content, rows, rounds, lambda done: progress(done, rounds))

@@ -1,6 +1,5 @@
 """`lepton job new` and `check`: draft a job file and test it locally, without a daemon."""
 
-import json as jsonlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
@@ -17,7 +16,9 @@ from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE
 from node.cli.common import CommandError, Json, call_member, console, print_json, print_note, print_table, write_out
 from node.cli.progress import byte_bar
 from node.cli.table import ReadAs, print_notes
-from node.learning.spec.recipe import privacy_in
+from node.learning.spec.columns import Categorical, Survival
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import Recipe
 from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 from node.ml.selection import resolution_notes
@@ -145,7 +146,7 @@ def check(
     with trial_progress(quiet=json) as show:
         tried = call_member(context.obj, lambda member: member.jobs.try_out(file, data, rounds=rounds, progress=show))
     terms, trial = tried.terms, tried.trial
-    print_notes([*trial.notes, *resolution_notes(jsonlib.loads(terms.recipe))])
+    print_notes([*trial.notes, *resolution_notes(JobSpec.parse(terms.recipe).selection)])
     if json:
         print_json(trial_as_json(terms.recipe, terms.rounds, trial))
         return
@@ -266,7 +267,7 @@ def _growth(trial: "Trial") -> str:
 
 def _policy_rows(recipe: bytes, secure: bool | Literal["auto"], minimum: int | None) -> list[tuple[str, str]]:
     """The egress settings and privacy budgets that the job's terms would violate."""
-    if (privacy := privacy_in(recipe)) is None:
+    if (privacy := JobSpec.lenient(recipe).privacy) is None:
         epsilon = "any epsilon_max blocks the job, which has no [privacy]"
         budget = "a data set with a budget allows only jobs with [privacy]"
     else:
@@ -281,9 +282,9 @@ def _policy_rows(recipe: bytes, secure: bool | Literal["auto"], minimum: int | N
 
 
 def _obstacle_rows(recipe: bytes, trial: "Trial") -> list[tuple[str, str]]:
-    columns = _recipe_columns(recipe)
-    categorical = [column for column in columns if column["kind"] == "categorical" and not column.get("open")]
-    ranged = [column["name"] for column in columns if column.get("range")]
+    spec = JobSpec.parse(recipe)
+    columns, ranged = _column_names(spec.recipe), list(spec.ranges)
+    categorical = [column for column in _categorical(spec.recipe) if not column.open]
     few_rows = (
         "too few rows",
         "a member needs at least 5 rows with the same label; values in fewer than 5 rows are excluded",
@@ -293,44 +294,44 @@ def _obstacle_rows(recipe: bytes, trial: "Trial") -> list[tuple[str, str]]:
         *[("[egress] limits", "allow_open_columns = false blocks the job")] * bool(trial.values_per_participant),
         ("[egress] limits", f"norm_max below {trial.update_norm:.2g} clips updates like yours"),
     ]
-    if any(column["kind"] == "survival" for column in columns):
+    if isinstance(spec.recipe.label, Survival):
         few_rows = ("too few rows", "a member needs at least 5 rows; input values in fewer than 5 rows are excluded")
     if not columns:
         return rows + [("too few examples", "a member needs at least 5")] * (trial.without_noise is None)
     rows += [few_rows] * (trial.without_noise is None)
     rows.append(("missing column", f"all {len(columns)} columns are required; any but the label may be empty"))
-    rows += [
-        ("different category names", f"{column['name']}: {', '.join(column['categories'])}") for column in categorical
-    ]
+    rows += [("different category names", f"{column.name}: {', '.join(column.categories)}") for column in categorical]
     return rows + [("values out of range", ", ".join(ranged))] * bool(ranged)
 
 
 def _guarantee(recipe: bytes) -> str | None:
-    # Imported lazily: they slow down the start of every command.
+    # Imported lazily: it slows down the start of every command.
     from node.learning.spec.privacy import describe_privacy
-    from node.learning.spec.recipe import parse_recipe
 
-    return describe_privacy(parse_recipe(recipe))
+    return describe_privacy(JobSpec.parse(recipe).recipe)
 
 
 def _evaluation_as_json(evaluation: "Evaluation") -> dict[str, Any]:
     return {**asdict(evaluation), "auc_error": evaluation.auc_error}
 
 
-def _recipe_columns(content: bytes) -> list[dict[str, Any]]:
-    """The recipe's columns, including the label."""
-    recipe = jsonlib.loads(content)
-    if (label := recipe.get("label")) is None:
+def _column_names(recipe: Recipe) -> list[str]:
+    """The inputs and the label."""
+    if recipe.label is None:
         return []
-    label = label if isinstance(label, dict) else {"kind": "label", "name": label}
-    events = [{"kind": "label", "name": label["event"]}] if "event" in label else []
-    return [*recipe.get("columns", ()), label, *events]
+    events = [recipe.label.event] if isinstance(recipe.label, Survival) else []
+    return [*(column.name for column in recipe.columns), recipe.label_name, *events]
+
+
+def _categorical(recipe: Recipe) -> list[Categorical]:
+    return [column for column in (*recipe.columns, recipe.label) if isinstance(column, Categorical)]
 
 
 def trial_as_json(recipe: bytes, rounds: int, trial: "Trial") -> dict[str, Any]:
     """The full result of a dry run, for `--json`."""
     statistics = trial.told
-    columns = _recipe_columns(recipe)
+    spec = JobSpec.parse(recipe)
+    categorical = _categorical(spec.recipe)
     return {
         "rounds": rounds,
         "rows": trial.rows,
@@ -350,10 +351,10 @@ def trial_as_json(recipe: bytes, rounds: int, trial: "Trial") -> dict[str, Any]:
             "update_norm": trial.update_norm,
         },
         "others_need": {
-            "columns": [column["name"] for column in columns],
-            "categories": {column["name"]: column["categories"] for column in columns if "categories" in column},
-            "open": [column["name"] for column in columns if column.get("open")],
-            "ranges": {column["name"]: column["range"] for column in columns if column.get("range")},
+            "columns": _column_names(spec.recipe),
+            "categories": {column.name: list(column.categories) for column in categorical},
+            "open": [column.name for column in categorical if column.open],
+            "ranges": spec.ranges,
         },
         "outside": trial.outside,
     }

@@ -1,6 +1,5 @@
 """Prints a job's protections, and asks for confirmation before an approval."""
 
-import json
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
@@ -12,7 +11,7 @@ from node.api import Member
 from node.app.common.budgets import NOT_CHARGED
 from node.app.jobs.protections import TOPICS
 from node.cli.common import CommandError, interruptible, print_note, print_table
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.job import JobSpec
 from node.learning.spec.statistics import waived_protections
 from node.ml.ports import LearnerError
 
@@ -27,7 +26,7 @@ def print_protections(protections: Mapping[str, str]) -> None:
 def print_waived_protections(recipe: Any) -> None:
     """Print the small-group protections that do not apply to a job. An invalid recipe cannot be approved anyway."""
     with suppress(LearnerError):
-        for line in waived_protections(parse_recipe(json.dumps(recipe, separators=(",", ":")).encode())):
+        for line in waived_protections(JobSpec.from_json(recipe).recipe):
             print_note(line)
 
 

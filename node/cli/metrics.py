@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from node.cli.common import console, print_table
+from node.learning.spec.job import JobSpec
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
-from node.ml.selection import metric_title, selection_of
 
 _BARS = "▁▂▃▄▅▆▇█"
 CURVE_ROUNDS_MAX = 40
@@ -18,7 +18,7 @@ Z_95 = 1.96
 
 def metric_name(job: Mapping[str, Any]) -> str:
     """The name of the metric that selects the job's best model."""
-    return metric_title(job.get("recipe"))
+    return JobSpec.from_json(job.get("recipe")).selection.title
 
 
 def metric_value(entry: Mapping[str, Any]) -> float | None:
@@ -50,7 +50,11 @@ def round_line(job: Mapping[str, Any], entry: Mapping[str, Any]) -> str:
     text = "undefined" if value is None else format_metric(value)
     line = f"round {entry['training_round']:>3}: {metric_name(job)} {text}{scope}  {curve(history)}"
     own = {} if entry["here"] is None else entry["here"].get("metrics", {})
-    others = [f"{name} {format_metric(own[name])}" for name in own if name != selection_of(job.get("recipe")).name]
+    others = [
+        f"{name} {format_metric(own[name])}"
+        for name in own
+        if name != JobSpec.from_json(job.get("recipe")).selection.name
+    ]
     return f"{line}  your data: {', '.join(others[:OTHER_METRICS_MAX])}" if others else line
 
 
@@ -68,7 +72,7 @@ def print_metrics(job: Mapping[str, Any]) -> None:
     ]
     total = sum(job["rows"][org] for org in orgs)
     rows.append(("overall", f"{total:,}", *(number(entry["together"]) for entry in shown.values())))
-    direction = "" if selection_of(job.get("recipe")).maximize else " (lower is better)"
+    direction = "" if JobSpec.from_json(job.get("recipe")).selection.maximize else " (lower is better)"
     title = f"{metric_name(job)} on held-out rows{direction}"
     if orgs:
         print_table(title, ["member", "training rows", *columns], rows)

@@ -25,8 +25,8 @@ from node.cli.metrics import number
 from node.cli.model_card import card
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
 from node.cli.table import ReadAs
+from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_privacy
-from node.learning.spec.recipe import canonical_json, parse_recipe
 
 commands = typer.Typer(no_args_is_help=True, help="Run, evaluate, fine-tune and export trained models.")
 
@@ -167,7 +167,7 @@ def show(
         print_json(described)
         return
     rows = [("digest", info.digest), ("parameters", info.parameters)]
-    if privacy := describe_privacy(parse_recipe(canonical_json(info.preparation["recipe"]))):
+    if privacy := describe_privacy(JobSpec.from_json(info.preparation["recipe"]).recipe):
         rows.append(("differential privacy", privacy))
     if base := info.preparation.get("fine_tuned_from"):
         rows.append(("fine-tuned locally", f"from model {base}. {FINE_TUNED_WARNING}"))

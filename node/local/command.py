@@ -16,7 +16,6 @@ import node
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import read_proposal
-from node.learning.spec.recipe import custom_program_in
 from node.ledger.protocol import LATEST
 from node.local.comparison import Comparison, MemberComparison, measure, program_output
 from node.local.flower import flower_scenario, keep_flower_files
@@ -28,7 +27,6 @@ from node.local.run import Ended, allow_unsandboxed_programs, has_scores, propos
 from node.local.screen import Screen, counted, print_line, short_path, show_comparison
 from node.local.signals import until_signalled
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
-from node.ml.selection import metric_title
 
 NO_EARLY_STOPPING = (
     "`patience` had no effect, because no member published a validation score. A member needs at least "
@@ -90,7 +88,7 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
             shares = await asyncio.to_thread(partition_rows, scenario, members, root, options.seed)
             await asyncio.to_thread(check_shares, shares, recipe)
             await asyncio.to_thread(cluster.found, scenario.name)
-            if custom_program_in(json.dumps(scenario.recipe).encode()) is not None:
+            if scenario.spec.program is not None:
                 allow_unsandboxed_programs(cluster, scenario.folder)
             screen.step("Starting the members")
             await cluster.start()
@@ -175,7 +173,7 @@ def _report(
     if not options.keep:
         print_line(console, "Next:    add --keep to leave the network running and try other commands")
     if comparison is not None:
-        show_comparison(console, comparison, scenario.recipe)
+        show_comparison(console, comparison, scenario.spec.selection)
     if options.json is not None:
         content = as_json(scenario, options.seed, rounds, cluster, ended, comparison, seconds)
         options.json.write_text(json.dumps(content, indent=2) + "\n")
@@ -208,7 +206,7 @@ def as_json(
         )
     return {
         "scenario": scenario.name,
-        "metric": metric_title(scenario.recipe),
+        "metric": scenario.spec.selection.title,
         "seed": seed,
         "rounds": rounds,
         "aggregation": ended.job["aggregation"],

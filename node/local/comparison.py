@@ -3,7 +3,6 @@
 Only `lepton spawn` can do this, because it has every member's data. A daemon has only its own.
 """
 
-import json
 import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
@@ -87,7 +86,7 @@ def measure(
         return None
     # The scenario's program is trusted, because the user supplied it.
     os.environ.setdefault(FILES_VARIABLE, str(scenario.folder))
-    recipe = json.dumps(scenario.recipe, sort_keys=True, separators=(",", ":")).encode()
+    recipe = scenario.spec.encoded
     members = []
     for index, share in enumerate(shares):
         progress("Local-only baselines", index, len(shares) + 1)

@@ -10,7 +10,7 @@ from node.app.formats.jobfile import read_proposal
 from node.app.jobs.proposal import ready_to_propose
 from node.app.jobs.protections import TOPICS
 from node.app.tasks.allowlist import Programs
-from node.learning.spec.recipe import custom_program_in
+from node.learning.spec.job import JobSpec
 from node.local.plan import Share
 from node.local.processes import LOG, ClusterError, ProcessCluster
 from node.local.screen import Screen, counted
@@ -51,7 +51,7 @@ async def propose_and_approve(
         protocol = (await client.status())["protocol"]
     proposal = read_proposal(job_file, count=len(shares), protocol=protocol, rounds=rounds)
     terms = proposal.terms
-    if (program := custom_program_in(terms.recipe)) is not None:
+    if (program := JobSpec.lenient(terms.recipe).program) is not None:
         # The user runs every member and supplied the program, so it needs no review.
         for org in cluster.orgs:
             Programs(Folder(cluster.folder(org))).allow(program)

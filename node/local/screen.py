@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from statistics import mean
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
 from rich import box
 from rich.console import Console
@@ -15,7 +15,7 @@ from rich.table import Column, Table
 from node.learning.evaluation.metrics import Evaluation
 from node.local.comparison import Comparison
 from node.ml.metrics import format_metric
-from node.ml.selection import metric_title, selection_of
+from node.ml.selection import Selection
 from node.operator.shapes import JobSummary, Status
 
 ROUND_LINES_MAX = 4
@@ -97,11 +97,11 @@ def short_path(path: Path) -> Path:
     return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
 
 
-def show_comparison(console: Console, comparison: Comparison, recipe: Any = None) -> None:
+def show_comparison(console: Console, comparison: Comparison, selection: Selection) -> None:
     """Print the test metrics per member, then those of all models on the combined test set."""
     default = "AUC" if comparison.pooled.mean_error is None else "R²"
-    metric = default if comparison.pooled.selected is None else metric_title(recipe)
-    better = "higher" if selection_of(recipe).maximize else "lower"
+    metric = default if comparison.pooled.selected is None else selection.title
+    better = "higher" if selection.maximize else "lower"
     print_line(console, f"\n{metric} on each member's own test set ({better} is better)")
     console.print(_member_table(comparison))
     print_line(console, f"\n{metric} on the combined test set ({counted(comparison.together.rows, 'row')})")

@@ -39,6 +39,11 @@ class Selection:
     """The metric's range, to which published values are clipped. None selects the logarithmic scale."""
 
     @property
+    def title(self) -> str:
+        """The name, for display."""
+        return {"auc": "AUC", "r_squared": "R²", C_INDEX: "C-index"}.get(self.name, self.name)
+
+    @property
     def is_proportion(self) -> bool:
         """Whether the default grid has steps of 1 / `STEPS`. A program's own metric declares that with its range."""
         if self.name in (*_PROPORTIONS, *_UNBOUNDED):
@@ -94,15 +99,8 @@ def selection_of(recipe: Any) -> Selection:
     return Selection("auc", True, (0, 1))
 
 
-def metric_title(recipe: Any) -> str:
-    """The name of a recipe's selection metric, for display."""
-    name = selection_of(recipe).name
-    return {"auc": "AUC", "r_squared": "R²", C_INDEX: "C-index"}.get(name, name)
-
-
-def resolution_notes(recipe: Any) -> list[str]:
+def resolution_notes(selection: Selection) -> list[str]:
     """Warn if the recipe's `metric.range` asks for finer steps than members publish."""
-    selection = selection_of(recipe)
     if selection.bounds is None:
         return []
     low, high = selection.bounds

@@ -6,8 +6,9 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from node.api.shapes import Job
+from node.learning.spec.job import JobSpec
 from node.ml.metrics import C_INDEX
-from node.ml.selection import LOSS, selection_of
+from node.ml.selection import LOSS
 from node.web.i18n import Translations
 from node.web.rounds import Curve, Metrics
 
@@ -82,7 +83,7 @@ def title_of(name: str, translate: Translations) -> str:
 
 def selection_chart(job: Job, metrics: Metrics, org: str, translate: Translations) -> Chart | None:
     """The metric that selects the best round: the published values, and this member's exact ones."""
-    name = selection_of(job["recipe"]).name
+    name = JobSpec.from_json(job["recipe"]).selection.name
     members = [
         Series(member, f"c{at % COLOURS}", "thin", metrics.published.get(member, {}))
         for at, member in enumerate(job["participants"])
@@ -101,7 +102,7 @@ def selection_chart(job: Job, metrics: Metrics, org: str, translate: Translation
 
 def local_names(job: Job, metrics: Metrics) -> list[str]:
     """The metrics that `local_chart` can show, starting with the loss."""
-    names = [name for name in metrics.local if name not in (selection_of(job["recipe"]).name, LOSS)]
+    names = [name for name in metrics.local if name not in (JobSpec.from_json(job["recipe"]).selection.name, LOSS)]
     return [LOSS, *names] if metrics.training_loss or LOSS in metrics.local else names
 
 
@@ -127,7 +128,7 @@ def local_chart(job: Job, metrics: Metrics, name: str, org: str, translate: Tran
 def comparable(job: Job, metrics: Metrics) -> dict[str, Curve]:
     """A job's curves by `SOURCE:NAME`. Published and local values never share a key: they describe different rows."""
     curves = {
-        f"published:{selection_of(job['recipe']).name}": metrics.mean,
+        f"published:{JobSpec.from_json(job['recipe']).selection.name}": metrics.mean,
         **{f"local:{name}": curve for name, curve in metrics.local.items()},
         TRAINING_LOSS: metrics.training_loss,
     }
@@ -137,7 +138,7 @@ def comparable(job: Job, metrics: Metrics) -> dict[str, Curve]:
 def comparison_keys(jobs: Sequence[tuple[Job, Metrics]]) -> list[str]:
     """The curves that the jobs have: those that most share first, and among them the selection metrics."""
     counts = Counter(key for job, metrics in jobs for key in comparable(job, metrics))
-    selected = {selection_of(job["recipe"]).name for job, _ in jobs}
+    selected = {JobSpec.from_json(job["recipe"]).selection.name for job, _ in jobs}
     return sorted(
         counts, key=lambda key: (-counts[key], key.partition(":")[2] not in selected, key.startswith("local"))
     )
@@ -169,7 +170,7 @@ def comparison_chart(jobs: Sequence[tuple[Job, Metrics]], key: str, translate: T
 
 def _direction(name: str, job: Job, translate: Translations) -> str:
     """Which values are better, with a trailing space. Empty for a program's metric that the recipe doesn't describe."""
-    selection = selection_of(job["recipe"])
+    selection = JobSpec.from_json(job["recipe"]).selection
     if name != selection.name and name not in METRICS:
         return ""
     is_maximized = selection.maximize if name == selection.name else METRICS[name][1]

@@ -1,7 +1,6 @@
 """Training pages: the job list, comparisons, and a job's learning curves, contributors and models."""
 
 import asyncio
-import json
 from collections.abc import Collection, Iterator
 from typing import Any
 from urllib.parse import urlencode
@@ -13,9 +12,8 @@ from node.api.job_files import format_bytes
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
-from node.learning.spec.recipe import custom_program_in
+from node.learning.spec.job import JobSpec
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
-from node.ml.selection import selection_of
 from node.operator import DaemonRefused
 from node.web import charts
 from node.web.i18n import Translations, language_of
@@ -43,7 +41,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
     metrics, timings = await read_curves(folder, job["id"]), await read_timings(folder, [job["id"]])
     org, translate = status["org"], Translations(language_of(request))
     is_worked_on, is_operator = status["worked_on"] == job["id"], not is_read_only(request)
-    selected, names = selection_of(job["recipe"]).name, charts.local_names(job, metrics)
+    selected, names = JobSpec.from_json(job["recipe"]).selection.name, charts.local_names(job, metrics)
     shown = name if (name := request.query_params.get("metric")) in names else next(iter(names), None)
     return PageData(
         "job.html",
@@ -105,11 +103,11 @@ async def comparison(member: Member, request: Request) -> PageData:
 
 def explanations(job: Job, metrics: Metrics, org: str, protocol: int, translate: Translations) -> Iterator[str]:
     """Why metrics are missing from the charts and tables."""
-    recipe = job["recipe"] if isinstance(job["recipe"], dict) else {}
-    selection = selection_of(recipe)
-    if not recipe.get("held_out"):
+    spec = JobSpec.from_json(job["recipe"])
+    selection = spec.selection
+    if not spec.holds_out:
         yield translate("This job has no held-out data, so its models are not evaluated.")
-    elif recipe.get("privacy") is not None:
+    elif spec.claims_privacy:
         yield translate("Members of a private job publish no metrics, so its result is the last round's model.")
     elif selection.bounds is None and protocol < 2:
         yield translate("Members can publish this metric only after the network runs lepton network upgrade.")
@@ -137,11 +135,12 @@ async def _approval(member: Member, job: Job, org: str) -> dict[str, Any] | None
         return None
     usable = [entry["data"] for entry in await member.data.list() if entry["owner"] == org or entry["here"]]
     is_asked = org not in job["approved"]
-    program = custom_program_in(json.dumps(job["recipe"]).encode())
+    spec = JobSpec.from_json(job["recipe"])
+    program = spec.program
     return {
         "is_asked": is_asked,
         "usable": usable,
-        "folders": member.programs.data_folders() if program and not (job["recipe"] or {}).get("columns") else [],
+        "folders": member.programs.data_folders() if program and not spec.has_columns else [],
         "download": format_bytes(sum(program.shared.values())) if is_asked and program and program.shared else "",
         "charges": await _charges(member, job["id"], usable) if is_asked else [],
         "program": await _program_to_review(member, job),
@@ -177,7 +176,7 @@ async def _program_to_review(member: Member, job: Job) -> str | None:
 def _other_metrics(job: Job) -> list[str]:
     """The names of the program's metrics that don't select the best model. Only this member knows their values."""
     names = (name for entry in job["figures"] if entry["here"] for name in entry["here"].get("metrics", ()))
-    selected = selection_of(job["recipe"]).name
+    selected = JobSpec.from_json(job["recipe"]).selection.name
     return [name for name in dict.fromkeys(names) if name != selected]
 
 

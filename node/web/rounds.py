@@ -15,15 +15,14 @@ from pathlib import Path
 from statistics import median
 
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import recipe_for_display
 from node.base.codec import decode
 from node.base.types import Digest, Height
 from node.edge.storage import SqliteReader
 from node.engine.training.files import read_losses, read_metrics
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ml.metrics import BUILT_IN_METRICS, Evaluation
-from node.ml.selection import selection_of
 
 PLOTTED_ROUNDS_MAX = 1_000
 """A longer job is sampled at equal intervals."""
@@ -111,7 +110,7 @@ def _metrics(folder: Folder, id_: str) -> Metrics:
         best = None if job.best is None else job.best.training_round
         numbers, stride = plotted_rounds(min(job.training_round, job.terms.rounds), best)
         records = {number: training.metrics_of(entries, job.id, number) for number in numbers}
-    selection = selection_of(recipe_for_display(job.terms.recipe))
+    selection = JobSpec.lenient(job.terms.recipe).selection
     rows = {approval.org: approval.rows for approval in job.approvals}
     published: dict[str, dict[int, float]] = {org: {} for org in job.terms.participants}
     mean = {}

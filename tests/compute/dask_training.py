@@ -18,8 +18,8 @@ from node.app.tasks.allowlist import Programs, learner_of
 from node.app.tasks.engines import cluster_of
 from node.base.machine import memory_file, seal_memory_file
 from node.base.types import Digest, OrgId
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of
-from node.learning.spec.recipe import custom_program_in
 from node.learning.worker.learner import ProcessLearner
 from node.local.plan import member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ProcessCluster
@@ -139,7 +139,7 @@ async def test_a_program_trains_on_two_sandboxed_ranks_and_vault_data_stays_in_m
     async with learner_on(address, member, workers=2, unconfined=True) as learner:
         with pytest.raises(LearnerError, match="not allowed"):
             await learner.start(JOB, json.dumps(fields).encode())
-        Programs(Folder(member)).allow(custom_program_in(json.dumps(fields).encode()))
+        Programs(Folder(member)).allow(JobSpec.from_json(fields).program)
         try:
             start = await local.start(JOB, json.dumps(fields).encode())
             recipe = json.dumps({**fields, "start": start_of(start).model_dump()}).encode()

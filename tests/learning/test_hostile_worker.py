@@ -11,9 +11,10 @@ import numpy as np
 import pytest
 
 from node.base.types import Digest, OrgId
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of, write_start
 from node.learning.spec.preprocessing import read_preprocessing
-from node.learning.spec.recipe import canonical_json, parse_recipe
+from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import write_blob
 from node.learning.worker import one_shot
 from node.learning.worker.host import Host
@@ -69,7 +70,7 @@ async def forging():
 
 
 def preprocessing(recipe):
-    return canonical_json({**PREPROCESSING, "recipe": parse_recipe(canonical_json(recipe)).model_dump()})
+    return canonical_json({**PREPROCESSING, "recipe": JobSpec.parse(canonical_json(recipe)).recipe.model_dump()})
 
 
 def statistics_reply(blob, **fields):

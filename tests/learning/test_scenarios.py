@@ -18,8 +18,9 @@ from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.metrics import evaluate
 from node.learning.evaluation.predict import score
 from node.learning.spec.distribution import distribution_warnings
+from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare
-from node.learning.spec.recipe import canonical_json, parse_recipe
+from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import combine
 from node.learning.training.initialization import initial_parameters
 from node.learning.training.model import predictions, train
@@ -40,7 +41,7 @@ def job_of(name: str) -> dict[str, Any]:
 @pytest.mark.parametrize("name", NAMES)
 def test_every_file_fits_its_job(name):
     job = job_of(name)
-    recipe = parse_recipe(canonical_json(job["recipe"]))
+    recipe = JobSpec.parse(canonical_json(job["recipe"])).recipe
     blobs = {}
 
     for org, file in job["members"].items():
@@ -57,7 +58,7 @@ def test_every_file_fits_its_job(name):
 
 
 def test_cholesterol_in_another_unit_does_not_fit_the_hospitals_job():
-    recipe = parse_recipe(canonical_json(job_of("heart")["recipe"]))
+    recipe = JobSpec.parse(canonical_json(job_of("heart")["recipe"])).recipe
     rows = read_rows(recipe, SCENARIOS / "heart" / "cleveland.csv", labelled=True)
     mmol_per_l = rows.numeric["cholesterol_mg_dl"] / 38.67
 
@@ -92,7 +93,7 @@ def weights_of(counts: list[int]) -> np.ndarray:
 
 def train_together(recipe_json: bytes, rounds: int, parts: Parts) -> float:
     """The averaged model's area over all held-out rows: what the network computes, without the network."""
-    recipe = parse_recipe(recipe_json)
+    recipe = JobSpec.parse(recipe_json).recipe
     rows = {org: read_rows(recipe, files[0], labelled=True) for org, files in parts.items()}
     plan = prepare(recipe, combine(recipe, {org: statistics_of(recipe, own) for org, own in rows.items()}))
     inputs = {org: training_data(plan, own) for org, own in rows.items()}
@@ -127,7 +128,7 @@ def area_of(file: bytes, parts: Parts) -> float:
 
 def careful_area(recipe_json: bytes, parts: Parts) -> float:
     """Cross-validated logistic regression of scikit-learn on the pooled rows."""
-    recipe = parse_recipe(recipe_json)
+    recipe = JobSpec.parse(recipe_json).recipe
     rows = {org: read_rows(recipe, files[0], labelled=True) for org, files in parts.items()}
     plan = prepare(recipe, combine(recipe, {org: statistics_of(recipe, own) for org, own in rows.items()}))
     model = LogisticRegressionCV(

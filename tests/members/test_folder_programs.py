@@ -18,8 +18,8 @@ from node.base.ports import PeerRefused
 from node.base.types import Digest, OrgId
 from node.core.transfer import ChunkSource
 from node.engine.exchange import PIECE_BYTES
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.recipe import custom_program_in
 from node.ledger.contracts.training import JobTerms
 from node.operator import DaemonRefused, OperatorServer
 from node.programs.extra_files import STAGED
@@ -122,7 +122,7 @@ async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job
         assert r"MARK\x1b 60" in await m2.jobs.logs(job)
         assert await m3.jobs.logs(job) == []
         preprocessing, _ = open_model(Path(details["model_path"]).read_bytes())  # noqa: ASYNC240
-        assert custom_program_in(preprocessing).source == program.source
+        assert JobSpec.within(preprocessing).program.source == program.source
 
         # Naming a file's digest in a job of one's own doesn't make its holders serve it.
         recipe = json.dumps(details["recipe"]).encode()

@@ -5,8 +5,12 @@ import json
 
 import pytest
 
-from node.api import Member
+from node.api import DaemonRefused, Member
 from node.app.formats.jobfile import JobFileError
+from node.base.codec import encode
+from node.cli.jobterms import print_job
+from node.cli.metrics import print_metrics
+from node.ledger.contracts.training import JobTerms, ProposeJob
 from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
@@ -71,3 +75,34 @@ async def test_at_version_1_auto_is_off_and_true_is_an_error(tmp_path):
         assert "lepton network upgrade" in proposed.notes[0]
         assert (await member.jobs.get(proposed.id))["protections"]["secure"].startswith("Off.")
         assert len(await member.jobs.list()) == 1
+
+
+@pytest.mark.parametrize(
+    ("recipe", "reason"),
+    [
+        ({"algorithm": "trees", "depth": 6}, "the algorithm 'trees' is not supported"),
+        ({"algorithm": "trees", "model": {"kind": "program", "source": "pass"}}, "program is not allowed"),
+        ({"algorithm": "trees", "privacy": {"epsilon": 4, "rounds": 1}}, "its algorithm does not apply"),
+        ([1], "not plain UTF-8 JSON"),
+    ],
+)
+async def test_an_unsupported_recipe_is_shown_but_cannot_be_approved(tmp_path, capsys, recipe, reason):
+    terms = JobTerms("illness", "tests", (), 1, 1, json.dumps(recipe).encode())
+    async with (
+        Cluster(members=1, network="memory") as cluster,
+        dashboard(cluster) as (m1, _, browser),
+        Member(m1.folder.root) as member,
+    ):
+        await add_rows(cluster, "m1/rows", "age,ill\n" + "30,1\n40,0\n" * 10, tmp_path)
+        await m1.submit("training", "propose-job", encode(ProposeJob(terms)))
+
+        (listed,) = await member.jobs.list()
+        job = await member.jobs.get(listed["id"])
+        print_job(job)
+        print_metrics(job)
+
+        assert job["recipe"] == recipe
+        assert "illness" in capsys.readouterr().out
+        assert [(await browser.open(path))[0] for path in ("/jobs", f"/jobs/{job['id']}")] == [200, 200]
+        with pytest.raises(DaemonRefused, match=reason):
+            await member.jobs.approve(job["id"], data_set="rows")

@@ -14,9 +14,10 @@ from node.base.codec import encode
 from node.engine.training.starts import STARTS
 from node.learning.evaluation.predict import judge
 from node.learning.program.catalog import builtin_programs
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
-from node.learning.spec.recipe import FILES_VARIABLE, custom_program_in
+from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.model import load
 from node.ledger.contracts.training import JobTerms
 from node.operator import OperatorRefusal
@@ -102,7 +103,7 @@ async def test_a_member_runs_no_program_that_its_operator_did_not_allow():
         with pytest.raises(OperatorRefusal, match=f"lepton program allow {record.receipt.transaction.hex()[:16]}"):
             await other.up.backend.approve(record.receipt.transaction, "rows.csv", "", b"")
 
-        program = custom_program_in(terms(source).recipe)
+        program = JobSpec.lenient(terms(source).recipe).program
         Programs(other.folder).allow(program)
         Programs(other.folder).require_allowed(terms(source).recipe, "")
 
@@ -127,7 +128,7 @@ async def test_batchnorm_statistics_include_the_spread_between_members(monkeypat
             source = random.Random(member.org)
             rows = [(source.gauss(0, 1), source.gauss(0, 1) if member.org == "m1" else "") for _ in range(300)]
             path.write_text("a,b,ill\n" + "".join(f"{a},{b},{int(a > 0)}\n" for a, b in rows))
-            Programs(member.folder).allow(custom_program_in(terms(BATCHNORM_FIRST).recipe))
+            Programs(member.folder).allow(JobSpec.lenient(terms(BATCHNORM_FIRST).recipe).program)
             assert (await member.up.backend.approve(job, "rows.csv", "", b"")).accepted
         await cluster.until(lambda: {one["state"] for one in seen(cluster, job)} == {"done"}, 60)
         await cluster.until(lambda: all(one["model_path"] for one in seen(cluster, job)))

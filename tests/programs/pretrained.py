@@ -21,8 +21,8 @@ from node.app.formats.jobfile import terms_from_file
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
 from node.base.codec import encode
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.recipe import custom_program_in
 from node.local.plan import SCENARIOS
 from node.testing.processes import ProcessCluster
 
@@ -83,7 +83,7 @@ async def trained(cluster, job_file, write, data):
     assert proposed.accepted, proposed.reason
     await cluster.until(lambda found: all(one["height"] >= proposed.height for one in found.values()), "the job", 60)
     for org in ORGS:
-        Programs(Folder(cluster.folder(org))).allow(custom_program_in(terms.recipe))
+        Programs(Folder(cluster.folder(org))).allow(JobSpec.lenient(terms.recipe).program)
         write(org, cluster.folder(org) / data)
         async with cluster.client(org) as client:
             assert (await client.approve(proposed.transaction, data)).accepted

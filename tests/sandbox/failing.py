@@ -8,7 +8,7 @@ from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
 from node.base.codec import encode
 from node.learning.program.catalog import builtin_programs
-from node.learning.spec.recipe import custom_program_in
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobTerms
 from node.testing.cluster import Cluster
 
@@ -48,7 +48,7 @@ async def test_a_member_whose_training_fails_tells_its_owner_why_and_the_others_
         job = record.receipt.transaction
         for member in cluster.running:
             write_rows(member)
-            Programs(member.folder).allow(custom_program_in(terms.recipe))
+            Programs(member.folder).allow(JobSpec.lenient(terms.recipe).program)
             assert (await member.up.backend.approve(job, "rows.csv", "", b"")).accepted
         troubles = set()
 

@@ -15,7 +15,7 @@ from node.core.averaging.shares import SecureRound, derive_seeds, revealed_seeds
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import statistics_of, training_data
 from node.learning.evaluation.validation import evaluate_rows
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.job import JobSpec
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
@@ -37,7 +37,7 @@ class Federation:
         proposal = read_proposal(scenario.folder, job=job, count=len(shares), protocol=LATEST)
         self._terms, self._aggregation = proposal.terms, proposal.aggregation
         self._orgs = tuple(share.org for share in shares)
-        recipe, start = with_start_file(parse_recipe(self._terms.recipe))
+        recipe, start = with_start_file(JobSpec.parse(self._terms.recipe).recipe)
         rows = [read_rows(recipe, share.train, labelled=True) for share in shares]
         self._test_rows = read_all_rows(recipe, [share.held_out for share in shares])
         blobs = {org: statistics_of(recipe, own) for org, own in zip(self._orgs, rows, strict=True)}

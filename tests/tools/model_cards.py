@@ -8,9 +8,9 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from node.app.formats.modelcard import OwnResults, write_card
 from node.base.types import CertifiedHeader, Digest
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import prepare, write_preprocessing
-from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import Scaling
 from node.ledger.contracts import access, agreements, privacy, sharing
 from node.ledger.contracts import training as t
@@ -47,7 +47,7 @@ def sha256(data):
 
 def model_file(number, recipe=RECIPE, mean=50.0):
     """The preprocessing, and a model file whose parameters depend on `number`."""
-    prepared = prepare(parse_recipe(json.dumps(recipe).encode()), Scaling({"age": (mean, 10.0)}, {}))
+    prepared = prepare(JobSpec.parse(json.dumps(recipe).encode()).recipe, Scaling({"age": (mean, 10.0)}, {}))
     preprocessing = write_preprocessing(prepared)
     return preprocessing, write_model(preprocessing, number.to_bytes(4, "little") * prepared.length)
 

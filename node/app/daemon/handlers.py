@@ -19,7 +19,6 @@ from node.app.daemon.transaction_log import subject
 from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import recipe_for_display
 from node.app.jobs.options import options_as_json
 from node.app.jobs.protections import describe, privacy_as_json
 from node.base.codec import DecodeError, decode, encode
@@ -30,6 +29,7 @@ from node.engine.replica import EndSilence, HaltAt
 from node.engine.submitter import Submitter
 from node.engine.training import TrainingEngine
 from node.engine.transfer import TransferEngine
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import (
     ApproveSecure,
@@ -116,7 +116,7 @@ class Backend:
             "notes": list(self._approvals.notes(job)),
             "figures": read_figures(training, job, self._training.figures(job.id)),
             "unused_rounds": read_unused_rounds(training, job, self._org),
-            "recipe": recipe_for_display(job.terms.recipe),
+            "recipe": JobSpec.lenient(job.terms.recipe).as_json(),
             "privacy": privacy_as_json(job),
             "protections": {},
         }

@@ -16,7 +16,7 @@ from typing import Final
 from node.app.folder.program_files import make_shared_folder, shared_store
 from node.app.folder.settings import Folder
 from node.base.types import Digest, OrgId
-from node.learning.spec.recipe import custom_program_in
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobState, JobView
 from node.programs.extra_files import STAGED, digest_of
 
@@ -83,7 +83,7 @@ class SharedStore:
 
 def shared_sizes(job: JobView) -> dict[str, int | None]:
     """The size of each file that the job shares, by digest; None for the program's source."""
-    program = custom_program_in(job.terms.recipe)
+    program = JobSpec.lenient(job.terms.recipe).program
     if program is None:
         return {}
     sizes: dict[str, int | None] = {program.files[name]: size for name, size in program.shared.items()}

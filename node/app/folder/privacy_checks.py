@@ -1,23 +1,20 @@
 """Privacy checks that only the member can make: the ledger reads neither recipes nor rows."""
 
-import json
 import os
 from collections.abc import Collection, Mapping
-from functools import lru_cache
 from pathlib import Path
 from typing import BinaryIO
 
-from node.base.documents import read_object
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import IMAGES
-from node.learning.spec.recipe import Privacy, parse_recipe
+from node.learning.spec.job import FEDAVG, JobSpec
+from node.learning.spec.recipe import Privacy
 from node.ledger.contracts.training import JobView
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
 
 CHUNK_BYTES = 1 << 20
-RECIPES_CACHED_MAX = 16
 
 
 def why_inconsistent(job: JobView) -> str | None:
@@ -26,10 +23,13 @@ def why_inconsistent(job: JobView) -> str | None:
     Budgets and the egress policy trust the privacy cost on the ledger, while the recipe determines the noise. The
     proposer chooses both.
     """
-    settings = _privacy_of(job.terms.recipe)
+    spec = JobSpec.lenient(job.terms.recipe)
+    settings = _effective_privacy(spec)
     problem: str | None
-    if _is_ambiguous(job.terms.recipe):
+    if spec.is_ambiguous:
         problem = "its recipe has a duplicate key or is not plain UTF-8 JSON, so it cannot be shown as it would be run"
+    elif spec.algorithm != FEDAVG and spec.claims_privacy:
+        problem = "its recipe has privacy settings, which its algorithm does not apply"
     elif settings is None:
         problem = None if job.privacy_cost is None else "it claims differential privacy, but its recipe has none"
     elif job.privacy_cost is None:
@@ -84,21 +84,10 @@ def _are_equal(first: BinaryIO, second: BinaryIO) -> bool:
     return not second.read(1)
 
 
-@lru_cache(maxsize=RECIPES_CACHED_MAX)
-def _is_ambiguous(recipe: bytes) -> bool:
-    """Whether the parsers behind the approval prompt and the training process could disagree on the recipe."""
+def _effective_privacy(spec: JobSpec) -> Privacy | None:
+    """The privacy settings that the training process would apply."""
     try:
-        read_object(recipe)
-    except ValueError:
-        return True
-    return json.detect_encoding(recipe) != "utf-8"
-
-
-@lru_cache(maxsize=RECIPES_CACHED_MAX)
-def _privacy_of(recipe: bytes) -> Privacy | None:
-    """Uses the training process's parser, so that no recipe can mean something else there."""
-    try:
-        return parse_recipe(recipe).privacy
+        return spec.recipe.privacy
     except LearnerError:
         # The training process rejects it too.
         return None

@@ -24,7 +24,6 @@ from node.app.formats import protection_tables as tables
 from node.app.formats.field_errors import explain_fields
 from node.app.formats.program_table import ProgramTable
 from node.base.codec import encode
-from node.base.documents import read_json
 from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId, is_org_id
 from node.learning.spec.fields import StrictModel
@@ -374,11 +373,3 @@ def read_toml(text: str) -> dict[str, Any]:
     if isinstance(recipe, dict) and isinstance(recipe.get("training"), dict):
         recipe["training"].setdefault("batch_rows", None)
     return job
-
-
-def recipe_for_display(recipe: bytes) -> Any:
-    """Parse a recipe for display. Returns None for invalid JSON, so that a bad proposal can't break the job list."""
-    try:
-        return read_json(recipe)
-    except ValueError:
-        return None

@@ -9,8 +9,9 @@ from node.app.jobs.stored_model import require_job_model
 from node.base.errors import ExplainedError
 from node.base.types import OrgId
 from node.engine.training.starts import stage_start
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of
-from node.learning.spec.recipe import Program, Recipe, Start, canonical_json, parse_recipe
+from node.learning.spec.recipe import Program, Recipe, Start, canonical_json
 from node.ledger.contracts.training import JobTerms
 
 
@@ -33,7 +34,7 @@ def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> Job
     file = Path(job["model_path"]).read_bytes()
     start = start_of(file)
     stage_start(folder.models, file)
-    recipe = parse_recipe(canonical_json(job["recipe"]))
+    recipe = JobSpec.from_json(job["recipe"]).recipe
     start = _start_after(recipe, start, job["model_round"])
     rounds = rounds or job["rounds"]
     # The new job has the same guarantee, spread over its own rounds.

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from node.base.ports import StateReader
 from node.base.types import OrgId
-from node.learning.spec.recipe import custom_program_in, start_in
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import TRAINING, JobView, jobs_of
 
@@ -19,7 +19,8 @@ def proposed_participants(participants: Iterable[str], left_out: Iterable[str]) 
 
 def partition_notes(state: StateReader, job: JobView, org: OrgId) -> tuple[str, ...]:
     """Warn a participant if a job continues a Flower app's model, and gives it another partition than before."""
-    program, start = custom_program_in(job.terms.recipe), start_in(job.terms.recipe)
+    spec = JobSpec.lenient(job.terms.recipe)
+    program, start = spec.program, spec.start
     # The ledger has only the digest of a Flower app's program, but the adapter requires this setting.
     if program is None or start is None or "initial_arrays" not in program.config:
         return ()

@@ -1,6 +1,5 @@
 """Prepares a job with a custom program: adds its initial model, and stores what its proposer serves. Imports torch."""
 
-import json
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,8 +8,9 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs, local_learner
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.engine.training.starts import stage_start
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of
-from node.learning.spec.recipe import Program, canonical_json, custom_program_in, parse_recipe
+from node.learning.spec.recipe import Program, canonical_json
 from node.learning.worker import one_shot
 from node.ledger.contracts.training import JobTerms
 from node.programs.extra_files import STAGED
@@ -22,18 +22,14 @@ def ready_to_propose(terms: JobTerms, folder: Folder, extra_files_dir: Path | No
     A source that is kept off the ledger is removed from the terms. `extra_files_dir` is the folder with the program's
     other files. Blocking. Raises `ExplainedError`, `OSError`.
     """
-    program = custom_program_in(terms.recipe)
+    program = JobSpec.lenient(terms.recipe).program
     if program is None:
         return terms
     if program.source and not Programs(folder).is_allowed(program):
         Programs(folder).allow(program)
     terms = _with_start(terms, folder, extra_files_dir)
     _store_shared(program, folder, extra_files_dir)
-    if program.sha256 is None:
-        return terms
-    content = json.loads(terms.recipe)
-    content["model"].pop("source", None)
-    return replace(terms, recipe=canonical_json(content))
+    return replace(terms, recipe=JobSpec.parse(terms.recipe).for_ledger())
 
 
 def _store_shared(program: Program, folder: Folder, extra_files_dir: Path | None) -> None:
@@ -48,7 +44,7 @@ def _store_shared(program: Program, folder: Folder, extra_files_dir: Path | None
 
 
 def _with_start(terms: JobTerms, folder: Folder, extra_files_dir: Path | None) -> JobTerms:
-    recipe = parse_recipe(terms.recipe)
+    recipe = JobSpec.parse(terms.recipe).recipe
     if recipe.start is not None:
         return terms
     file = one_shot.build_start_file(local_learner(folder.root, extra_files_dir), terms.recipe)

@@ -2,11 +2,10 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
-from node.base.text import unsafe_character
+from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import ADDED_PER_COLUMN_MAX
-from node.learning.spec.recipe import privacy_in
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.ledger.contracts.training import JobView
 from node.ml.accounting import DEFAULT_DELTA, epsilon_of
@@ -89,7 +88,7 @@ class Protection:
 
 def privacy_as_json(job: JobView) -> shapes.Privacy | None:
     """The job's differential privacy guarantee; None if it has none, or if its terms contradict each other."""
-    privacy = privacy_in(job.terms.recipe)
+    privacy = JobSpec.lenient(job.terms.recipe).privacy
     if privacy is None or privacy.cost != job.privacy_cost or privacy.rounds < job.terms.rounds:
         return None
     return {"epsilon": privacy.epsilon, "delta": privacy.delta, "max_grad_norm": privacy.max_grad_norm}
@@ -97,11 +96,11 @@ def privacy_as_json(job: JobView) -> shapes.Privacy | None:
 
 def describe(job: shapes.Job) -> list[Protection]:
     """Say which protections a job has, and what the other members will learn."""
-    recipe = job["recipe"] if isinstance(job["recipe"], dict) else {}
-    lines = [_secure(job), _robust(job), _private(job, recipe)]
-    if recipe.get("reproducible") and _has_program(recipe) and not job["privacy"]:
+    spec = JobSpec.from_json(job["recipe"])
+    lines = [_secure(job), _robust(job), _private(job, spec)]
+    if spec.is_reproducible and spec.claims_program and not job["privacy"]:
         lines.append(Protection("reproducible", (REPRODUCIBLE,)))
-    lines.append(_learned(job, recipe))
+    lines.append(_learned(job, spec))
     if job["state"] == "proposed" and job["start_with"] is not None:
         values = {"start_with": job["start_with"], "count": len(job["participants"])}
         lines.append(Protection("start", (EARLY_START,), values))
@@ -131,10 +130,10 @@ def _robust(job: shapes.Job) -> Protection:
     return Protection("robust", (ROBUST_ON,), values)
 
 
-def _private(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
+def _private(job: shapes.Job, spec: JobSpec) -> Protection:
     privacy, cost = job["privacy"], job["privacy_cost"]
     if privacy is None or cost is None:
-        is_claimed = cost is not None or recipe.get("privacy") is not None
+        is_claimed = cost is not None or spec.claims_privacy
         return Protection("privacy", (PRIVACY_INVALID if is_claimed else PRIVACY_OFF,))
     sentences = [PRIVACY_ON]
     values = {"epsilon": f"{privacy['epsilon']:g}", "delta": f"{privacy['delta']:g}"}
@@ -142,41 +141,24 @@ def _private(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
         # A large δ would let a proposer advertise a small ε with little noise.
         sentences.append(LARGE_DELTA)
         values |= {"usual_epsilon": f"{epsilon_of(cost):g}", "usual_delta": f"{DEFAULT_DELTA:g}"}
-    if _has_program(recipe):
+    if spec.claims_program:
         sentences.append(CUSTOM_PROGRAM)
-    if _has_program(recipe) or recipe.get("start") is not None:
+    if spec.claims_program or spec.claims_start:
         sentences.append(STARTING_MODEL)
     return Protection("privacy", tuple(sentences), values)
 
 
-def _learned(job: shapes.Job, recipe: Mapping[str, Any]) -> Protection:
+def _learned(job: shapes.Job, spec: JobSpec) -> Protection:
     if job["privacy"]:
         public, models, updates = LEARN_ROWS, LEARN_MODELS, LEARN_NOISY_UPDATES
     else:
-        public = LEARN_ROWS_AND_SCORES if recipe.get("held_out") else LEARN_ROWS
-        models, updates = LEARN_MODELS_AND_STATISTICS if recipe.get("columns") else LEARN_MODELS, LEARN_UPDATES
+        public = LEARN_ROWS_AND_SCORES if spec.holds_out else LEARN_ROWS
+        models, updates = LEARN_MODELS_AND_STATISTICS if spec.has_columns else LEARN_MODELS, LEARN_UPDATES
     hides_updates = job["aggregation"]["secure"] or len(job["participants"]) == 1
-    sentences = [public, models, *[LEARN_CATEGORIES] * _adds_categories(recipe), *[updates] * (not hides_updates)]
-    named = {} if job["privacy"] else _other_columns(recipe)
+    adds_categories = spec.has_open_columns and not spec.claims_start
+    sentences = [public, models, *[LEARN_CATEGORIES] * adds_categories, *[updates] * (not hides_updates)]
+    columns = {} if job["privacy"] else {"split": spec.split_column, "weight": spec.weight_column}
+    named = {use: name for use, name in columns.items() if name is not None}
     sentences += [*[LEARN_SPLIT] * ("split" in named), *[LEARN_WEIGHT] * ("weight" in named)]
     values = {"rows": CATEGORY_ROWS_MIN, "categories": ADDED_PER_COLUMN_MAX, **named}
     return Protection("learned", tuple(sentences), values)
-
-
-def _other_columns(recipe: Mapping[str, Any]) -> dict[str, str]:
-    """The columns that the job reads besides its inputs and its label."""
-    split = recipe.get("held_out")
-    names = {"split": split.get("latest") if isinstance(split, dict) else split, "weight": recipe.get("weight")}
-    # A name with control characters makes the recipe invalid.
-    return {use: name for use, name in names.items() if isinstance(name, str) and not unsafe_character(name)}
-
-
-def _has_program(recipe: Mapping[str, Any]) -> bool:
-    return isinstance(model := recipe.get("model"), dict) and model.get("kind") == "program"
-
-
-def _adds_categories(recipe: Mapping[str, Any]) -> bool:
-    columns = recipe.get("columns")
-    if not isinstance(columns, list) or recipe.get("start") is not None:
-        return False
-    return any(isinstance(column, dict) and column.get("open") for column in columns)

@@ -18,7 +18,8 @@ from node.base.types import Digest, OrgId
 from node.edge.compute.dask.engine import DaskEngine
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.learning.program.catalog import is_builtin
-from node.learning.spec.recipe import Program, custom_program_in
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import Program
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.remote import HostSettings, RemoteWorker
 from node.programs.bundle import BundleError, files_in
@@ -72,7 +73,7 @@ class Programs:
 
     def require_allowed(self, recipe: bytes, job: str) -> None:
         """Raise `ProgramRefused` if `recipe`, the serialized job specification, has a program that cannot run here."""
-        program = custom_program_in(recipe)
+        program = JobSpec.lenient(recipe).program
         if program is None:
             return
         if not self.is_allowed(program):

@@ -15,8 +15,9 @@ from typing import Any, Final
 from node.app.formats.jobfile import read_job_file, with_program
 from node.app.tasks.builtin import inputs
 from node.base.work import WorkProgram
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.recipe import FILES_VARIABLE, SECRET_SEEDS_VARIABLE, custom_program_in
+from node.learning.spec.recipe import FILES_VARIABLE, SECRET_SEEDS_VARIABLE
 from node.programs.extra_files import CODE_SUFFIXES
 
 WRAPPED: Final = ("train", "search", "validate", "predict")
@@ -60,7 +61,7 @@ def model_source(kind: str, files: Iterable[Path]) -> str | None:
         # The task itself reports a missing or ambiguous file.
         return None
     if kind == "predict":
-        program = custom_program_in(open_model(candidates[0].read_bytes())[0])
+        program = JobSpec.within(open_model(candidates[0].read_bytes())[0]).program
         return program.source if program is not None and program.source else None
     match with_program(candidates[0], read_job_file(candidates[0])["recipe"]):
         case {"model": {"source": str(source)}} if source:

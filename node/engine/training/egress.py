@@ -15,9 +15,9 @@ from node.base.types import OrgId
 from node.core.averaging import flat, limit_norm
 from node.engine.exchange import Served
 from node.engine.training.requests import ModelRequest
+from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import has_open_columns
 from node.learning.spec.preprocessing import declared_length
-from node.learning.spec.recipe import parse_recipe
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import JobState, JobView
@@ -130,7 +130,7 @@ def _update_values(job: JobView) -> int:
     if job.state is not JobState.PROPOSED:
         return job.length
     try:
-        return declared_length(parse_recipe(job.terms.recipe))
+        return declared_length(JobSpec.parse(job.terms.recipe).recipe)
     except LearnerError:
         # The approval rejects an invalid recipe with a better message.
         return 0

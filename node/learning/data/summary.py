@@ -13,7 +13,8 @@ from node.learning.data.ranges import outside_recipe
 from node.learning.data.survival import notes_on_events
 from node.learning.data.table import Floats, Rows
 from node.learning.spec.columns import Survival
-from node.learning.spec.recipe import Recipe, parse_recipe
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, waived_protections
 
 
@@ -24,7 +25,7 @@ def summarize(
 
     Pass `loaded` to avoid reading `data` again. Raises `LearnerError`.
     """
-    recipe = parse_recipe(recipe_json)
+    recipe = JobSpec.parse(recipe_json).recipe
     all_rows = read_rows(recipe, data, labelled=True) if loaded is None else loaded
     rows, held_out = split_holdout(recipe, all_rows, data, split_key)
     notes = [*all_rows.notes, *notes_on_additions(recipe, rows), *waived_protections(recipe)]

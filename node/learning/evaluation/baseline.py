@@ -8,9 +8,10 @@ from node.learning.data.examples import read_all_rows
 from node.learning.data.features import Features, features_of, labels_of, statistics_of, weights_of
 from node.learning.data.table import Floats, Rows
 from node.learning.program.seeding import round_secret
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import Preprocessing, write_preprocessing
-from node.learning.spec.recipe import Recipe, parse_recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
@@ -23,7 +24,7 @@ def train_baseline(recipe_json: bytes, data: Sequence[Path], rounds: int) -> byt
     Uses the same recipe and number of rounds as the federated job, with scaling computed from these rows. Small groups
     are not suppressed and no noise is added, because nothing is shared. Empty columns are ignored.
     """
-    recipe, start = with_start_file(parse_recipe(recipe_json).model_copy(update={"privacy": None}))
+    recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe.model_copy(update={"privacy": None}))
     rows = read_all_rows(recipe, data)
     preprocessing, parameters = initial_model(recipe, start, rows)
     features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)

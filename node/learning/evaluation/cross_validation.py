@@ -14,7 +14,8 @@ from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.program.seeding import needs_secret_seeds
 from node.learning.spec.columns import Numeric, Survival
-from node.learning.spec.recipe import SECRET_SEEDS_VARIABLE, parse_recipe
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import SECRET_SEEDS_VARIABLE
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.start_model import with_start_file
@@ -24,7 +25,7 @@ from node.ml.ports import LearnerError
 
 def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds: int) -> Evaluation:
     """Train on all folds except `fold` (zero-based), and evaluate on that one. Raises `LearnerError`."""
-    recipe, start = with_start_file(parse_recipe(recipe_json))
+    recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe)
     # The task's owner gets the score. It wrote the recipe, which the data's owner does not review.
     recipe = recipe.model_copy(update={"reproducible": not os.environ.get(SECRET_SEEDS_VARIABLE)})
     rows = read_rows(recipe, data, labelled=True)

@@ -28,9 +28,10 @@ from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import predict_warnings, probability_warnings
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.spec.columns import Survival
+from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import pooled_layers, prepare, write_preprocessing
 from node.learning.spec.privacy import delta_warnings
-from node.learning.spec.recipe import Program, Recipe, parse_recipe
+from node.learning.spec.recipe import Program, Recipe
 from node.learning.spec.statistics import Blob, Scaling, categories_of, combine, read_blob
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import check_private_program, predict_each
@@ -95,7 +96,7 @@ def try_job(
     """
     # Match the worker's thread count, so that the timing is representative.
     torch.set_num_threads(1)
-    recipe, start = with_start_file(parse_recipe(recipe_json))
+    recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe)
     rows = read_rows(recipe, data, labelled=True)
     summary, (blob,) = summarize(recipe_json, data, loaded=rows)
     check_private_program(recipe, rows)

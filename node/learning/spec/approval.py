@@ -6,8 +6,9 @@ columns a worker reads and which code it runs.
 
 from functools import lru_cache
 
+from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare, read_preprocessing
-from node.learning.spec.recipe import Program, Recipe, canonical_json, parse_recipe
+from node.learning.spec.recipe import Program, Recipe, canonical_json
 from node.learning.spec.statistics import combine
 from node.ml.ports import LearnerError
 
@@ -15,7 +16,7 @@ from node.ml.ports import LearnerError
 @lru_cache(maxsize=4)
 def require_approved(approved: bytes, preprocessing_json: bytes) -> None:
     """Raise `LearnerError` unless a job with the recipe `approved` can have this preprocessing."""
-    recipe, preprocessing = parse_recipe(approved), read_preprocessing(preprocessing_json)
+    recipe, preprocessing = JobSpec.parse(approved).recipe, read_preprocessing(preprocessing_json)
     if changed := _changed_fields(recipe, preprocessing.recipe):
         raise LearnerError(f"its recipe differs from the approved one in: {', '.join(changed)}")
     if preprocessing.fine_tuned_from is not None:
@@ -26,7 +27,7 @@ def require_approved(approved: bytes, preprocessing_json: bytes) -> None:
 
 def has_recipe(preprocessing_json: bytes, approved: bytes) -> bool:
     """Whether a model's preprocessing contains the recipe from the ledger. Raises `LearnerError` if one is invalid."""
-    return not _changed_fields(parse_recipe(approved), read_preprocessing(preprocessing_json).recipe)
+    return not _changed_fields(JobSpec.parse(approved).recipe, read_preprocessing(preprocessing_json).recipe)
 
 
 def _changed_fields(approved: Recipe, actual: Recipe) -> list[str]:

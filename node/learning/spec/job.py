@@ -14,8 +14,9 @@ from pydantic import ValidationError
 
 from node.base.documents import read_json
 from node.base.errors import describe_errors
+from node.base.text import unsafe_character
 from node.learning.spec.fields import StrictModel
-from node.learning.spec.recipe import RECIPE_BYTES_MAX, Privacy, Program, Recipe, Start
+from node.learning.spec.recipe import RECIPE_BYTES_MAX, Privacy, Program, Recipe, Start, canonical_json
 from node.ml.ports import LearnerError
 from node.ml.selection import Selection, selection_of
 from node.programs.bundle import SOURCE_BYTES_MAX
@@ -113,9 +114,69 @@ class JobSpec:
         return self._fields.get("privacy") is not None
 
     @property
+    def claims_program(self) -> bool:
+        """Whether the model is a program, even an invalid one."""
+        return isinstance(model := self._fields.get("model"), dict) and model.get("kind") == "program"
+
+    @property
+    def claims_start(self) -> bool:
+        """Whether the recipe names an initial model, even an invalid one."""
+        return self._fields.get("start") is not None
+
+    @property
+    def is_reproducible(self) -> bool:
+        """Whether a program's seeds are public."""
+        return bool(self._fields.get("reproducible"))
+
+    @property
+    def holds_out(self) -> bool:
+        """Whether participants hold out rows to evaluate each round's model."""
+        return bool(self._fields.get("held_out"))
+
+    @property
+    def has_columns(self) -> bool:
+        """Whether the recipe declares input columns."""
+        return bool(self._fields.get("columns"))
+
+    @property
+    def has_open_columns(self) -> bool:
+        """Whether a column is open. `open_categories.open_columns` says whether members then add to it."""
+        return any(column.get("open") for column in self._columns)
+
+    @property
+    def split_column(self) -> str | None:
+        """The column that decides which rows are held out."""
+        split = self._fields.get("held_out")
+        return _column_name(split.get("latest") if isinstance(split, dict) else split)
+
+    @property
+    def weight_column(self) -> str | None:
+        """The column of sample weights."""
+        return _column_name(self._fields.get("weight"))
+
+    @property
+    def ranges(self) -> dict[str, Any]:
+        """The range of each input or label that has one, as it was written: integers stay integers."""
+        columns = (column for column in (*self._columns, self._fields.get("label")) if isinstance(column, dict))
+        return {str(column.get("name")): column["range"] for column in columns if column.get("range")}
+
+    @cached_property
     def selection(self) -> Selection:
         """The metric that selects the best model."""
-        return selection_of(self._fields)
+        return selection_of(self.as_json())
+
+    def with_source(self, source: str | None) -> bytes:
+        """The recipe with the program's source, if it has only its digest. Otherwise it is unchanged."""
+        if source is None or self.program is None or self.program.source:
+            return self.encoded
+        return canonical_json({**self._fields, "model": {**self._fields["model"], "source": source}})
+
+    def for_ledger(self) -> bytes:
+        """The recipe without the program's source, if it also has its digest. Otherwise it is unchanged."""
+        if self.program is None or self.program.sha256 is None:
+            return self.encoded
+        model = {name: value for name, value in self._fields["model"].items() if name != "source"}
+        return canonical_json({**self._fields, "model": model})
 
     def as_json(self) -> Any:
         """A new copy of the decoded recipe, for display. None unless it is valid JSON without duplicate keys."""
@@ -133,6 +194,11 @@ class JobSpec:
             return {}
         return fields if isinstance(fields, dict) else {}
 
+    @property
+    def _columns(self) -> list[dict[str, Any]]:
+        columns = self._fields.get("columns")
+        return [column for column in columns if isinstance(column, dict)] if isinstance(columns, list) else []
+
     def _section(self, model: type[_Section], name: str) -> _Section | None:
         try:
             return model.model_validate_json(json.dumps(self._fields[name]))
@@ -145,3 +211,8 @@ class JobSpec:
         off_ledger_bytes = 0 if program is None or program.sha256 is None else len(json.dumps(program.source))
         if size - off_ledger_bytes > RECIPE_BYTES_MAX:
             raise LearnerError(f"The recipe has {size} bytes; at most {RECIPE_BYTES_MAX} are allowed.")
+
+
+def _column_name(value: object) -> str | None:
+    # A name with control characters makes the recipe invalid, and must not be printed.
+    return value if isinstance(value, str) and not unsafe_character(value) else None

@@ -10,7 +10,8 @@ from functools import lru_cache
 from typing import Final
 
 from node.learning.spec.columns import Categorical
-from node.learning.spec.recipe import Program, Recipe, parse_recipe
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import Program, Recipe
 from node.ml.ports import LearnerError
 
 ADDED_PER_COLUMN_MAX: Final = 64
@@ -41,7 +42,7 @@ def open_columns(recipe: Recipe) -> list[Categorical]:
 def has_open_columns(recipe: bytes) -> bool:
     """Whether members add categories under an encoded recipe. Under an invalid one, they send nothing."""
     try:
-        return bool(open_columns(parse_recipe(recipe)))
+        return bool(open_columns(JobSpec.parse(recipe).recipe))
     except LearnerError:
         return False
 

@@ -3,7 +3,8 @@
 from decimal import Context, Decimal
 
 from node.learning.spec.columns import Numeric
-from node.learning.spec.recipe import Recipe, privacy_in
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import Recipe
 
 
 def public_scale(column: Numeric) -> tuple[float, float]:
@@ -29,7 +30,7 @@ def describe_privacy(recipe: Recipe) -> str | None:
 
 def delta_warnings(recipe: bytes, rows: int) -> tuple[str, ...]:
     """Warn if the encoded recipe's δ is too large for this many rows."""
-    privacy = privacy_in(recipe)
+    privacy = JobSpec.lenient(recipe).privacy
     if privacy is None or not rows or privacy.delta < 1 / rows:
         return ()
     return (

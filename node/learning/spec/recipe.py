@@ -12,16 +12,13 @@ from typing import Annotated, Any, Final, Literal, Self
 from pydantic import (
     Field,
     StringConstraints,
-    ValidationError,
     model_validator,
 )
 
-from node.base.errors import describe_errors
 from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric, Survival
 from node.learning.spec.fields import Number, StrictModel, Text
 from node.ml.accounting import DEFAULT_DELTA, cost_of
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX
-from node.ml.ports import LearnerError
 from node.ml.selection import LOSS, METRIC_NAME
 from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
 from node.programs.extra_files import CODE_SUFFIXES
@@ -428,46 +425,6 @@ class Recipe(StrictModel):
     def bins(self) -> int:
         """Number of bins that the model adds for each numeric input."""
         return self.model.bins if isinstance(self.model, Perceptron) else 0
-
-
-def parse_recipe(data: bytes) -> Recipe:
-    """Parse a recipe from JSON, which need not be canonical. Raises `LearnerError` listing the invalid fields."""
-    program = custom_program_in(data) if RECIPE_BYTES_MAX < len(data) <= 4 * SOURCE_BYTES_MAX else None
-    off_ledger_bytes = 0 if program is None or program.sha256 is None else len(json.dumps(program.source))
-    if len(data) - off_ledger_bytes > RECIPE_BYTES_MAX:
-        raise LearnerError(f"The recipe has {len(data)} bytes; at most {RECIPE_BYTES_MAX} are allowed.")
-    try:
-        return Recipe.model_validate_json(data)
-    except ValidationError as error:
-        raise LearnerError(f"Invalid recipe: {describe_errors(error)}.") from error
-
-
-def custom_program_in(document: bytes) -> Program | None:
-    """Return the custom model program in an encoded recipe or preprocessing, or None if it is absent or invalid."""
-    try:
-        content = json.loads(document)
-        model = content.get("recipe", content)["model"]
-        return Program.model_validate_json(json.dumps(model)) if model["kind"] == "program" else None
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-        return None
-
-
-def start_in(recipe: bytes) -> Start | None:
-    """Return an encoded recipe's `start`, or None if it is absent or invalid."""
-    try:
-        start = json.loads(recipe).get("start")
-        return None if start is None else Start.model_validate(start)
-    except (ValueError, AttributeError, RecursionError):
-        return None
-
-
-def privacy_in(document: bytes) -> Privacy | None:
-    """Return the privacy settings in an encoded recipe or preprocessing, or None if they are absent or invalid."""
-    try:
-        content = json.loads(document)
-        return Privacy.model_validate(content.get("recipe", content)["privacy"])
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-        return None
 
 
 def canonical_json(value: Any) -> bytes:

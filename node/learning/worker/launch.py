@@ -1,7 +1,6 @@
 """Starts a job's worker process with what its program may see: the data, the extra files and the GPUs."""
 
 import asyncio
-import json
 import os
 import re
 import tempfile
@@ -12,7 +11,7 @@ from typing import Final
 
 from node.base.environment import child_environment
 from node.base.machine import gpu_devices
-from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, canonical_json, custom_program_in
+from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
 from node.programs.output import Output, printable
@@ -52,15 +51,6 @@ class Launch:
     protected: Callable[[], Collection[Path]] = tuple
     """The paths that a data folder must not lead to."""
     output: Output | None = None
-
-
-def with_source(recipe: bytes, source: str | None) -> bytes:
-    """Add the program's source to a recipe from the ledger that has only its digest."""
-    program = custom_program_in(recipe) if source is not None else None
-    if program is None or program.source:
-        return recipe
-    content = json.loads(recipe)
-    return canonical_json({**content, "model": {**content.get("model", {}), "source": source}})
 
 
 class StartedWorker:

@@ -17,16 +17,15 @@ import psutil
 from node.base.types import Digest, OrgId
 from node.learning.program.catalog import is_builtin
 from node.learning.spec import approval, modelfile
+from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import pooled_layers, read_preprocessing
 from node.learning.spec.recipe import (
     DEVICE_VARIABLE,
     THREADS_VARIABLE,
     Program,
-    custom_program_in,
-    start_in,
 )
 from node.learning.worker import messages, output_checks
-from node.learning.worker.launch import WORKERS_VARIABLE, Launch, StartedWorker, with_source
+from node.learning.worker.launch import WORKERS_VARIABLE, Launch, StartedWorker
 from node.learning.worker.messages import FinalReply
 from node.ml.metrics import Evaluation
 from node.ml.normalization import NormLayer, Span
@@ -167,15 +166,15 @@ class ProcessLearner:
         return file
 
     def start_of(self, recipe: bytes) -> tuple[Digest, int] | None:
-        start = start_in(recipe)
+        start = JobSpec.lenient(recipe).start
         return None if start is None else (Digest(bytes.fromhex(start.sha256)), start.values)
 
     async def prepare(
         self, job: Digest, recipe: bytes, blobs: Mapping[OrgId, bytes], start: bytes | None = None
     ) -> PreparedModel:
         def compute() -> PreparedModel:
-            program = custom_program_in(recipe)
-            complete = recipe if program is None else with_source(recipe, self._allowed_source(program))
+            spec = JobSpec.parse(recipe)
+            complete = recipe if spec.program is None else spec.with_source(self._allowed_source(spec.program))
             return output_checks.prepared_model(complete, blobs, start or b"")
 
         return await asyncio.to_thread(compute)
@@ -280,7 +279,7 @@ class ProcessLearner:
         """Determine how to launch the worker for an encoded recipe or preprocessing. Blocks; raises `LearnerError`."""
         output = None if self._output is None else partial(self._output, job)
         launch = Launch(self._command, self._hardware, self._memory_mb, output=output)
-        program = custom_program_in(document)
+        program = JobSpec.within(document).program
         if program is None:
             return launch
         source = self._allowed_source(program)
@@ -368,7 +367,7 @@ class _Process:
     ) -> tuple[FinalReply, list[bytes]]:
         async with self._lock:
             if request["do"] in _LEDGER_RECIPE_REQUESTS:
-                parts = [with_source(parts[0], self._launch.source), *parts[1:]]
+                parts = [JobSpec.lenient(parts[0]).with_source(self._launch.source), *parts[1:]]
             if reply_type is messages.StatisticsReply and self._worker is not None and self._worker.has_folder:
                 # The folder may have changed since an earlier attempt to approve the job.
                 await self._kill()

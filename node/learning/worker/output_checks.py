@@ -23,8 +23,9 @@ import numpy as np
 
 from node.base.types import OrgId
 from node.learning.spec.distribution import distribution_warnings
+from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import read_preprocessing, write_preprocessing
-from node.learning.spec.recipe import Recipe, parse_recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import (
     MEAN_STEPS,
     ROUNDING,
@@ -49,7 +50,7 @@ def check_statistics(recipe: bytes, blob: bytes) -> None:
 
     This is stricter than `read_blob`, which must keep accepting from peers what every release accepts.
     """
-    parsed = parse_recipe(recipe)
+    parsed = JobSpec.parse(recipe).recipe
     try:
         if parsed.privacy is None:
             _require_coarse(parsed, read_blob(parsed, blob))
@@ -64,7 +65,7 @@ def check_statistics(recipe: bytes, blob: bytes) -> None:
 
 def prepared_model(recipe: bytes, blobs: Mapping[OrgId, bytes], start: bytes) -> PreparedModel:
     """Compute the preprocessing and initial model. `recipe` includes its program's source. Raises `LearnerError`."""
-    parsed = parse_recipe(recipe)
+    parsed = JobSpec.parse(recipe).recipe
     scaling = combine(parsed, blobs)
     preprocessing, initial = prepare_from(parsed, scaling, start)
     notes = (*scaling.notes, *distribution_warnings(parsed, blobs))

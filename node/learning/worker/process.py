@@ -33,9 +33,10 @@ from node.learning.evaluation.validation import evaluate_rows
 from node.learning.export.state_dict import write_state_dict
 from node.learning.program.loader import ProgramError
 from node.learning.program.seeding import needs_secret_seeds, round_secret
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
-from node.learning.spec.recipe import Recipe, parse_recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.training.model import check_private_program, train
 from node.learning.training.parallel import Rank, join
 from node.learning.training.start_model import build_start_file
@@ -84,13 +85,13 @@ class Worker:
         try:
             match header["do"]:
                 case "statistics":
-                    recipe, data = parse_recipe(parts[0]), Path(header["data"])
+                    recipe, data = JobSpec.parse(parts[0]).recipe, Path(header["data"])
                     loaded = self._load(recipe, data)
                     check_private_program(recipe, loaded)
                     summary, body = summarize(parts[0], data, _split_key(header), loaded)
                     self._reply({**summary, "notes": [*summary["notes"], *self._ranks.describe(recipe)]}, body)
                 case "start":
-                    self._reply({"kind": "done"}, [build_start_file(parse_recipe(parts[0]))])
+                    self._reply({"kind": "done"}, [build_start_file(JobSpec.parse(parts[0]).recipe)])
                 case "load":
                     self._load_on_all_ranks(header, parts[0])
                     self._reply({"kind": "done"}, [])

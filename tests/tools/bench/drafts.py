@@ -22,7 +22,7 @@ from node.app.jobs.draft import draft_from_rows
 from node.base.errors import EXPLAINED
 from node.learning.data.table import read_table
 from node.learning.evaluation.predict import judge
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.job import JobSpec
 from node.local.command import root_of
 from node.local.plan import Share, member_names, partition_rows, read_scenario
 from node.local.processes import ClusterError, ProcessCluster
@@ -85,7 +85,7 @@ async def _measure(root: Path, split: Split, seeds: list[int]) -> str:
     largest = max(split.members.values(), key=lambda path: read_table(path).num_rows)
     draft = draft_from_rows(largest, split.label)
     job = tomllib.loads(draft.text(source=largest.name, out="job.toml", name=split.name, purpose="benchmark"))
-    recipe = parse_recipe(json.dumps(job["recipe"]).encode())
+    recipe = JobSpec.parse(json.dumps(job["recipe"]).encode()).recipe
     scores = [judge(model, split.test).headline for model in await _train(root, split, job, seeds)]
     alone, centralized = (
         mean(boosting_score(recipe, files, split.test, seed) for seed in seeds)

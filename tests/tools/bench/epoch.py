@@ -59,7 +59,8 @@ def median_seconds() -> dict[str, float]:
     from node.learning.data.features import statistics_of, training_data
     from node.learning.evaluation.baseline import train_rounds
     from node.learning.program.loader import build
-    from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
+    from node.learning.spec.job import JobSpec
+    from node.learning.spec.recipe import FILES_VARIABLE
     from node.learning.spec.statistics import combine
     from node.learning.training.initial_model import prepare_from
     from node.learning.training.start_model import with_start_file
@@ -72,7 +73,7 @@ def median_seconds() -> dict[str, float]:
         "training": {"epochs": 1, "batch_rows": BATCH_ROWS, "optimiser": "sgd", "learning_rate": LEARNING_RATE},
         "seed": 0,
     }
-    recipe, start = with_start_file(parse_recipe(json.dumps(fields).encode()))
+    recipe, start = with_start_file(JobSpec.parse(json.dumps(fields).encode()).recipe)
     rows = read_rows(recipe, Path(), labelled=True)
     plan, parameters = prepare_from(recipe, combine(recipe, {OrgId("a"): statistics_of(recipe, rows)}), start)
     features, labels, _ = training_data(plan, rows)

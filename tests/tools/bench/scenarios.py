@@ -11,6 +11,7 @@ import statistics
 import sys
 from pathlib import Path
 
+from node.learning.spec.job import JobSpec
 from node.local.plan import member_names, partition_rows, read_scenario, scenario_names
 from node.local.processes import ClusterError
 from tests.tools.bench.metrics import Metric, ratio
@@ -36,11 +37,10 @@ def boosting_baselines(root: Path, name: str) -> dict[str, float]:
     """The mean AUC of boosting on the rows of `lepton spawn --seed`. Empty if the scenario's data is not tabular."""
     # Imported here, so that the other parts run without torch in memory.
     from node.learning.data.table import read_table
-    from node.learning.spec.recipe import parse_recipe
     from tests.tools.bench.boosting import boosting_score
 
     scenario = read_scenario(name)
-    recipe = parse_recipe(json.dumps(scenario.recipe | {"seed": 0}).encode())
+    recipe = JobSpec.parse(json.dumps(scenario.recipe | {"seed": 0}).encode()).recipe
     if recipe.uses_load_data:
         return {}
     local_only, centralized = [], []

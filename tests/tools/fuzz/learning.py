@@ -7,9 +7,9 @@ from pathlib import Path
 from node.base.types import OrgId
 from node.learning.data.features import statistics_of
 from node.learning.data.table import read_rows
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import prepare, read_preprocessing, write_preprocessing
-from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
 from node.ml.ports import LearnerError
 
@@ -41,19 +41,19 @@ def _is_rejected(work: Callable[[bytes], object], data: bytes) -> bool:
 def _statistics(folder: Path) -> bytes:
     path = folder / "rows.csv"
     path.write_text(_ROWS)
-    recipe = parse_recipe(_RECIPE)
+    recipe = JobSpec.parse(_RECIPE).recipe
     return statistics_of(recipe, read_rows(recipe, path, labelled=True))
 
 
 def recipe(folder: Path) -> Built:
     """A recipe from the ledger."""
-    return [_RECIPE], lambda data: _is_rejected(parse_recipe, data)
+    return [_RECIPE], lambda data: _is_rejected(JobSpec.parse, data)
 
 
 def statistics(folder: Path) -> Built:
     """Another member's statistics, combined with one's own."""
     own = _statistics(folder)
-    parsed = parse_recipe(_RECIPE)
+    parsed = JobSpec.parse(_RECIPE).recipe
 
     def work(data: bytes) -> object:
         blobs: Mapping[OrgId, bytes] = {OrgId("ada"): own, OrgId("bob"): data}
@@ -63,7 +63,7 @@ def statistics(folder: Path) -> Built:
 
 
 def _preprocessing(folder: Path) -> bytes:
-    parsed = parse_recipe(_RECIPE)
+    parsed = JobSpec.parse(_RECIPE).recipe
     return write_preprocessing(prepare(parsed, combine(parsed, {OrgId("ada"): _statistics(folder)})))
 
 

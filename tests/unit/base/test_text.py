@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.job import JobSpec
 from node.ml.ports import LearnerError
 
 SCOTLAND = "\U0001f3f4\U000e0067\U000e0062\U000e0073\U000e0063\U000e0074\U000e007f"
@@ -18,7 +18,7 @@ def recipe(name, category):
         "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
         "seed": 0,
     }
-    return parse_recipe(json.dumps(content).encode())
+    return JobSpec.parse(json.dumps(content).encode()).recipe
 
 
 @pytest.mark.parametrize(

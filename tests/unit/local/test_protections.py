@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from node.app.formats.jobfile import JobFileError, read_proposal
-from node.learning.spec.recipe import privacy_in
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import Rule
 from node.ledger.protocol import LATEST
 from node.local.command import SpawnOptions, spawn
@@ -49,8 +49,8 @@ def test_a_users_job_file_keeps_its_tables_and_options_override_them(tmp_path):
 
     kept, overridden = proposal(tmp_path, own), proposal(tmp_path, own, rule="fedavg", secure=True, epsilon=8.0)
 
-    assert (kept.aggregation.rule, privacy_in(kept.terms.recipe).epsilon) == (Rule.MEDIAN, 2)
-    privacy = privacy_in(overridden.terms.recipe)
+    assert (kept.aggregation.rule, JobSpec.lenient(kept.terms.recipe).privacy.epsilon) == (Rule.MEDIAN, 2)
+    privacy = JobSpec.lenient(overridden.terms.recipe).privacy
     assert (overridden.aggregation.secure, privacy.epsilon, privacy.max_grad_norm) == (True, 8, 0.5)
 
 

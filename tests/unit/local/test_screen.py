@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from rich.console import Console
 
 from node.local.screen import Screen, show_comparison
+from node.ml.selection import Selection
 
 ORGS = ("north", "south")
 
@@ -37,7 +38,9 @@ def test_regression_results_have_no_positives_or_standard_error():
     member = SimpleNamespace(org="north", alone=None, together=result, alone_everywhere=None)
     console = Console(file=io.StringIO(), width=80, force_terminal=False)
 
-    show_comparison(console, SimpleNamespace(members=[member], together=result, pooled=result))
+    show_comparison(
+        console, SimpleNamespace(members=[member], together=result, pooled=result), Selection("auc", maximize=True)
+    )
 
     text = " ".join(console.file.getvalue().replace("│", "").split())
     assert "Member Test rows Local-only Federated" in text

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from node.ml.metrics import BUILT_IN_METRICS, STEPS, Evaluation
-from node.ml.selection import LOG_STEPS, Selection, metric_title, published_steps, resolution_notes, selection_of
+from node.ml.selection import LOG_STEPS, Selection, published_steps, resolution_notes, selection_of
 
 DICE = {"metric": {"name": "dice", "direction": "maximize", "range": [0, 1]}}
 UNLABELLED = {"columns": []}
@@ -57,7 +57,7 @@ def test_protocol_version_1_gets_only_steps_that_it_accepts():
 
 @pytest.mark.parametrize("metric", [7, {"name": "\x1b[2J", "direction": "maximize"}, {"name": ["a"], "direction": 1}])
 def test_an_invalid_proposal_can_still_be_displayed(metric):
-    assert metric_title({"label": "y", "metric": metric}) == "AUC"
+    assert selection_of({"label": "y", "metric": metric}).title == "AUC"
 
 
 def published_value(value, name, direction="maximize", bounds=None, **fields):
@@ -137,6 +137,6 @@ def test_a_non_finite_metric_is_not_published(value):
     ],
 )
 def test_a_range_that_is_finer_than_the_default_grid_gets_a_warning(name, bounds, grid):
-    notes = resolution_notes({"metric": {"name": name, "direction": "maximize", "range": bounds}})
+    notes = resolution_notes(selection_of({"metric": {"name": name, "direction": "maximize", "range": bounds}}))
 
     assert [grid in note for note in notes] == ([] if grid is None else [True])

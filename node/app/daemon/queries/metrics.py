@@ -5,12 +5,11 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from node.app.formats.jobfile import recipe_for_display
 from node.base.types import OrgId
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobView, Phase, metrics_of, training_round
 from node.ml.metrics import Evaluation
-from node.ml.selection import selection_of
 from node.operator import shapes
 
 ROUNDS_SHOWN_MAX = 200
@@ -23,7 +22,7 @@ def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) ->
     `own` holds this member's private, detailed metrics by round.
     """
     rows = {approval.org: approval.rows for approval in job.approvals}
-    selection = selection_of(recipe_for_display(job.terms.recipe))
+    selection = JobSpec.lenient(job.terms.recipe).selection
     entries: list[shapes.Figures] = []
     for number in sorted({*_recent_rounds(job), *(() if job.best is None else (job.best.training_round,))}):
         reported, here = metrics_of(training, job.id, number), own.get(number)

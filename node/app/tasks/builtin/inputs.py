@@ -8,8 +8,8 @@ from node.app.formats.jobfile import read_job_file
 from node.app.formats.program_table import source_fields
 from node.base.errors import ExplainedError
 from node.base.table_formats import TABLE_KINDS
+from node.learning.spec.job import JobSpec
 from node.ml.metrics import Evaluation
-from node.ml.selection import selection_of
 from node.programs.extra_files import digest_of
 
 COUNT_STEP: Final = 5
@@ -102,7 +102,7 @@ def metrics(evaluation: Evaluation, recipe: Mapping[str, Any], data: str | None)
 
     Higher scores are better, so a metric that the job minimizes is negated.
     """
-    selection, value = selection_of(recipe), evaluation.headline
+    selection, value = JobSpec.from_json(recipe).selection, evaluation.headline
     if data is not None and value is not None:
         value = selection.rounded(value) if evaluation.has_enough_rows else None
     score = value if selection.maximize or not value else -value

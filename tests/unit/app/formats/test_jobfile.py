@@ -1,19 +1,13 @@
-"""The job file that an operator proposes, and what it sees of a recipe that another member wrote."""
+"""The job file that an operator proposes."""
 
 import json
 
 import pytest
 
-from node.app.formats.jobfile import DEADLINE_MS, JobFileError, recipe_for_display, terms_from_file
-
-
-def test_a_recipe_is_shown_as_it_is():
-    assert recipe_for_display(b'{"label": "ill"}') == {"label": "ill"}
-
-
-@pytest.mark.parametrize("recipe", [b"", b"\xff", b"{", b"[" * 30_000, b"9" * 5_000, b"[NaN]", b'"\\ud800"'])
-def test_a_recipe_that_is_no_json_hides_no_list(recipe):
-    assert json.dumps(recipe_for_display(recipe)) == "null"
+from node.app.formats.jobfile import DEADLINE_MS, JobFile, JobFileError, read_proposal, terms_from_file
+from node.app.jobs.options import options_as_json, options_from_json
+from node.ledger.protocol import LATEST
+from node.operator import shapes
 
 
 def test_a_job_file_of_terabytes_is_refused_unread(tmp_path):
@@ -143,3 +137,44 @@ def test_adamw_gives_the_same_recipe_as_adam(tmp_path):
     )
 
     assert adamw.recipe == adam.recipe
+
+
+@pytest.mark.parametrize("field", sorted(JobFile.model_fields.keys() - {"members"}))
+def test_null_is_not_a_default(tmp_path, field):
+    with pytest.raises(JobFileError, match=f"`{field}` must .*, not None"):
+        proposed(tmp_path, {field: None})
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"name": 5}, "`name` must be a string, not 5"),
+        ({"name": "a\nb"}, "`name` must have 1 to 100 printable characters"),
+        ({"purpose": "a" * 201}, "`purpose` must have 1 to 200 printable characters"),
+        ({"purpose": "\ud800"}, "is not UTF-8; fix `purpose`"),
+        ({"participants": [f"m{index}" for index in range(65)]}, "at most 64 participants, not 65"),
+        ({"recipe": RECIPE | {"model": {"file": "a.py", "files": "w.pt"}}}, "files: must be a list of names"),
+        ({"recipe": RECIPE | {"model": {"file": "a.py", "share_files": True}}}, "needs a list of `files`"),
+        ({"minimum": 0, "deadline_ms": 1}, "`minimum` must .*; `deadline_ms` must"),
+    ],
+)
+def test_an_error_names_the_file_and_the_field(tmp_path, fields, message):
+    with pytest.raises(JobFileError, match=rf"job\.json: .*{message}"):
+        proposed(tmp_path, fields)
+
+
+def test_an_invalid_override_does_not_blame_the_file(tmp_path):
+    with pytest.raises(JobFileError, match=r"^`minimum` must be an integer from 1 to 64, not 0"):
+        proposed(tmp_path, {}, minimum=0)
+
+
+def test_terms_pass_from_the_file_through_the_json_to_a_continued_job(tmp_path):
+    job = {"name": "illness", "purpose": "tests", "rounds": 9, "recipe": RECIPE, "patience": 2, "start_with": 3}
+    job["aggregation"] = {"secure": True, "max_update": 0.3, "momentum": 0.29}
+
+    options = read_proposal(tmp_path, job=job, count=4, protocol=LATEST).options
+    shown = json.loads(json.dumps(options_as_json(options)))
+
+    assert (shown["patience"], shown["start_with"], shown["aggregation"]["max_update"]) == (2, 3, 0.3)
+    assert shown.keys() == shapes.JobOptions.__annotations__.keys()
+    assert options_from_json(shown) == options

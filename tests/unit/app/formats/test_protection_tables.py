@@ -9,7 +9,7 @@ import pytest
 from node.app.formats.jobfile import JobFile, JobFileError, read_proposal, terms_from_file
 from node.app.tasks.builtin.inputs import InputError, job_in
 from node.base.codec import decode
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import TRAINING, Aggregation, AggregationTerms, Rule, job
 from node.ml.ports import LearnerError
 from node.testing.contract_bench import ContractBench
@@ -121,7 +121,7 @@ def test_a_robust_job_tolerates_as_many_members_as_it_can(propose, count, max_by
 def test_epsilon_covers_the_rounds_that_the_job_runs(propose, option, rounds):
     terms = on_ledger(propose(PRIVATE, rounds=option))
 
-    assert parse_recipe(terms.proposal.terms.recipe).privacy.rounds == terms.proposal.terms.rounds == rounds
+    assert JobSpec.parse(terms.proposal.terms.recipe).recipe.privacy.rounds == terms.proposal.terms.rounds == rounds
     assert (terms.privacy_cost, terms.aggregation.max_update_billionths) == (855_497, 4 * 10**9)
 
 

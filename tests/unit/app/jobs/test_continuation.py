@@ -10,9 +10,10 @@ from node.app.jobs.continuation import ContinuationError, continued, participant
 from node.learning.data.examples import read_rows
 from node.learning.data.features import training_data
 from node.learning.evaluation.baseline import train_baseline, train_rounds
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing, write_preprocessing
-from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
+from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.ml.ports import LearnerError
@@ -57,13 +58,13 @@ def terms_after(model, model_round, data, **fields):
 def test_a_continued_private_job_spreads_the_same_epsilon_over_its_own_rounds(data):
     private = json.loads(recipe({"kind": "logistic"})) | {"privacy": {"epsilon": 4.0, "rounds": 3}}
     private["columns"][0]["range"] = [0, 100]
-    declared = parse_recipe(json.dumps(private).encode())
+    declared = JobSpec.parse(json.dumps(private).encode()).recipe
     preprocessing, parameters = prepare_from(declared, combine(declared, {}), b"")
     model = write_model(write_preprocessing(preprocessing), parameters)
 
     terms = terms_after(model, 1, data, recipe=private)
 
-    privacy = parse_recipe(terms.recipe).privacy
+    privacy = JobSpec.parse(terms.recipe).recipe.privacy
     assert (privacy.epsilon, privacy.rounds, terms.rounds) == (4, 10, 10)
 
 
@@ -76,7 +77,7 @@ def test_a_model_with_another_recipe_is_not_continued(data):
 
 
 def train_on(model, model_round, data, rounds):
-    declared = parse_recipe(terms_after(model, model_round, data).recipe)
+    declared = JobSpec.parse(terms_after(model, model_round, data).recipe).recipe
     plan, parameters = prepare_from(declared, None, model)
     features, labels, _ = training_data(plan, read_rows(declared, data, labelled=True))
     *_, parameters = train_rounds(plan, parameters, features, labels, rounds)

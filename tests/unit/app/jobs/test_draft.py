@@ -8,7 +8,7 @@ from node.app.formats.jobfile import read_proposal, terms_from_file
 from node.app.jobs.draft import JobDraftError, draft_from_rows, draft_from_schema
 from node.learning.data.features import statistics_of
 from node.learning.data.table import read_rows
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.schemas import SchemaColumn
 
 HEADER = "patient,age,cholesterol,income,sex,state,stage,smokes,seen,words,site,ill"
@@ -77,11 +77,11 @@ def test_each_column_is_taken_for_what_it_is_or_left_out_with_the_reason(table):
 def test_the_draft_can_be_trained_on_and_tells_the_others_nothing_of_single_rows(table, tmp_path):
     text, recipe = proposed(tmp_path, draft_from_rows(table, "ill"))
 
-    rows = read_rows(parse_recipe(recipe), table, labelled=True)
+    rows = read_rows(JobSpec.parse(recipe).recipe, table, labelled=True)
 
     assert rows.count == 200
     assert rows.undeclared["sex"].counts(rows.codes["sex"]) == {"Intersex": 1}
-    assert b"Intersex" not in statistics_of(parse_recipe(recipe), rows)
+    assert b"Intersex" not in statistics_of(JobSpec.parse(recipe).recipe, rows)
     assert "Intersex" in text
     assert "Intersex" not in recipe.decode()
     assert "range" not in recipe.decode()
@@ -94,7 +94,7 @@ def test_a_private_draft_is_valid_and_warns_about_its_ranges(table, tmp_path, la
 
     proposal = read_proposal(file, count=4, protocol=2)
 
-    recipe = parse_recipe(proposal.terms.recipe)
+    recipe = JobSpec.parse(proposal.terms.recipe).recipe
     assert (proposal.aggregation.secure, recipe.privacy.epsilon) == (True, 2)
     ranges = {column.name: column.range for column in recipe.numeric}
     assert (ranges["age"], ranges["cholesterol"]) == ((20, 70), (100, 300))
@@ -137,7 +137,7 @@ def test_a_column_that_is_left_out_is_taken_in_by_removing_the_marks(table, tmp_
 def test_what_is_predicted_may_be_of_0_and_1_of_classes_or_of_numbers(table, tmp_path, label, declared):
     _, recipe = proposed(tmp_path, draft_from_rows(table, label))
 
-    rows = read_rows(parse_recipe(recipe), table, labelled=True)
+    rows = read_rows(JobSpec.parse(recipe).recipe, table, labelled=True)
 
     assert json.loads(recipe)["label"] == declared
     assert rows.labels is not None

@@ -8,7 +8,7 @@ import pytest
 from node.app.formats.jobfile import read_toml
 from node.app.jobs.draft import JobDraftError, draft_from_rows
 from node.learning.data.table import read_rows
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.job import JobSpec
 from node.tables import TableError
 
 ROWS = 240
@@ -25,7 +25,7 @@ def write(path, name, values):
 def drafted(path):
     draft = draft_from_rows(path, "y")
     text = draft.text(source="rows.csv", out="job.toml", name="a", purpose="b")
-    return draft, text, parse_recipe(json.dumps(read_toml(text)["recipe"]).encode())
+    return draft, text, JobSpec.parse(json.dumps(read_toml(text)["recipe"]).encode()).recipe
 
 
 @pytest.mark.parametrize(

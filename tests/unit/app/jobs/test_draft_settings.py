@@ -13,7 +13,7 @@ from node.app.jobs.draft_settings import choose_settings
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import predict
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.job import JobSpec
 
 
 def write(folder, **columns):
@@ -71,6 +71,6 @@ def test_the_settings_are_valid_for_any_size(label, rows, columns):
     inputs = [Input(f"x{index}", "numeric") for index in range(columns)]
     settings = choose_settings(label, inputs, rows, is_survival=False, is_private=False)
     fields = {"label": "y", "seed": 0, "columns": [{"kind": "numeric", "name": each.name} for each in inputs]}
-    recipe = parse_recipe(json.dumps(tomllib.loads(settings.sections)["recipe"] | fields).encode())
+    recipe = JobSpec.parse(json.dumps(tomllib.loads(settings.sections)["recipe"] | fields).encode()).recipe
     assert recipe.bins * columns <= 1_024
     assert recipe.training.learning_rate * recipe.training.weight_decay < 0.1

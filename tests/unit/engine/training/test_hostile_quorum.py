@@ -10,6 +10,7 @@ from node.base.types import Digest
 from node.engine.exchange import Served
 from node.engine.training.requests import ModelRequest, StatisticsRequest
 from node.learning.spec import columns
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import (
@@ -21,7 +22,6 @@ from node.learning.spec.recipe import (
     Start,
     Training,
     canonical_json,
-    parse_recipe,
 )
 from node.learning.spec.statistics import combine, write_blob
 from node.learning.worker.learner import ProcessLearner
@@ -135,14 +135,16 @@ def changed(recipe, path):
     if path == "model.sha256":
         parent.pop("source", None)
     try:
-        before, after = (canonical_json(parse_recipe(canonical_json(each)).model_dump()) for each in (recipe, content))
+        before, after = (
+            canonical_json(JobSpec.parse(canonical_json(each)).recipe.model_dump()) for each in (recipe, content)
+        )
     except LearnerError:
         return None
     return None if before == after else content
 
 
 def preprocessing_for(content):
-    recipe = parse_recipe(canonical_json(content))
+    recipe = JobSpec.parse(canonical_json(content)).recipe
     numeric = {column.name: range(20) for column in recipe.numeric}
     categories = {column.name: dict.fromkeys(column.categories, 5) for column in recipe.discrete}
     tensors = (("weight", (recipe.start.values,)),) if isinstance(recipe.model, Program) else None

@@ -10,7 +10,7 @@ import pytest
 
 from node.learning.data.holdout import held_out_mask, latest_rows
 from node.learning.data.table import read_rows
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.job import JobSpec
 from node.ml.ports import LearnerError
 
 KEY = bytes(32)
@@ -24,7 +24,7 @@ RECIPE = {
 
 
 def recipe_with(held_out):
-    return parse_recipe(json.dumps({**RECIPE, "held_out": held_out}).encode())
+    return JobSpec.parse(json.dumps({**RECIPE, "held_out": held_out}).encode()).recipe
 
 
 def held_out_rows(path, key, held_out=True):

@@ -10,7 +10,7 @@ from node.learning.data import features as features_module
 from node.learning.data.features import BLOCK_ROWS, LazyFeatures, statistics_of, training_data
 from node.learning.data.table import Rows
 from node.learning.evaluation.baseline import train_rounds
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.job import JobSpec
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 
@@ -31,7 +31,7 @@ PRIVATE = {"privacy": {"epsilon": 4.0, "rounds": 1}}
 
 @pytest.mark.parametrize("extra", [{}, BINNED, PRIVATE], ids=["plain", "binned", "private"])
 def test_lazy_features_give_the_same_suppression_and_parameters(monkeypatch, extra):
-    recipe = parse_recipe(json.dumps(RECIPE | extra).encode())
+    recipe = JobSpec.parse(json.dumps(RECIPE | extra).encode()).recipe
     towns, labels = np.zeros(ROWS, np.int32), np.arange(ROWS) % 2.0
     # Both rare towns span two blocks. One row of the first is dropped with the rare class, which leaves four.
     towns[[0, 1, 2, -1, -2]], towns[[3, 4, -3, -4, -5]], labels[0] = 1, 2, 2

@@ -12,10 +12,11 @@ from node.learning.data.features import features_of, statistics_of
 from node.learning.data.summary import summarize
 from node.learning.evaluation.predict import predict
 from node.learning.export.onnxfile import write_onnx
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of, write_model
 from node.learning.spec.open_categories import ADDED_PER_JOB_MAX, ADDED_PER_MEMBER_MAX, union
 from node.learning.spec.preprocessing import prepare, read_preprocessing, write_preprocessing
-from node.learning.spec.recipe import canonical_json, parse_recipe
+from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import combine, read_blob
 from node.learning.training.initial_model import prepare_from
 from node.ml.ports import LearnerError
@@ -26,7 +27,7 @@ TOWN = {"kind": "categorical", "name": "town", "categories": ["York"], "open": T
 def recipe_of(**changes):
     training = {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1}
     fields = {"label": "ill", "columns": [TOWN], "model": {"kind": "logistic"}, "training": training, "seed": 0}
-    return parse_recipe(canonical_json(fields | changes))
+    return JobSpec.parse(canonical_json(fields | changes)).recipe
 
 
 RECIPE = recipe_of()

@@ -14,8 +14,9 @@ from node.learning.data.table import Rows, transformed
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.spec.distribution import NOTES_MAX, distribution_warnings
+from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import Preprocessing, prepare
-from node.learning.spec.recipe import Recipe, canonical_json, parse_recipe
+from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import Scaling, write_blob
 from node.learning.worker.output_checks import prepared_model
 from node.learning.worker.process import Worker
@@ -36,7 +37,7 @@ def recipe(**column: Any) -> Recipe:
         "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
         "seed": 0,
     }
-    return parse_recipe(canonical_json(declared))
+    return JobSpec.parse(canonical_json(declared)).recipe
 
 
 def rows(declared: Recipe, values: list[float]) -> Rows:
@@ -88,7 +89,7 @@ def test_a_range_holds_for_more_than_half_of_the_values_that_there_are(values, i
 
 def test_a_label_of_numbers_has_a_range_too():
     label = {"kind": "numeric", "name": "cost", "range": [100, 9000]}
-    declared = parse_recipe(canonical_json(recipe().model_dump() | {"label": label}))
+    declared = JobSpec.parse(canonical_json(recipe().model_dump() | {"label": label})).recipe
     labelled = replace(rows(declared, INCOMES), labels=np.array([2.0] * 20))
 
     assert list(outside_recipe(declared, labelled)) == ["cost"]
@@ -172,7 +173,7 @@ def test_what_a_hostile_member_tells_neither_ends_the_job_nor_fills_the_screen()
     nonsense = {name: {"mean": 2e30, "spread": 1e-30} for name in names}
     blobs[D] = canonical_json({"version": 2, "numeric": nonsense, "categories": {}})
 
-    notes = distribution_warnings(parse_recipe(canonical_json(declared)), blobs)
+    notes = distribution_warnings(JobSpec.parse(canonical_json(declared)).recipe, blobs)
 
     assert len(notes) == NOTES_MAX + 1
     assert notes[-1] == "other columns that differ between members: 7"

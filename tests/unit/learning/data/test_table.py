@@ -12,8 +12,9 @@ import pytest
 
 from node.learning.data.features import features_of, statistics_of
 from node.learning.data.table import MISSING, UNKNOWN, Rows, read_rows
+from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare
-from node.learning.spec.recipe import Recipe, parse_recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import combine
 from node.ml.ports import LearnerError
 
@@ -25,7 +26,7 @@ COLUMNS = [
 
 
 def recipe(columns: list[dict[str, Any]] | None = None) -> Recipe:
-    return parse_recipe(
+    return JobSpec.parse(
         json.dumps(
             {
                 "label": "ill",
@@ -35,7 +36,7 @@ def recipe(columns: list[dict[str, Any]] | None = None) -> Recipe:
                 "seed": 0,
             }
         ).encode()
-    )
+    ).recipe
 
 
 def read_csv(tmp_path: Path, text: str, columns: list[dict[str, Any]] | None = None, *, labelled: bool = True) -> Rows:

@@ -25,9 +25,10 @@ from node.learning.evaluation.predict import judge
 from node.learning.evaluation.reports import ROC_POINTS_MAX, JobSplit, Search
 from node.learning.evaluation.rescaling import rescaled
 from node.learning.evaluation.scoring import report_on
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing
-from node.learning.spec.recipe import FILES_VARIABLE, canonical_json, parse_recipe
+from node.learning.spec.recipe import FILES_VARIABLE, canonical_json
 from node.learning.training.model import predictions
 from node.learning.worker import one_shot
 from node.ml.ports import LearnerError
@@ -87,7 +88,7 @@ def shared_model(tmp_path, content):
 
 
 def split_of(content, data):
-    parsed = parse_recipe(json.dumps(content).encode())
+    parsed = JobSpec.parse(json.dumps(content).encode()).recipe
     mask = held_out_mask(parsed, read_rows(parsed, data, labelled=True), data, KEY)
     return JobSplit(KEY.hex(), len(mask) if parsed.privacy else int((~mask).sum()), int(mask.sum())), mask
 
@@ -129,7 +130,7 @@ def test_validation_rows_affect_neither_training_nor_the_schedules(tmp_path):
 
 @pytest.mark.parametrize("held_out", ["patient", {"latest": "visit"}])
 def test_tuning_rows_follow_the_jobs_split_rule(tmp_path, held_out):
-    parsed = parse_recipe(json.dumps(recipe(held_out=held_out)).encode())
+    parsed = JobSpec.parse(json.dumps(recipe(held_out=held_out)).encode()).recipe
     data = table(tmp_path / "own.csv", 100, visits=5)
     rows = read_rows(parsed, data, labelled=True)
     is_held_out = held_out_mask(parsed, rows, data, KEY)
@@ -194,7 +195,7 @@ def test_a_fine_tuned_private_model_claims_no_privacy_and_no_agreement(tmp_path)
     content = recipe("binary", privacy={"epsilon": 1.0, "rounds": 5})
     metadata, parameters = open_model(shared_model(tmp_path, content))
     preprocessing = read_preprocessing(metadata).model_dump()
-    preprocessing["recipe"] = parse_recipe(json.dumps(content).encode()).model_dump()
+    preprocessing["recipe"] = JobSpec.parse(json.dumps(content).encode()).recipe.model_dump()
     model, data = write_model(canonical_json(preprocessing), parameters), table(tmp_path / "own.csv", 400, slope=2)
     split, mask = split_of(content, data)
 

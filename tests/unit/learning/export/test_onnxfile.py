@@ -15,7 +15,8 @@ from node.learning.evaluation.predict import predict
 from node.learning.export.onnxfile import write_onnx
 from node.learning.program.catalog import builtin_programs
 from node.learning.program.loader import program_function
-from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import FILES_VARIABLE
 from node.local.plan import read_scenario
 from node.ml.ports import LearnerError
 
@@ -95,7 +96,7 @@ async def test_the_graph_of_a_program_that_reads_images_takes_them(tmp_path):
         tmp_path / "model.onnx",
     )
     model.write_bytes(file)
-    images, _ = program_function(parse_recipe(recipe.encode()), "load_data")(str(data), {})
+    images, _ = program_function(JobSpec.parse(recipe.encode()).recipe, "load_data")(str(data), {})
 
     await Member(tmp_path).models.export(model, out, data=data)
 

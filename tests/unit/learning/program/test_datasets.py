@@ -13,7 +13,8 @@ from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import judge, predict
 from node.learning.program.instance import restart_program
 from node.learning.program.loader import unload_program, variables_of
-from node.learning.spec.recipe import FILES_VARIABLE, Start, parse_recipe
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import FILES_VARIABLE, Start
 from node.ml.ports import LearnerError
 
 HEADER = """
@@ -73,7 +74,7 @@ def recipe(source, batch_rows=10, **changes):
 
 
 def held_out(content, data, **changes):
-    declared = parse_recipe(content).model_copy(update=changes)
+    declared = JobSpec.parse(content).recipe.model_copy(update=changes)
     restart_program()
     unload_program()
     _, rows = split_holdout(declared, read_rows(declared, data, labelled=True), data, b"key")
@@ -182,7 +183,7 @@ build_model = lambda config: model(lambda self, x: linear(self, x) * scale())"""
 
     use(model, tmp_path)
 
-    scale = variables_of(parse_recipe(content))["scale"]
+    scale = variables_of(JobSpec.parse(content).recipe)["scale"]
     assert scale.cache_info().currsize == 1
     assert not scale().is_inference()
 

@@ -12,7 +12,8 @@ from node.learning.data.examples import read_rows
 from node.learning.evaluation.dry_run import try_job
 from node.learning.program.instance import restart_program
 from node.learning.program.loader import config_of, unload_program
-from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import FILES_VARIABLE
 from node.programs import requirements
 from node.programs.bundle import files_in
 from tests.unit.programs.test_bundle import write
@@ -65,7 +66,7 @@ def test_the_first_program_trains_on_a_table(tmp_path):
     content = recipe_of(tmp_path, block("programs.md", "width = 64"), label="y", columns=columns)
 
     assert try_job(content, tmp_path / "rows.csv", 1).held_out.auc > 0.9
-    assert config_of(parse_recipe(content))["width"] == 64
+    assert config_of(JobSpec.parse(content).recipe)["width"] == 64
 
 
 def test_dice_is_measured_on_held_out_patients(tmp_path):
@@ -76,7 +77,10 @@ def test_dice_is_measured_on_held_out_patients(tmp_path):
     evaluation = try_job(content, scans, 3).held_out
 
     assert evaluation.headline == evaluation.metrics["dice"] > 0.9
-    assert read_rows(parse_recipe(content), scans, labelled=True).examples.groups[4:6] == [b"patient0", b"patient1"]
+    assert read_rows(JobSpec.parse(content).recipe, scans, labelled=True).examples.groups[4:6] == [
+        b"patient0",
+        b"patient1",
+    ]
 
 
 def test_extra_files_are_listed_or_shared(tmp_path):
@@ -85,8 +89,8 @@ def test_extra_files_are_listed_or_shared(tmp_path):
     write(tmp_path / "tuner", dict.fromkeys(layout, ""))
     write(tmp_path, {"mine.py": SEGMENTER, "weights.safetensors": "1", "smollm2/config.json": "{}"})
 
-    listed = parse_recipe(recipe_of(tmp_path, block("programs.md", "weights.safetensors")))
-    shared = parse_recipe(recipe_of(tmp_path, block("program-packaging.md", "share_files")))
+    listed = JobSpec.parse(recipe_of(tmp_path, block("programs.md", "weights.safetensors"))).recipe
+    shared = JobSpec.parse(recipe_of(tmp_path, block("program-packaging.md", "share_files"))).recipe
 
     assert (list(config_of(listed)["files"]), listed.model.shared) == (["weights.safetensors"], {})
     assert shared.model.shared == {"smollm2/config.json": 2}

@@ -13,9 +13,10 @@ from node.learning.evaluation.predict import judge
 from node.learning.program.catalog import builtin_programs
 from node.learning.program.devices import SMALL_VALUES_MAX, place, select_device
 from node.learning.program.loader import ProgramError, build, load_tensors, shared_tensors
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, open_start, start_of
 from node.learning.spec.preprocessing import pooled_layers, read_preprocessing, write_preprocessing
-from node.learning.spec.recipe import FILES_VARIABLE, RECIPE_BYTES_MAX, THREADS_VARIABLE, parse_recipe
+from node.learning.spec.recipe import FILES_VARIABLE, RECIPE_BYTES_MAX, THREADS_VARIABLE
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import load
@@ -78,7 +79,7 @@ def test_a_program_learns_what_no_linear_model_can(data):
 
 
 def test_what_is_frozen_stays_and_what_is_tied_travels_once():
-    module = build(parse_recipe(recipe(ADAPTED)))
+    module = build(JobSpec.parse(recipe(ADAPTED)).recipe)
 
     assert list(shared_tensors(module)) == [
         *("first.weight", "first.bias", "norm.weight", "norm.bias", "last.weight", "last.bias"),
@@ -87,7 +88,7 @@ def test_what_is_frozen_stays_and_what_is_tied_travels_once():
 
 
 def test_the_averages_of_normalisation_arrive_as_they_left():
-    declared = parse_recipe(recipe(ADAPTED))
+    declared = JobSpec.parse(recipe(ADAPTED)).recipe
     module, other = build(declared), build(declared)
     module(torch.randn(64, 4, generator=torch.Generator().manual_seed(1)) * 1e-3)
 
@@ -100,7 +101,7 @@ def test_the_averages_of_normalisation_arrive_as_they_left():
 
 
 def test_all_participants_begin_with_the_proposers_parameters(data):
-    proposed, file = with_start_file(parse_recipe(recipe(ADAPTED)))
+    proposed, file = with_start_file(JobSpec.parse(recipe(ADAPTED)).recipe)
     _, (blob,) = summarize(recipe(ADAPTED), data)
     scaling = combine(proposed, {OrgId("a"): blob, OrgId("b"): blob})
 
@@ -110,11 +111,11 @@ def test_all_participants_begin_with_the_proposers_parameters(data):
     with pytest.raises(LearnerError, match="start file does not match the recipe"):
         prepare_from(proposed, scaling, file[:-4] + bytes(4))
     with pytest.raises(LearnerError, match="Use lepton job propose"):
-        prepare_from(parse_recipe(recipe(ADAPTED)), scaling, b"")
+        prepare_from(JobSpec.parse(recipe(ADAPTED)).recipe, scaling, b"")
 
 
 def test_a_file_of_first_parameters_that_lies_about_itself_is_refused():
-    file = build_start_file(parse_recipe(recipe(ADAPTED)))
+    file = build_start_file(JobSpec.parse(recipe(ADAPTED)).recipe)
     other = file.replace(b'"first.bias"', b'"zirst.bias"')
 
     with pytest.raises(LearnerError, match="sorted by name"):
@@ -205,7 +206,7 @@ def test_what_is_shipped_fits_into_a_recipe():
 
 
 def test_whoever_has_other_frozen_parameters_cannot_take_part(data):
-    proposed, file = with_start_file(parse_recipe(recipe(ADAPTED)))
+    proposed, file = with_start_file(JobSpec.parse(recipe(ADAPTED)).recipe)
     other = proposed.model_copy(update={"start": proposed.start.model_copy(update={"frozen": "0" * 64})})
     _, (blob,) = summarize(recipe(ADAPTED), data)
     preparation, parameters = prepare_from(other, combine(other, {OrgId("a"): blob}), file)

@@ -14,9 +14,10 @@ from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import predict
 from node.learning.program import instance, snapshot
 from node.learning.program.loader import ProgramError, build, frozen_digests, variables_of
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import write_preprocessing
-from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
+from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import load, predictions
@@ -171,7 +172,7 @@ def recipe(parts):
 
 
 def prepared(parts, data, **start_fields):
-    declared, start = with_start_file(parse_recipe(recipe(parts)))
+    declared, start = with_start_file(JobSpec.parse(recipe(parts)).recipe)
     declared = declared.model_copy(update={"start": declared.start.model_copy(update=start_fields)})
     rows = read_rows(declared, data, labelled=True)
     plan, parameters = prepare_from(declared, combine(declared, {OrgId("a"): statistics_of(declared, rows)}), start)
@@ -229,7 +230,7 @@ def test_a_buffer_too_large_to_copy_is_checked_by_its_digest(data, monkeypatch):
 )
 def test_a_constant_that_differs_between_runs_is_rejected_before_the_job_is_proposed(parts):
     with pytest.raises(ProgramError, match="different values for `order`"):
-        with_start_file(parse_recipe(recipe(parts)))
+        with_start_file(JobSpec.parse(recipe(parts)).recipe)
 
 
 def test_a_member_with_other_integer_buffers_cannot_take_part(data, monkeypatch):
@@ -244,7 +245,7 @@ def test_a_member_with_other_integer_buffers_cannot_take_part(data, monkeypatch)
 
 def test_the_digest_of_a_released_model_does_not_cover_integer_buffers(data):
     frozen = "self.body.requires_grad_(False)"
-    _, released = frozen_digests(build(parse_recipe(recipe({"init": frozen}))))
+    _, released = frozen_digests(build(JobSpec.parse(recipe({"init": frozen})).recipe))
 
     evaluated, saved = evaluated_and_saved({"init": f"{frozen}; {COUNTER}"}, data, frozen=released, version=1)
 

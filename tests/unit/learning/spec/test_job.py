@@ -1,5 +1,6 @@
 """`JobSpec` rejects invalid recipes for running, and tolerates them for display and security checks."""
 
+import hashlib
 import json
 import subprocess
 import sys
@@ -136,6 +137,31 @@ def test_invalid_or_newer_field_hides_neither_program_nor_privacy(change):
     assert (spec.program.source, spec.privacy.epsilon) == ("pass", 2)
     with pytest.raises(LearnerError):
         _ = spec.recipe
+
+
+def test_invalid_program_is_still_claimed_and_cannot_run():
+    spec = JobSpec.from_json(FULL | {"model": PROGRAM | {"newer": 1}})
+
+    assert (spec.program, spec.claims_program) == (None, True)
+    with pytest.raises(LearnerError):
+        _ = spec.recipe
+
+
+def test_only_a_source_with_a_digest_stays_off_the_ledger():
+    digest = {"kind": "program", "sha256": hashlib.sha256(b"pass").hexdigest()}
+    complete, inline = JobSpec.from_json(PLAIN | {"model": PROGRAM | digest}), JobSpec.from_json(FULL)
+
+    on_ledger = JobSpec.parse(complete.for_ledger())
+
+    assert on_ledger.as_json() == PLAIN | {"model": digest}
+    assert on_ledger.with_source("pass") == complete.encoded
+    assert inline.for_ledger() == inline.with_source("other") == inline.encoded
+
+
+def test_ranges_keep_their_spelling():
+    spec = JobSpec.from_json(PLAIN | {"label": {"kind": "numeric", "name": "days", "range": [0.0, 9]}})
+
+    assert json.dumps(spec.ranges) == '{"age": [0, 120], "days": [0.0, 9]}'
 
 
 def test_invalid_privacy_is_still_claimed():

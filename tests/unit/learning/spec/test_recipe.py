@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from node.learning.spec.recipe import RECIPE_BYTES_MAX, canonical_json, parse_recipe
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import RECIPE_BYTES_MAX, canonical_json
 from node.ml.ports import LearnerError
 
 GOOD: dict[str, Any] = {
@@ -32,10 +33,10 @@ def changed(path: str, value: Any) -> bytes:
 
 
 def test_a_good_recipe_is_read_and_its_canonical_form_reads_the_same():
-    recipe = parse_recipe(json.dumps(GOOD, indent=3).encode())
+    recipe = JobSpec.parse(json.dumps(GOOD, indent=3).encode()).recipe
 
     assert recipe.columns[0].missing == (0.0, "?")
-    assert parse_recipe(canonical_json(recipe.model_dump())) == recipe
+    assert JobSpec.parse(canonical_json(recipe.model_dump())).recipe == recipe
 
 
 @pytest.mark.parametrize(
@@ -68,37 +69,40 @@ def test_a_good_recipe_is_read_and_its_canonical_form_reads_the_same():
 )
 def test_what_is_wrong_is_refused_by_name(path, value, word):
     with pytest.raises(LearnerError, match=word):
-        parse_recipe(changed(path, value))
+        JobSpec.parse(changed(path, value))
 
 
 def test_momentum_belongs_to_sgd_only():
     training = GOOD["training"] | {"optimiser": "adam", "momentum": 0.5}
 
     with pytest.raises(LearnerError, match="requires optimiser = 'sgd'"):
-        parse_recipe(changed("training", training))
+        JobSpec.parse(changed("training", training))
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[" * 40_000, b"null", b"\xff", b" " * (RECIPE_BYTES_MAX + 1)])
 def test_bytes_that_are_no_recipe_are_refused(data):
     with pytest.raises(LearnerError):
-        parse_recipe(data)
+        JobSpec.parse(data)
 
 
 def test_a_recipe_without_a_range_has_the_bytes_that_it_always_had():
     """Models and jobs are named by them: members of two versions must come to the same ones."""
-    with_range = parse_recipe(changed("columns.0.range", [18, 110]))
+    with_range = JobSpec.parse(changed("columns.0.range", [18, 110])).recipe
 
-    age = canonical_json(parse_recipe(json.dumps(GOOD).encode()).columns[0].model_dump())
+    age = canonical_json(JobSpec.parse(json.dumps(GOOD).encode()).recipe.columns[0].model_dump())
 
     assert age == (
         b'{"indicate_missing":true,"kind":"numeric","missing":[0.0,"?"],"name":"age","transform":"none","unit":null}'
     )
     assert b'"range":[18.0,110.0]' in canonical_json(with_range.model_dump())
-    assert parse_recipe(canonical_json(with_range.model_dump())) == with_range
+    assert JobSpec.parse(canonical_json(with_range.model_dump())).recipe == with_range
 
 
 def test_a_recipe_that_holds_out_nothing_has_the_bytes_that_it_always_had():
-    without, kept = parse_recipe(json.dumps(GOOD).encode()), parse_recipe(changed("held_out", value=True))
+    without, kept = (
+        JobSpec.parse(json.dumps(GOOD).encode()).recipe,
+        JobSpec.parse(changed("held_out", value=True)).recipe,
+    )
 
     assert "held_out" not in without.model_dump()
-    assert parse_recipe(canonical_json(kept.model_dump())).held_out
+    assert JobSpec.parse(canonical_json(kept.model_dump())).recipe.held_out

@@ -12,8 +12,9 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from node.base.types import OrgId
+from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare, read_preprocessing, write_preprocessing
-from node.learning.spec.recipe import PARAMETERS_MAX, Recipe, canonical_json, parse_recipe
+from node.learning.spec.recipe import PARAMETERS_MAX, Recipe, canonical_json
 from node.learning.spec.statistics import BLOB_BYTES_MAX, Moments, combine, mean_and_scale, moments, write_blob
 from node.ml.ports import LearnerError
 
@@ -21,7 +22,7 @@ A, B, C = OrgId("a"), OrgId("b"), OrgId("c")
 
 
 def recipe(**model: Any) -> Recipe:
-    return parse_recipe(
+    return JobSpec.parse(
         json.dumps(
             {
                 "label": "ill",
@@ -35,7 +36,7 @@ def recipe(**model: Any) -> Recipe:
                 "seed": 0,
             }
         ).encode()
-    )
+    ).recipe
 
 
 def blob(ages: list[float], sex: dict[str, int] | None = None) -> bytes:

@@ -22,9 +22,9 @@ from node.learning.data.features import features_of, statistics_of
 from node.learning.data.table import read_rows, read_table
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict, score
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing, write_preprocessing
-from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import NEUTRAL_SCALING, Scaling, combine
 from node.learning.training.initialization import initial_parameters
 from node.learning.training.model import predictions, train
@@ -61,7 +61,7 @@ def data(tmp_path: Path) -> Path:
 
 
 def planned(data: Path, **changes: Any) -> tuple[Preprocessing, np.ndarray, np.ndarray]:
-    declared = parse_recipe(recipe(**changes))
+    declared = JobSpec.parse(recipe(**changes)).recipe
     rows = read_rows(declared, data, labelled=True)
     plan = prepare(declared, combine(declared, {OrgId("a"): statistics_of(declared, rows)}))
     return plan, features_of(plan, rows), rows.labels
@@ -372,7 +372,7 @@ def test_a_model_of_thousands_of_features_for_each_row_is_applied_in_pieces(tmp_
     """A file of a few hundred kilobytes took gigabytes for the rows of an ordinary table."""
     names = {f"c{at}": tuple(f"{value}" for value in range(1_000)) for at in range(6)}
     columns = [{"kind": "categorical", "name": name, "categories": kept} for name, kept in names.items()]
-    plan = prepare(parse_recipe(recipe(columns=columns)), Scaling({}, names))
+    plan = prepare(JobSpec.parse(recipe(columns=columns)).recipe, Scaling({}, names))
     weights = np.zeros(plan.length, "<f4")
     weights[1 + plan.width - 1] = 1
     file = write_model(write_preprocessing(plan), weights.tobytes())

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from node.app.folder.settings import Settings
-from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.worker.ranks import Ranks
 
 RECIPE = {
@@ -27,7 +28,7 @@ OWN_LOOP = "def build_model(config): pass\ndef train(model, batches, config): pa
 )
 def test_a_job_that_cannot_be_split_says_so_at_approval(changes, reason, monkeypatch):
     monkeypatch.setenv(FILES_VARIABLE, ".")
-    recipe = parse_recipe(json.dumps({**RECIPE, **changes}).encode())
+    recipe = JobSpec.parse(json.dumps({**RECIPE, **changes}).encode()).recipe
 
     (note,) = Ranks(2).describe(recipe)
 
@@ -37,7 +38,9 @@ def test_a_job_that_cannot_be_split_says_so_at_approval(changes, reason, monkeyp
 
 
 def test_a_built_in_model_that_is_split_says_so_at_approval():
-    assert Ranks(2).describe(parse_recipe(json.dumps(RECIPE).encode())) == ["each batch is split across 2 workers"]
+    assert Ranks(2).describe(JobSpec.parse(json.dumps(RECIPE).encode()).recipe) == [
+        "each batch is split across 2 workers"
+    ]
 
 
 def test_the_dask_engine_needs_a_cluster():

@@ -15,7 +15,7 @@ from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.metrics import evaluate_classes, evaluate_numbers
 from node.learning.evaluation.predict import columns_of, judge, predict
-from node.learning.spec.recipe import parse_recipe
+from node.learning.spec.job import JobSpec
 from node.learning.worker.process import Worker
 from node.ml.ports import LearnerError
 
@@ -94,7 +94,7 @@ def test_a_row_needs_a_label_that_the_job_names(tmp_path, labels, words):
     path = write(tmp_path / "rows.csv", ["acid"], np.ones((2, 1)), "cultivar", labels)
 
     with pytest.raises(LearnerError, match=words):
-        read_rows(parse_recipe(recipe(WINES, ["acid"])), path, labelled=True)
+        read_rows(JobSpec.parse(recipe(WINES, ["acid"])).recipe, path, labelled=True)
 
 
 def test_a_class_of_few_rows_is_not_trained_on_and_its_owner_hears_of_it(tmp_path):
@@ -105,7 +105,7 @@ def test_a_class_of_few_rows_is_not_trained_on_and_its_owner_hears_of_it(tmp_pat
         {"do": "statistics", "data": str(path)}, [recipe(WINES, ["acid"])]
     )
 
-    declared = parse_recipe(recipe(WINES, ["acid"]))
+    declared = JobSpec.parse(recipe(WINES, ["acid"])).recipe
     labels = read_rows(declared, path, labelled=True).labels
     assert labels is not None
     assert rows_to_train_on(declared, labels).tolist() == [True] * 6 + [False] * 3
@@ -123,7 +123,7 @@ def test_a_class_of_few_rows_is_not_trained_on_and_its_owner_hears_of_it(tmp_pat
 )
 def test_labels_that_make_no_sense_are_refused(label, training, words):
     with pytest.raises(LearnerError, match=words):
-        parse_recipe(recipe(label, ["acid"], **training))
+        JobSpec.parse(recipe(label, ["acid"], **training))
 
 
 def test_figures_by_hand():
@@ -159,6 +159,6 @@ def test_weights_that_mean_nothing_are_refused(tmp_path):
     with pytest.raises(LearnerError, match="Column sure, row 2: the sample weight must be greater than 0"):
         train_baseline(json.dumps(declared).encode(), [rows], 1)
     with pytest.raises(LearnerError, match="sure cannot also be an input"):
-        parse_recipe(json.dumps({**declared, "columns": [{"kind": "numeric", "name": "sure"}]}).encode())
+        JobSpec.parse(json.dumps({**declared, "columns": [{"kind": "numeric", "name": "sure"}]}).encode())
     with pytest.raises(LearnerError, match="class_weights lists b, which is not a class"):
-        parse_recipe(recipe("y", ["x"], class_weights={"b": 2}))
+        JobSpec.parse(recipe("y", ["x"], class_weights={"b": 2}))

@@ -14,8 +14,8 @@ from node.learning.data.features import training_data
 from node.learning.data.holdout import split_holdout
 from node.learning.data.summary import summarize
 from node.learning.evaluation.dry_run import try_job
+from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_privacy
-from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
@@ -44,7 +44,7 @@ def recipe_json(**changes):
 
 
 def prepared(**changes):
-    recipe = parse_recipe(recipe_json(**changes))
+    recipe = JobSpec.parse(recipe_json(**changes)).recipe
     return prepare_from(recipe, combine(recipe, {}), b"")
 
 
@@ -113,7 +113,7 @@ def test_the_held_out_split_changes_neither_the_row_count_nor_other_rows(tmp_pat
     # Some keys hold out the only group of `uniform.csv`. Other jobs would then hold out nothing.
     for key in (bytes([index]) for index in range(8)):
         summary, (blob,) = summarize(recipe_json(held_out="site"), path, key)
-        recipe = parse_recipe(recipe_json(held_out="weight"))
+        recipe = JobSpec.parse(recipe_json(held_out="weight")).recipe
         sides = [
             split_holdout(recipe, read_rows(recipe, file, labelled=True), file, key)[0].weights[:-1].tolist()
             for file in (path, write_rows(tmp_path / "uniform.csv", "50,a,1,0"))
@@ -124,7 +124,7 @@ def test_the_held_out_split_changes_neither_the_row_count_nor_other_rows(tmp_pat
 
 
 def test_held_out_rows_do_not_affect_the_update(tmp_path):
-    recipe = parse_recipe(recipe_json(held_out=True))
+    recipe = JobSpec.parse(recipe_json(held_out=True)).recipe
     updates = {True: [], False: []}
     for age in range(30, 50):
         path = write_rows(tmp_path / "rows.csv", f"{age},c,1,1")
@@ -137,7 +137,7 @@ def test_held_out_rows_do_not_affect_the_update(tmp_path):
 
 def test_the_scaling_comes_from_the_recipe_whatever_the_members_send():
     amount = {"kind": "numeric", "name": "amount", "range": [-99, 9999], "transform": "signed_log"}
-    recipe = parse_recipe(recipe_json(columns=[*RECIPE["columns"], amount]))
+    recipe = JobSpec.parse(recipe_json(columns=[*RECIPE["columns"], amount])).recipe
 
     scaling = combine(recipe, {"a": b"nonsense"})
 
@@ -157,7 +157,7 @@ def test_the_scaling_comes_from_the_recipe_whatever_the_members_send():
 )
 def test_an_incompatible_recipe_is_rejected(changes, reason):
     with pytest.raises(LearnerError, match=reason):
-        parse_recipe(recipe_json(**changes))
+        JobSpec.parse(recipe_json(**changes))
 
 
 def test_rounds_that_were_not_paid_for_are_refused(tmp_path):
@@ -177,4 +177,4 @@ def test_a_dry_run_compares_with_noiseless_training_and_reports_clipped_tensors(
     assert first.held_out.log_loss != second.held_out.log_loss
     assert "layers.0.weight" in [tensor.name for tensor in first.precision if tensor.clipped]
     assert "exceed max_update = 0.0001" in first.notes[-1]
-    assert describe_privacy(parse_recipe(recipe_json())) == "ε = 4, δ = 1e-05 per row"
+    assert describe_privacy(JobSpec.parse(recipe_json()).recipe) == "ε = 4, δ = 1e-05 per row"

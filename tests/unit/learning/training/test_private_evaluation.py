@@ -5,8 +5,8 @@ import json
 import numpy as np
 import pytest
 
+from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare, write_preprocessing
-from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.worker.messages import TrainReply, read_reply
 from node.learning.worker.process import Worker
@@ -23,7 +23,7 @@ def test_a_base_model_that_overflows_on_held_out_rows_still_gets_a_valid_reply(t
         "held_out": True,
         "seed": 0,
     }
-    recipe, data, replies = parse_recipe(json.dumps(content).encode()), tmp_path / "rows.csv", []
+    recipe, data, replies = JobSpec.parse(json.dumps(content).encode()).recipe, tmp_path / "rows.csv", []
     data.write_text("x,y\n" + "".join(f"50,{row}\n" for row in range(50)))
     parts = [write_preprocessing(prepare(recipe, combine(recipe, {}))), np.array([0, weight], "<f4").tobytes()]
 

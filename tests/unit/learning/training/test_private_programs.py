@@ -8,10 +8,11 @@ import torch
 
 from node.learning.data.batches import Batches
 from node.learning.data.datasets import Examples, Pairs
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import write_preprocessing
 from node.learning.spec.privacy import describe_privacy
-from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
+from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.losses import loss_function
@@ -41,7 +42,7 @@ def propose(model, extra=""):
         "privacy": {"epsilon": 4, "rounds": 2},
         "seed": 0,
     }
-    recipe, start = with_start_file(parse_recipe(json.dumps(recipe).encode()))
+    recipe, start = with_start_file(JobSpec.parse(json.dumps(recipe).encode()).recipe)
     return prepare_from(recipe, combine(recipe, {}), start)
 
 
@@ -142,7 +143,7 @@ def test_ignored_elements_of_one_mask_do_not_scale_the_gradients_of_other_exampl
         "privacy": {"epsilon": 4, "rounds": 2},
         "seed": 0,
     }
-    recipe, network = parse_recipe(json.dumps(content).encode()), torch.nn.Conv1d(1, 3, 1)
+    recipe, network = JobSpec.parse(json.dumps(content).encode()).recipe, torch.nn.Conv1d(1, 3, 1)
     masks = torch.tensor([[0, 1, 2, 0], [1, 1, 2, 0], [1, -100, -100, -100]])
     examples = Examples(Pairs(torch.ones(3, 1, 4), masks), np.arange(3))
     batches = Batches(recipe, examples, None, None, "", torch.device("cpu"), print)

@@ -5,7 +5,8 @@ import json
 import numpy as np
 import pytest
 
-from node.learning.spec.recipe import FILES_VARIABLE, parse_recipe
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import Scaling
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
@@ -41,7 +42,7 @@ def trained(source, mu, optimizer="sgd", **fields):
         "training": {"epochs": 6, "batch_rows": None, "optimiser": optimizer, "learning_rate": 0.2, "proximal_mu": mu},
         "seed": 0,
     }
-    recipe, start = with_start_file(parse_recipe(json.dumps(recipe | fields).encode()))
+    recipe, start = with_start_file(JobSpec.parse(json.dumps(recipe | fields).encode()).recipe)
     preprocessing, base = prepare_from(recipe, Scaling({"x": (0, 1)}, {}), start)
     new, _ = train(preprocessing, base, FEATURES, LABELS, training_round=1, stream="a", progress=print, add_noise=False)
     return np.frombuffer(new, "<f4")

@@ -21,12 +21,12 @@ from node.learning.evaluation.cross_validation import evaluate_fold
 from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import columns_of, judge, predict
 from node.learning.export.onnxfile import write_onnx
+from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare
-from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.cox import cox_loss
 from node.ml.ports import LearnerError
-from node.ml.selection import metric_title, published_steps
+from node.ml.selection import published_steps
 
 RECIPE = {
     "label": {"kind": "survival", "name": "T", "event": "E"},
@@ -54,7 +54,7 @@ def tied_sample(seed):
 
 
 def features_for(path):
-    recipe = parse_recipe(encoded())
+    recipe = JobSpec.parse(encoded()).recipe
     rows = read_rows(recipe, path, labelled=True)
     scaling = combine(recipe, {OrgId("a"): statistics_of(recipe, rows)}, withheld=False)
     return training_data(prepare(recipe, scaling), rows)
@@ -121,7 +121,7 @@ def test_a_draft_trains_predicts_and_exports(tmp_path):
     assert evaluation.headline == concordance_index(times, events, np.array(risks))
     assert all(check.headline > 0.75 for check in checks)
     assert not trial.precision
-    assert metric_title(json.loads(recipe)) == "C-index"
+    assert JobSpec.from_json(json.loads(recipe)).selection.title == "C-index"
     assert published_steps(evaluation, recipe, 1) == round(50 * evaluation.headline)
     assert columns_of(risks, model) == {"E_risk": risks}
     (exported,) = onnxruntime.InferenceSession(write_onnx(model)).run(["E_risk"], {"x": x.reshape(-1, 1)})
@@ -150,7 +150,7 @@ def test_rows_outside_every_risk_set_do_not_hide_a_rare_value(tmp_path):
 @pytest.mark.parametrize(("observed", "censored"), [("1", "0"), ("1.0", "0.0"), ("true", "false"), ("TRUE", "FALSE")])
 def test_events_at_time_zero_stay_distinct_from_censoring(tmp_path, observed, censored):
     path = write(tmp_path, [(1, 0, observed), (2, 0, censored), (3, "-0.0", observed)])
-    labels = read_rows(parse_recipe(encoded()), path, labelled=True).labels
+    labels = read_rows(JobSpec.parse(encoded()).recipe, path, labelled=True).labels
     assert times_and_events(labels)[1].tolist() == [True, False, True]
 
 
@@ -169,7 +169,7 @@ def test_events_at_time_zero_stay_distinct_from_censoring(tmp_path, observed, ce
 def test_invalid_times_and_events_are_rejected(tmp_path, time, event, message):
     path = write(tmp_path, [(1, 3, 1), (2, time, event)])
     with pytest.raises(LearnerError, match=message):
-        read_rows(parse_recipe(encoded()), path, labelled=True)
+        read_rows(JobSpec.parse(encoded()).recipe, path, labelled=True)
     with pytest.raises(JobDraftError, match=message):
         draft_from_rows(path, "T", event="E")
 
@@ -185,7 +185,7 @@ def test_invalid_times_and_events_are_rejected(tmp_path, time, event, message):
 )
 def test_invalid_recipes_are_rejected(changes, message):
     with pytest.raises(LearnerError, match=message):
-        parse_recipe(encoded(**changes))
+        JobSpec.parse(encoded(**changes))
 
 
 def test_a_private_draft_is_rejected(tmp_path):

@@ -16,9 +16,9 @@ from node.learning.data.table import Rows, read_rows
 from node.learning.evaluation.baseline import train_baseline, train_rounds
 from node.learning.export.onnxfile import write_onnx
 from node.learning.export.state_dict import write_state_dict
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import prepare, read_preprocessing
-from node.learning.spec.recipe import parse_recipe
 from node.learning.spec.statistics import Scaling, combine
 from node.learning.training.embedding import PiecewiseLinear
 from node.learning.training.initialization import initial_parameters
@@ -41,7 +41,7 @@ def recipe_json(*columns, bins=6, **fields):
 
 
 def unscaled(*columns, bins=6):
-    recipe = parse_recipe(recipe_json(*columns, bins=bins))
+    recipe = JobSpec.parse(recipe_json(*columns, bins=bins)).recipe
     return prepare(recipe, Scaling({column.name: (0.0, 1.0) for column in recipe.numeric}, {}))
 
 
@@ -81,7 +81,7 @@ def test_no_bin_is_trained_on_fewer_than_five_rows(values):
 
 
 def test_the_limit_sets_the_interval_that_the_bins_divide():
-    recipe = parse_recipe(recipe_json(NUMBER, model={"kind": "mlp", "hidden": [8], "bins": 4, "bins_limit": 8}))
+    recipe = JobSpec.parse(recipe_json(NUMBER, model={"kind": "mlp", "hidden": [8], "bins": 4, "bins_limit": 8})).recipe
     encode = PiecewiseLinear(prepare(recipe, Scaling({"x": (0.0, 1.0), "y": (0.0, 1.0)}, {})))
     assert encode(torch.tensor([[6.0, 0]])).tolist() == [[6, 0, 0, 0, 1, 0.5]]
 
@@ -93,7 +93,7 @@ def test_only_the_values_of_sparse_bins_are_moved():
 
 
 def test_a_recipe_without_bins_is_encoded_as_before():
-    assert parse_recipe(recipe_json(NUMBER, bins=0)).model.model_dump() == {"kind": "mlp", "hidden": (8,)}
+    assert JobSpec.parse(recipe_json(NUMBER, bins=0)).recipe.model.model_dump() == {"kind": "mlp", "hidden": (8,)}
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_a_recipe_without_bins_is_encoded_as_before():
 )
 def test_invalid_settings_are_rejected(recipe, message):
     with pytest.raises(LearnerError, match=message):
-        parse_recipe(recipe)
+        JobSpec.parse(recipe)
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ def test_the_state_dict_has_only_the_layers(table):
 
 
 def test_a_private_job_trains_the_weights_of_bins_and_dates(table):
-    recipe = parse_recipe(recipe_json(DATE, NUMBER, privacy={"epsilon": 4.0, "rounds": 1}))
+    recipe = JobSpec.parse(recipe_json(DATE, NUMBER, privacy={"epsilon": 4.0, "rounds": 1})).recipe
     rows = read_rows(recipe, table[0], labelled=True)
     preprocessing = prepare(recipe, combine(recipe, {"a": statistics_of(recipe, rows)}))
     initial = initial_parameters(preprocessing)

@@ -7,9 +7,10 @@ import pytest
 
 from node.app.jobs.stored_model import require_job_model
 from node.learning.program.catalog import builtin_programs
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import prepare, write_preprocessing
-from node.learning.spec.recipe import canonical_json, parse_recipe
+from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import Scaling
 from node.learning.worker.learner import ProcessLearner
 from node.ml.ports import LearnerError
@@ -32,7 +33,7 @@ def recipe(source=PERCEPTRON, **program):
 
 def preprocessing(content):
     scaling = Scaling({"age": (0.0, 1.0)}, {})
-    return write_preprocessing(prepare(parse_recipe(canonical_json(content)), scaling, (("weight", (1,)),)))
+    return write_preprocessing(prepare(JobSpec.parse(canonical_json(content)).recipe, scaling, (("weight", (1,)),)))
 
 
 class Launched(Exception):

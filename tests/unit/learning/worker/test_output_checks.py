@@ -6,8 +6,9 @@ import random
 
 import pytest
 
+from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare
-from node.learning.spec.recipe import canonical_json, parse_recipe
+from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import Scaling, write_blob
 from node.learning.worker.output_checks import check_statistics, prepared_model
 from node.ml.ports import LearnerError
@@ -101,7 +102,7 @@ def test_a_hostile_start_file_is_refused(header):
 
 
 def test_a_preprocessing_has_a_limited_number_of_dimensions():
-    recipe = parse_recipe(canonical_json({**NO_COLUMNS, "start": {"sha256": "0" * 64, "values": 1}}))
+    recipe = JobSpec.parse(canonical_json({**NO_COLUMNS, "start": {"sha256": "0" * 64, "values": 1}})).recipe
 
     with pytest.raises(LearnerError, match="at most 64 dimensions"):
         prepare(recipe, Scaling({}, {}), (("weight", (1,) * 65),))

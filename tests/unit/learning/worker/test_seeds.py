@@ -9,7 +9,8 @@ import pytest
 from node.learning.evaluation.dry_run import try_job
 from node.learning.program.catalog import builtin_programs
 from node.learning.program.instance import restart_program
-from node.learning.spec.recipe import FILES_VARIABLE, canonical_json, parse_recipe
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import FILES_VARIABLE, canonical_json
 from node.learning.training.start_model import with_start_file
 from node.learning.worker.output_checks import prepared_model
 from node.learning.worker.process import Worker
@@ -138,7 +139,7 @@ def data(tmp_path, monkeypatch):
 
 def first_rounds(fields, data, attempts=1):
     """Start a worker, and return the parameters and the validation metrics of each attempt at round 1."""
-    recipe, start = with_start_file(parse_recipe(json.dumps(fields).encode()))
+    recipe, start = with_start_file(JobSpec.parse(json.dumps(fields).encode()).recipe)
     restart_program()
     encoded, replies = canonical_json(recipe.model_dump()), []
     worker = Worker(lambda header, parts: replies.append((header, parts)))
@@ -226,7 +227,7 @@ def test_a_private_job_ignores_reproducible(data, capsys):
 
 def test_the_setting_is_encoded_only_if_it_is_on():
     def encoded(**changes):
-        return parse_recipe(json.dumps(program(PRINTING, **changes)).encode()).model_dump()
+        return JobSpec.parse(json.dumps(program(PRINTING, **changes)).encode()).recipe.model_dump()
 
     assert "reproducible" not in encoded()
     assert encoded(reproducible=False) == encoded()
