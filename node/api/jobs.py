@@ -15,7 +15,7 @@ from node.api.shapes import Job, JobSummary, Status
 from node.api.tables import find_schema
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import JobFile, JobProposal, read_job_file, read_proposal, terms_from_file
+from node.app.formats.jobfile import JobFile, JobProposal, terms_from_file
 from node.app.formats.protection_tables import UPGRADE
 from node.app.jobs.options import options_from_json
 from node.app.tasks.allowlist import local_learner
@@ -207,22 +207,19 @@ class Jobs:
             JobFileError: The job file is invalid.
         """
         file, session = Path(file), self._session
-        job = read_job_file(file)
-        protocol = (await session.client.status())["protocol"]
-        members = (await session.client.query(topics.MEMBERSHIP))["members"]
-        proposal = read_proposal(
+        job = JobFile.read(
             file,
-            job=job,
-            count=sum(member["votes"] for member in members),
-            protocol=protocol,
+            warn=session.say,
             rounds=rounds,
             participants=participants,
             minimum=minimum,
             deadline_ms=deadline_ms,
             patience=patience,
             start_with=start_with,
-            warn=session.say,
         )
+        protocol = (await session.client.status())["protocol"]
+        members = (await session.client.query(topics.MEMBERSHIP))["members"]
+        proposal = job.proposal(file, sum(member["votes"] for member in members), protocol)
         terms = proposal.terms
         if protocol < PROPOSE_JOB_SINCE and JobSpec.parse(terms.recipe).recipe.reproducible:
             session.say("Only members with Lepton 0.4.0 or later can approve a job with `reproducible = true`.")

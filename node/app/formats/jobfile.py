@@ -351,6 +351,10 @@ def read_job_file(file: Path) -> dict[str, Any]:
     if not isinstance(job, dict) or not {"name", "purpose", "rounds", "recipe"} <= job.keys():
         what = "must have" if form == "TOML" else "must be a JSON object with"
         raise JobFileError(f"{file} {what} `name`, `purpose`, `rounds` and `recipe`")
+    for name in ("name", "purpose"):
+        # JSON can escape lone surrogates, which the ledger cannot store.
+        if isinstance(text := job[name], str) and any("\ud800" <= char <= "\udfff" for char in text):
+            raise JobFileError(f"{text!r} is not UTF-8; fix `{name}` in {file}")
     try:
         tables.check_placement(job, JobFile.model_fields)
     except (ValueError, RecursionError) as error:

@@ -151,7 +151,7 @@ def test_null_is_not_a_default(tmp_path, field):
         ({"name": 5}, "`name` must be a string, not 5"),
         ({"name": "a\nb"}, "`name` must have 1 to 100 printable characters"),
         ({"purpose": "a" * 201}, "`purpose` must have 1 to 200 printable characters"),
-        ({"purpose": "\ud800"}, "is not UTF-8; fix `purpose`"),
+        ({"privacy": {"\ud800": 1}}, "is not UTF-8; fix `privacy`"),
         ({"participants": [f"m{index}" for index in range(65)]}, "at most 64 participants, not 65"),
         ({"recipe": RECIPE | {"model": {"file": "a.py", "files": "w.pt"}}}, "files: must be a list of names"),
         ({"recipe": RECIPE | {"model": {"file": "a.py", "share_files": True}}}, "needs a list of `files`"),
