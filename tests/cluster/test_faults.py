@@ -14,13 +14,14 @@ import pytest
 import pytest_asyncio
 
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import terms_from_file
+from node.app.formats.jobfile import read_proposal
 from node.base.codec import decode, encode
 from node.base.types import FIRST_HEIGHT, Digest, PeerMessage, Proposal
 from node.edge.storage import FileVoteLog, SqliteReader
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.sharing import Register
 from node.ledger.contracts.training import Phase, Stop, training_rounds
+from node.ledger.protocol import LATEST
 from node.local.plan import member_names, partition_rows, read_scenario
 from node.local.processes import wipe
 
@@ -48,9 +49,9 @@ class Trial:
         return [org for org in self.orgs if org not in orgs]
 
     async def start_job(self, scenario, shares, file):
-        terms = terms_from_file(file, rounds=ROUNDS, participants=[], minimum=None, count=4, deadline_ms=DEADLINE_MS)
+        proposal = read_proposal(file, count=4, protocol=LATEST, deadline_ms=DEADLINE_MS)
         async with self.site.client(self.orgs[0]) as client:
-            proposed = await client.submit("training", "propose", encode(terms))
+            proposed = await client.submit("training", *proposal.call(LATEST))
         assert proposed.accepted, proposed
         self.job = proposed.transaction
         await self.site.until(

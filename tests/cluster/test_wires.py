@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from node.app.folder.settings import read_settings
-from node.app.formats.jobfile import terms_from_file
-from node.base.codec import encode
+from node.app.formats.jobfile import read_proposal
+from node.ledger.protocol import LATEST
 from node.local.plan import member_names, partition_rows, read_scenario
 from tests.tools.soak.wires import Wires
 
@@ -56,9 +56,9 @@ async def test_a_link_cut_while_leaves_travel_holds_up_no_training_round(tmp_pat
 async def start_job(site, scenario, shares, file):
     recipe = dict(scenario.recipe, model={"kind": "mlp", "hidden": [512, 256]})
     file.write_text(json.dumps({"name": "wires", "purpose": "tests", "rounds": ROUNDS, "recipe": recipe}))
-    terms = terms_from_file(file, rounds=ROUNDS, participants=[], minimum=None, count=4, deadline_ms=DEADLINE_MS)
+    proposal = read_proposal(file, count=4, protocol=LATEST, deadline_ms=DEADLINE_MS)
     async with site.client(ONE) as client:
-        proposed = await client.submit("training", "propose", encode(terms))
+        proposed = await client.submit("training", *proposal.call(LATEST))
     assert proposed.accepted, proposed
     await site.until(lambda ss: all(s["height"] >= proposed.height for s in ss.values()), "the proposal", 60)
     await asyncio.gather(*(approve(site, share, proposed.transaction) for share in shares))

@@ -18,6 +18,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Approve, JobTerms, JobView, Used, job
 from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster, ClusterMember
+from tests.tools.proposals import proposal
 
 M1, M2 = OrgId("m1"), OrgId("m2")
 DATA = "m1/patients"
@@ -74,7 +75,7 @@ async def test_agreed_granted_sealed_fetched_trained_on_until_it_ends(ended: str
         agreement, request = await granted(cluster)
         await cluster.until(lambda: store.sealed(view(user.up.store.state, "access"), request, 1) is not None)
         terms = JobTerms("study", "tests", (M1, M2), 1_000, 1, json.dumps(RECIPE).encode())
-        id_ = await say(cluster, "m1", "training", "propose", terms)
+        id_ = await say(cluster, "m1", "training", *proposal(terms))
         with pytest.raises(OperatorRefusal, match="lepton data fetch m1/patients"):
             await user.up.backend.approve(id_, "", DATA, b"")
         await user.up.backend.fetch_data(DATA, b"", 0)
@@ -130,7 +131,7 @@ async def test_what_a_modified_client_tries_is_refused_on_its_receipt(tmp_path: 
         tried = [cluster[org].submit("access", method, encode(call)) for org, method, call, _ in attempts]
         receipts = [record.receipt for record in await asyncio.gather(*tried)]
         terms = JobTerms("study", "advertising", (M1, M2), 1, 1, json.dumps(RECIPE).encode())
-        id_ = await say(cluster, "m1", "training", "propose", terms)
+        id_ = await say(cluster, "m1", "training", *proposal(terms))
         approve = Approve(id_, waiting, 300, (Used(DATA, 1, request),))
         outside = await cluster["m2"].submit("training", "approve", encode(approve))
         revoke = await cluster["m1"].submit("access", "revoke", encode(Revoke(request, "over")))

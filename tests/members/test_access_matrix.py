@@ -46,6 +46,7 @@ from node.ledger.contracts.sharing import Authorize
 from node.ledger.contracts.training import Approve, JobTerms, Used
 from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
+from tests.tools.proposals import proposal
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say
 
 OWNER, GRANTEE, HOLDER = OrgId("m1"), OrgId("m2"), OrgId("m3")
@@ -200,7 +201,7 @@ async def served_ways(net, name, fetch):
 
 async def may_train(net, name):
     terms = JobTerms(name, PURPOSE, (OWNER, GRANTEE), 1, 1, json.dumps(RECIPE).encode())
-    job = await say(net.cluster, OWNER, "training", "propose", terms)
+    job = await say(net.cluster, OWNER, "training", *proposal(terms))
     approval = Approve(job, Digest(bytes(32)), 200, (Used(f"m1/{name}", 1, net.bases[name]),))
     receipt = (await net.cluster[GRANTEE].submit("training", "approve", encode(approval))).receipt
     assert receipt.code in ("ok", "not-usable")

@@ -25,7 +25,6 @@ from node.ledger.contracts.access import Fetch
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.replicas import Replicate
 from node.ledger.contracts.training import (
-    Aggregation,
     Approve,
     JobTerms,
     Leave,
@@ -43,8 +42,8 @@ from tests.tools.bulk_access import (
     TASKS,
     TRAINING,
     UNAPPROVED,
-    early_start,
 )
+from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows, grant, say
 
 
@@ -70,8 +69,8 @@ async def test_all_other_requests(tmp_path):
         source = Digest(hashlib.sha256(b"# a program").digest())
         recipe = json.dumps({"model": {"kind": "program", "sha256": source.hex()}}).encode()
         terms = JobTerms("job", "tests", (owner, entitled, holder, left, late), 1, 1, recipe)
-        job = await say(cluster, owner, "training", "propose-with-early-start", early_start(terms, Aggregation()))
-        own_job = await say(cluster, outsider, "training", "propose", replace(terms, participants=(owner, outsider)))
+        job = await say(cluster, owner, "training", *proposal(terms, start_with=3))
+        own_job = await say(cluster, outsider, "training", *proposal(replace(terms, participants=(owner, outsider))))
         file = JobFileRequest(job, source, 0, 1)
         check(owner, entitled, file, {UNAPPROVED: (late, None)})
         for org in (owner, entitled, holder, left):
@@ -103,11 +102,11 @@ async def test_all_other_requests(tmp_path):
 
 def test_task_requests():
     bench, secret = ContractBench(tasks.TASKS, ["owner", "runner", "other"]), file_digest(b"secret")
-    proposal = tasks.Propose("a", NOTHING, NOTHING, 9, (), "", resources.Amount(1, 1), 10**6, 10**6)
-    task, _ = bench.call("owner", "propose", proposal)
+    call = tasks.Propose("a", NOTHING, NOTHING, 9, (), "", resources.Amount(1, 1), 10**6, 10**6)
+    task, _ = bench.call("owner", "propose", call)
     bench.call("runner", "take", tasks.Take((), (task,), 1))
     bench.call("runner", "take", tasks.Take((tasks.Report(task, 0, NOTHING),), (), 0))
-    own_task, _ = bench.call("other", "propose", replace(proposal, inputs=secret))
+    own_task, _ = bench.call("other", "propose", replace(call, inputs=secret))
     permissions = SimpleNamespace(why_not_granted=lambda range_id, task: None)
     served = {}
 

@@ -29,6 +29,7 @@ from node.ledger.contracts.registry import CONTRACTS
 from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.tools.extremes import ExtremeMember
+from tests.tools.proposals import proposal
 
 pytestmark = pytest.mark.slow
 
@@ -98,7 +99,7 @@ class Workload:
     async def train(self, proposer):
         participants = ("ada", "bob", EXTREME)
         terms = training.JobTerms("Illness", "tests", participants, 12, 2, json.dumps(RECIPE).encode())
-        job = await self.call(proposer, "training", "propose", terms)
+        job = await self.call(proposer, "training", *proposal(terms, protocol=self.cluster.genesis.body.protocol))
         approvals = [self.cluster[org].up.backend.approve(job, "rows.csv", "", b"") for org in participants]
         for outcome in await asyncio.gather(*approvals, return_exceptions=True):
             if isinstance(outcome, Exception) and not isinstance(outcome, OperatorRefusal):
@@ -137,7 +138,8 @@ async def test_extreme_transactions_cause_no_unexpected_error(seed, version):
     assert [log for log in logs if "exc_info" in log or "Traceback" in log.get("note", "")] == []
     assert extreme.faults == [] or version < protocol.LATEST
     assert {sent.partition(".")[0] for sent in extreme.sent} == set(CONTRACTS)
-    assert {("tasks", "judge"), ("training", "propose"), ("sharing", "register")} <= {key[:2] for key in extreme.tried}
+    propose = "propose-with-leaves" if version == protocol.FIRST else "propose-job"
+    assert {("tasks", "judge"), ("training", propose), ("sharing", "register")} <= {key[:2] for key in extreme.tried}
 
 
 async def disturb(cluster, extreme):

@@ -13,7 +13,6 @@ from node.app.daemon.job_files import JobFileRequest
 from node.app.folder.program_files import shared_store
 from node.app.formats.jobfile import with_program
 from node.app.tasks.allowlist import ProgramRefused
-from node.base.codec import encode
 from node.base.ports import PeerRefused
 from node.base.types import Digest, OrgId
 from node.core.transfer import ChunkSource
@@ -24,6 +23,7 @@ from node.ledger.contracts.training import JobTerms
 from node.operator import DaemonRefused, OperatorServer
 from node.programs.extra_files import STAGED
 from node.testing.cluster import Cluster
+from tests.tools.proposals import encoded_proposal
 from tests.unit.programs.test_bundle import write
 
 pytestmark = pytest.mark.slow
@@ -126,7 +126,7 @@ async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job
 
         # Naming a file's digest in a job of one's own doesn't make its holders serve it.
         recipe = json.dumps(details["recipe"]).encode()
-        theft = await cluster["m3"].submit("training", "propose", encode(JobTerms("x", "x", (), 1, 2, recipe)))
+        theft = await cluster["m3"].submit("training", *encoded_proposal(JobTerms("x", "x", (), 1, 2, recipe)))
         await cluster.until_height(theft.height)
         for holder in ("m1", "m2"):
             request = JobFileRequest(theft.receipt.transaction, DIGEST, 0, 1)
@@ -137,7 +137,7 @@ async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job
         unshared = {**details["recipe"], "model": {**details["recipe"]["model"], "shared": {}}}
         for content, message in ((recipe, "no longer has"), (json.dumps(unshared).encode(), "needs the file")):
             terms = JobTerms("x", "x", (OrgId("m2"), OrgId("m3")), 1, 2, content)
-            theft = await cluster["m3"].submit("training", "propose", encode(terms))
+            theft = await cluster["m3"].submit("training", *encoded_proposal(terms))
             await cluster.until_height(theft.height)
             with pytest.raises(DaemonRefused, match=message):
                 await m2.jobs.approve(theft.receipt.transaction.hex(), scans)

@@ -19,10 +19,11 @@ from node.ledger.contracts import replicas
 from node.ledger.contracts.access import Fetch, store
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import Aggregation, AggregationTerms, Approve, JobTerms, LeafTerms, Stop, Used, job
+from node.ledger.contracts.training import Aggregation, Approve, JobTerms, Stop, Used, job
 from node.ml.accounting import cost_of
 from node.operator import OperatorServer
 from node.testing.cluster import WAIT_S, Cluster
+from tests.tools.proposals import proposal
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say
 
 M1, M2, M3 = OrgId("m1"), OrgId("m2"), OrgId("m3")
@@ -56,8 +57,7 @@ async def propose(cluster, epsilon=None, *, delta=1e-5, rounds=2, calibrated=Non
         cost = epsilon and cost_of(epsilon, delta)
     terms = JobTerms("study", PURPOSE, (M1, M2), rounds, minimum, json.dumps(RECIPE | settings).encode())
     aggregation = Aggregation(max_update_billionths=4 * 10**9 if cost else 0)
-    call = AggregationTerms(LeafTerms(terms, 256, None), aggregation, cost)
-    return (await say(cluster, M2, "training", "propose-with-aggregation", call)).hex()
+    return (await say(cluster, M2, "training", *proposal(terms, aggregation, privacy_cost=cost))).hex()
 
 
 def job_of(cluster, id_):

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from node.app.formats.jobfile import JobProposal
 from node.app.jobs.continuation import continued
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
-from node.base.codec import encode
 from node.engine.training.starts import STARTS
 from node.learning.evaluation.predict import judge
 from node.learning.program.catalog import builtin_programs
@@ -19,7 +19,8 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.model import load
-from node.ledger.contracts.training import JobTerms
+from node.ledger.contracts.training import JobOptions, JobTerms
+from node.ledger.protocol import LATEST
 from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
 
@@ -49,9 +50,13 @@ def write_rows(member):
     return path
 
 
+async def submit(cluster, terms):
+    return await cluster["m1"].submit("training", *JobProposal(terms, JobOptions()).call(LATEST))
+
+
 async def proposed(cluster, source):
     ready = await asyncio.to_thread(ready_to_propose, terms(source), cluster["m1"].folder)
-    record = await cluster["m1"].submit("training", "propose", encode(ready))
+    record = await submit(cluster, ready)
     await cluster.until_height(record.height)
     return record.receipt.transaction
 
@@ -79,7 +84,7 @@ async def test_a_program_is_trained_together_and_another_job_goes_on_from_it(mon
         assert reached > 0.9
 
         terms = continued(found[0], cluster["m1"].folder, 1)
-        record = await cluster["m1"].submit("training", "propose", encode(terms))
+        record = await submit(cluster, terms)
         await cluster.until_height(record.height)
         again = record.receipt.transaction
         for member in cluster.running:
@@ -95,7 +100,7 @@ async def test_a_program_is_trained_together_and_another_job_goes_on_from_it(mon
 async def test_a_member_runs_no_program_that_its_operator_did_not_allow():
     source = builtin_programs()["perceptron"] + "# changed\n"
     async with Cluster(members=2, network="memory") as cluster:
-        record = await cluster["m1"].submit("training", "propose", encode(terms(source)))
+        record = await submit(cluster, terms(source))
         await cluster.until_height(record.height)
         other = cluster["m2"]
         write_rows(other)

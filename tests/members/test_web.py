@@ -27,6 +27,7 @@ from node.operator import OperatorServer
 from node.testing.cluster import Cluster
 from node.web import Dashboard, uploads
 from node.web.staging import StagingDirectory
+from tests.tools.proposals import encoded_proposal
 from tests.tools.sharing import add_rows, fetched, say
 
 EVIL = "<script>alert(1)</script>"
@@ -155,7 +156,7 @@ async def test_pages_show_the_ledger_escaped_under_a_strict_policy():
 async def test_a_job_of_three_at_version_1_names_the_absent_member_and_advises_the_upgrade():
     async with Cluster(members=4, network="memory", protocol=1) as cluster, dashboard(cluster) as (member, _, browser):
         terms = JobTerms("heart", "tests", ("m1", "m2", "m3"), 1, 2, b"{}", progress_deadline_ms=200)
-        id_ = (await member.submit("training", "propose", encode(terms))).receipt.transaction
+        id_ = (await member.submit("training", *encoded_proposal(terms, protocol=1))).receipt.transaction
         approval = encode(Approve(id_, ZERO_DIGEST, 10))
         await cluster["m3"].submit("training", "approve", approval)
         await cluster.kill("m3")
@@ -235,10 +236,10 @@ async def test_a_task_is_stopped_and_a_program_allowed_by_their_buttons():
     waits = Propose("too large", bytes(32), bytes(32), 1, (), "", Amount(10_000, 1), HOUR_MS, HOUR_MS)
     async with served() as (member, _, browser):
         task_id = (await member.submit("tasks", "propose", encode(waits))).receipt.transaction.hex()
-        job_id = (await member.submit("training", "propose", encode(job))).receipt.transaction.hex()
+        job_id = (await member.submit("training", *encoded_proposal(job))).receipt.transaction.hex()
         assert f"# {html.escape(EVIL)}</pre>" in (await browser.open(f"/jobs/{job_id}"))[2]
         unreviewable = JobTerms("Hidden", "tests", (), 1, 2, json.dumps(hidden).encode())
-        other_id = (await member.submit("training", "propose", encode(unreviewable))).receipt.transaction.hex()
+        other_id = (await member.submit("training", *encoded_proposal(unreviewable))).receipt.transaction.hex()
         assert "/do/programs.allow" not in (await browser.open(f"/jobs/{other_id}"))[2]
         await browser.open("/do/programs.allow", {"which": other_id})
         assert not list(member.folder.programs.glob("*.py"))

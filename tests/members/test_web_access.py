@@ -15,11 +15,11 @@ from typer.testing import CliRunner
 from node.api.tasks import Tasks, Waiting
 from node.app.folder.settings import SettingsError, Web
 from node.app.folder.web_users import WebUsers
-from node.base.codec import encode
 from node.cli.main import lepton
 from node.ledger.contracts.training import JobTerms
 from node.web import actions, guard, pages, server
 from tests.members.test_web import Browser, served
+from tests.tools.proposals import encoded_proposal
 
 PAGES = ("/", "/jobs", "/data", "/resources", "/members", "/history", "/history/audit", "/history/blocks/1")
 
@@ -33,7 +33,7 @@ async def signed_in(member, login, name, *, read_only=True):
 
 async def proposed(member):
     terms = JobTerms("heart", "tests", (), 1, 2, b"{}")
-    return (await member.submit("training", "propose", encode(terms))).receipt.transaction.hex()
+    return (await member.submit("training", *encoded_proposal(terms))).receipt.transaction.hex()
 
 
 @asynccontextmanager

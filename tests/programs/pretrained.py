@@ -9,6 +9,7 @@ import json
 import random
 import shutil
 import zipfile
+from dataclasses import replace
 from pathlib import Path
 
 import pyarrow.parquet
@@ -17,12 +18,12 @@ from huggingface_hub import hf_hub_download
 from PIL import Image
 
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import terms_from_file
+from node.app.formats.jobfile import read_proposal
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
-from node.base.codec import encode
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
+from node.ledger.protocol import LATEST
 from node.local.plan import SCENARIOS
 from node.testing.processes import ProcessCluster
 
@@ -75,11 +76,11 @@ def write_job(path, program, classes, files):
 
 async def trained(cluster, job_file, write, data):
     """The job that all members trained, each on data of its own."""
-    terms = terms_from_file(job_file, rounds=None, participants=[], minimum=None, count=4, deadline_ms=None)
+    proposal = read_proposal(job_file, count=4, protocol=LATEST)
     proposer = Folder(cluster.folder(ORGS[0]))
-    terms = await asyncio.to_thread(ready_to_propose, terms, proposer)
+    terms = await asyncio.to_thread(ready_to_propose, proposal.terms, proposer)
     async with cluster.client(ORGS[0]) as client:
-        proposed = await client.submit("training", "propose", encode(terms))
+        proposed = await client.submit("training", *replace(proposal, terms=terms).call(LATEST))
     assert proposed.accepted, proposed.reason
     await cluster.until(lambda found: all(one["height"] >= proposed.height for one in found.values()), "the job", 60)
     for org in ORGS:

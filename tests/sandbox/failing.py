@@ -4,12 +4,13 @@ import asyncio
 import json
 import random
 
+from node.app.formats.jobfile import JobProposal
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
-from node.base.codec import encode
 from node.learning.program.catalog import builtin_programs
 from node.learning.spec.job import JobSpec
-from node.ledger.contracts.training import JobTerms
+from node.ledger.contracts.training import JobOptions, JobTerms
+from node.ledger.protocol import LATEST
 from node.testing.cluster import Cluster
 
 FAILING = """
@@ -43,7 +44,7 @@ async def test_a_member_whose_training_fails_tells_its_owner_why_and_the_others_
     async with Cluster(members=3, network="memory") as cluster:
         terms = JobTerms("Illness", "tests", (), 4, 2, json.dumps(RECIPE).encode())
         ready = await asyncio.to_thread(ready_to_propose, terms, cluster["m1"].folder)
-        record = await cluster["m1"].submit("training", "propose", encode(ready))
+        record = await cluster["m1"].submit("training", *JobProposal(ready, JobOptions()).call(LATEST))
         await cluster.until_height(record.height)
         job = record.receipt.transaction
         for member in cluster.running:

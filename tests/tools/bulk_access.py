@@ -4,7 +4,6 @@ Each test starts from a request that is served to a member with the right to it,
 """
 
 from node.base.types import Digest
-from node.ledger.contracts.training import AggregationTerms, EarlyStartTerms, LeafTerms
 
 OUTSIDE, UNAPPROVED, REMOVED, LEFT, SAME_DIGEST = ROLES = (
     "outside the job",
@@ -33,7 +32,3 @@ OTHERS = {
     "ReachRequest": set(ROLES),
 }
 NOTHING = Digest(bytes(32))
-
-
-def early_start(terms, aggregation):
-    return EarlyStartTerms(AggregationTerms(LeafTerms(terms, 256, None), aggregation), 3)

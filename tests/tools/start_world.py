@@ -45,7 +45,7 @@ class StartWorld(TrainingWorld):
         return id_
 
     def propose(self, org, start=START, **terms):
-        self.id = self.call(org, "propose", replace(self.terms, recipe=recipe_with(start), **terms))
+        self.id = self.call(org, *self.proposal(replace(self.terms, recipe=recipe_with(start), **terms)))
         return self.id
 
     def stage(self, org, file=START):

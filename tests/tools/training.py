@@ -29,25 +29,23 @@ from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (
     TRAINING,
     Aggregation,
-    AggregationTerms,
     Approve,
     ApproveSecure,
     JobState,
     JobTerms,
     JobView,
-    LeafTerms,
     Phase,
     TrainingRound,
     job,
     training_round,
 )
-from node.ledger.contracts.training.types import LEAF_VALUES
 from node.ledger.memory import MemoryState
 from node.ledger.protocol import LATEST
 from node.ml.metrics import Evaluation
 from node.ml.normalization import NormLayer, Span
 from node.ml.ports import Learner, LearnerError, PreparedModel, Statistics, Trained
 from node.testing.contract_bench import ContractBench
+from tests.tools.proposals import PLAIN, proposal
 from tests.tools.virtual_time import VirtualLoop
 
 WAIT_S = 30.0
@@ -404,7 +402,8 @@ class TrainingWorld:
             "progress_deadline_ms": 1_200,
         }
         self.terms = JobTerms(**(chosen | terms))  # type: ignore[arg-type]
-        self._aggregation, self._privacy_cost = aggregation, privacy_cost
+        self._aggregation, self._privacy_cost = aggregation or PLAIN, privacy_cost
+        self._protocol = protocol
         self.members = {org: WorldMember(self, org, folder / org, length) for org in self.orgs}
         self.blocks: list[Writes] = []
         self._told: dict[bytes, bytes] = {}
@@ -432,16 +431,17 @@ class TrainingWorld:
     async def __aenter__(self) -> "TrainingWorld":
         for member in self.members.values():
             member.start()
-        if self._aggregation is None:
-            self.id, _ = self.bench.call(self.orgs[0], "propose", self.terms)
-        else:
-            terms = AggregationTerms(LeafTerms(self.terms, LEAF_VALUES, None), self._aggregation, self._privacy_cost)
-            self.id, _ = self.bench.call(self.orgs[0], "propose-with-aggregation", terms)
+        call = self.proposal(self.terms, self._aggregation, privacy_cost=self._privacy_cost)
+        self.id, _ = self.bench.call(self.orgs[0], *call)
         return self
 
     async def __aexit__(self, *_: object) -> None:
         for member in self.members.values():
             await member.stop()
+
+    def proposal(self, terms: JobTerms, aggregation: Aggregation = PLAIN, **options: Any) -> tuple[str, Any]:
+        """The method and payload that a client sends at the network's protocol version."""
+        return proposal(terms, aggregation, protocol=self._protocol, **options)
 
     def approve(self, rows: Mapping[str, int] | None = None) -> None:
         """Approve the job for all participants, with 100 rows each unless `rows` says otherwise."""
@@ -460,6 +460,7 @@ class TrainingWorld:
 
     def upgrade(self) -> None:
         """Adopt the latest protocol version, as after a vote."""
+        self._protocol = LATEST
         self.bench.upgrade()
         self._tell()
 

@@ -26,7 +26,6 @@ from tests.tools.bulk_access import (
     SAME_DIGEST,
     TRAINING,
     UNAPPROVED,
-    early_start,
 )
 from tests.tools.start_world import START, StartWorld, recipe_with
 
@@ -57,7 +56,7 @@ async def test_training_requests(tmp_path):
         world.stage("m0")
         terms = replace(world.terms, participants=(*honest, left, late), minimum=3, recipe=recipe_with(START))
         secure = Aggregation(secure=True, max_update_billionths=4 * 10**9)
-        world.id = world.call("m0", "propose-with-early-start", early_start(terms, secure))
+        world.id = world.call("m0", *world.proposal(terms, secure, start_with=3))
         for org in (*honest, left):
             key = world.members[org].engine.job_keys.create(world.id)
             world.call(org, "approve-secure", ApproveSecure(Approve(world.id, NOTHING, 100), key))

@@ -10,11 +10,7 @@ from node.base.types import Digest, Height, OrgId
 from node.core.averaging import Layout, encode_update, flat
 from node.engine.training import EgressPolicy
 from node.ledger.contracts.training import (
-    Aggregation,
-    AggregationTerms,
     Approve,
-    EarlyStartTerms,
-    LeafTerms,
     Phase,
     Refuse,
     Start,
@@ -57,28 +53,39 @@ async def test_several_training_rounds_run_without_anybody_conducting_them(tmp_p
         assert world.record(4).exponent < world.record(1).exponent
 
 
+async def test_a_job_proposed_with_the_legacy_method_finishes(tmp_path):
+    async with TrainingWorld(tmp_path, 4) as world:
+        world.id, _ = world.bench.call("m0", "propose", world.terms)
+        world.approve()
+
+        await world.finished()
+
+        assert world.record(2).candidates == tuple(world.orgs)
+
+
 class CountedState(MemoryState):
     """Counts how often all jobs are read."""
 
     def __init__(self):
         super().__init__()
-        self.readings = 0
+        self.scans = 0
 
     def scan(self, prefix):
-        self.readings += prefix == b"training/job/"
+        self.scans += prefix == b"training/job/"
         return super().scan(prefix)
 
 
 async def test_a_block_costs_nothing_for_jobs_that_it_did_not_change(tmp_path):
     world = TrainingWorld(tmp_path, 4)
     world.bench.state = CountedState()
+    world.bench.upgrade()
     for member in world.members.values():
         member.state = CountedState()
     async with world:
         world.approve()
         await world.finished()
-        assert world.bench.state.readings == 0
-        assert [member.state.readings for member in world.members.values()] == [0] * 4  # not even as they begin
+        assert world.bench.state.scans == 0
+        assert [member.state.scans for member in world.members.values()] == [0] * 4  # not even as they begin
 
 
 async def test_a_job_that_ends_before_it_begins_leaves_no_learner_behind(tmp_path):
@@ -96,7 +103,7 @@ async def test_a_job_that_is_stopped_in_the_queue_leaves_no_learner_behind(tmp_p
         learner.gate.clear()
         world.approve()
         await learner.began.wait()
-        world.id, _ = world.bench.call("m0", "propose", world.terms)
+        world.id, _ = world.bench.call("m0", *world.proposal(world.terms))
         world.approve()
         await asyncio.sleep(0.1)
         world.take("m0", "stop", encode(Stop(world.id)))
@@ -108,8 +115,7 @@ async def test_a_job_that_is_stopped_in_the_queue_leaves_no_learner_behind(tmp_p
 async def test_an_early_start_closes_the_learner_of_a_member_that_it_removes(tmp_path):
     async with TrainingWorld(tmp_path, 3) as world:
         await asyncio.sleep(0)
-        terms = AggregationTerms(LeafTerms(world.terms, LEAF_VALUES, None), Aggregation(), None)
-        world.id, _ = world.bench.call("m0", "propose-with-early-start", EarlyStartTerms(terms, 2))
+        world.id, _ = world.bench.call("m0", *world.proposal(world.terms, start_with=2))
         for org in ("m0", "m1"):
             world.take(org, "approve", encode(Approve(world.id, Digest(bytes(32)), 100)))
         world.take("m0", "start", encode(Start(world.id)))

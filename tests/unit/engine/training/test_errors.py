@@ -25,7 +25,7 @@ def break_for(job_id, target, name, monkeypatch):
 
 
 async def run_another_job(world):
-    world.id, _ = world.bench.call(world.orgs[0], "propose", world.terms)
+    world.id, _ = world.bench.call(world.orgs[0], *world.proposal(world.terms))
     world.approve()
     await world.finished()
     assert world.record(2).candidates == tuple(world.orgs)

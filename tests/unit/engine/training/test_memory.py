@@ -76,7 +76,7 @@ async def test_no_finished_job_is_kept_before_or_after_a_restart(tmp_path):
         for _ in range(3):
             world.approve()
             await world.finished()
-            world.id, _ = world.bench.call("m0", "propose", world.terms)
+            world.id, _ = world.bench.call("m0", *world.proposal(world.terms))
         await idle(world)
         assert kept() == []
 

@@ -21,6 +21,7 @@ from node.engine.training.serving import Server as TrainingServer
 from node.ledger.contracts.training import TRAINING, Approve, Commit, Have, JobTerms, Prepared, Reduced
 from node.testing.contract_bench import ContractBench
 from tests.tools.averaging import result_of, update_of
+from tests.tools.proposals import proposal
 from tests.tools.training import FORGED_STATISTICS, FakeLearner, TrainingWorld
 
 ORGS = [OrgId(f"m{at}") for at in range(4)]
@@ -52,7 +53,7 @@ class Desk:
 
     def __init__(self, folder):
         self.bench = ContractBench(TRAINING, [*ORGS, OTHER])
-        self.id, _ = self.bench.call(M0, "propose", JobTerms("job", "tests", tuple(ORGS), 2, 1, b""))
+        self.id, _ = self.bench.call(M0, *proposal(JobTerms("job", "tests", tuple(ORGS), 2, 1, b"")))
         for org in ORGS:
             self.bench.call(org, "approve", Approve(self.id, Digest(bytes(32)), 1))
         self.store = TrainingFiles(folder / "models", folder / "inputs", FileSealer(bytes(32)), lambda line: None)
