@@ -13,7 +13,7 @@ from node.edge.telemetry import SystemClock
 from node.engine.tasks import Inputs, ReleasePolicy, TaskDependencies, TaskEngine, TaskStore
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.resources import RESOURCES, Amount, Offer
-from node.ledger.contracts.tasks import TASKS, Propose
+from node.ledger.contracts.tasks import TASKS, Propose, Take
 from node.ledger.system import HEAD_KEY, Head
 from node.testing.contract_bench import ContractBench
 from tests.tools.links import LinkedMember, Links
@@ -72,6 +72,8 @@ class TaskMembers:
         self.folder = folder
         self.engines, self.logs, self.takers = {}, {}, {"ada", "bob", "cid"}
         self.error_log, self.stops_tasks = ErrorLog(), True
+        self.reporters, self.submits_verdicts = set(), True
+        """Members that may report results although they are not `takers`."""
         self._running, self._work = {}, []
         self.call("bob", "offer", Offer(Amount(1, 2_000), Amount(1, 2_000), HOUR_MS), RESOURCES)
 
@@ -111,7 +113,11 @@ class TaskMembers:
             await asyncio.sleep(0.001)
             contract = TASKS if name == TASKS.name else RESOURCES
             if method == "take" and org not in self.takers:
-                return "the test keeps this member from taking items"
+                if org not in self.reporters:
+                    return "the test keeps this member from taking items"
+                payload = encode(Take(decode(Take, payload).reports, (), 0))
+            if method == "judge" and not self.submits_verdicts:
+                return "the test keeps owners from submitting verdicts"
             if method == "stop" and not self.stops_tasks:
                 return "the test keeps owners from stopping their tasks"
             try:

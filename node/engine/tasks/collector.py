@@ -1,10 +1,19 @@
-"""Collects and verifies the results that other members report for this member's tasks."""
+"""Collects and verifies the results that other members report for this member's tasks.
+
+A range may run at several members, and a verdict may never reach the ledger: another runner's result can be accepted
+first, or the daemon can stop. So that no accepted item is lost:
+
+- The first valid result of a range stays. Only the results of a rejected runner are ever replaced.
+- A rejection deletes nothing. It is stored, and repeated for the runner's other results until the ledger has it.
+- Verdicts are recorded in the order in which they change the store.
+"""
 
 import asyncio
 import json
 import random
 import shutil
 from collections import Counter, defaultdict
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -39,12 +48,19 @@ DIFFERENT = "its result differed when the task's owner ran the item again"
 class Verification:
     """The outcome of verifying a reported range."""
 
-    verdict: Verdict | None
-    """None if the runner did not deliver the result; it is requested again."""
+    verdict: Verdict
     was_rerun: bool = False
     """Whether an item was rerun."""
     has_failed: bool = False
     """Whether that item failed both here and at the runner."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Fault:
+    """Why a result is rejected."""
+
+    reason: str
+    details: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,35 +85,62 @@ class Collector:
         self._fetching: defaultdict[OrgId, asyncio.Lock] = defaultdict(asyncio.Lock)
         """Fetch one document per runner at a time, to bound memory use."""
         self._absences: Counter[OrgId] = Counter()
+        self._committing = asyncio.Lock()
 
-    async def verify(self, collect: Collect, task: Task, price_ms: int, pool: PoolSpec) -> Verification:
-        """Fetch a result, rerun an item if required, and store the result if it is valid. Raises `OSError`.
+    async def verify(
+        self, collect: Collect, task: Task, price_ms: int, pool: PoolSpec, record: Callable[[Verification], None]
+    ) -> bool:
+        """Fetch a result, rerun an item if required, store the result if it is valid, and `record` the outcome.
 
-        `price_ms` is the price of an item if none is rerun.
+        `price_ms` is the price of an item if none is rerun. Returns False, and records nothing, if the runner did not
+        deliver the result. Raises `OSError`.
         """
-        due, stage = collect.due, await asyncio.to_thread(self._task_store.new_stage)
+        stage = await asyncio.to_thread(self._task_store.new_stage)
         try:
-            try:
-                sample = await self._stage_serially(collect, stage)
-            except (DocumentError, CorruptSources) as error:
-                return await self._reject(
-                    due, INVALID, f"the result of the range starting at item {due.start} is invalid: {error}"
-                )
-            if sample is None:
-                return Verification(None)
-            was_rerun, failed_here, has_failed = False, False, sample.outcome.failure is not None
-            if collect.is_checked or (has_failed and not task.terms.sources):
-                # If this machine cannot run the program at all, results are accepted unverified.
-                with suppress(WorkError):
-                    (local,) = await self._runner.rerun(due.task, task, sample.item, pool)
-                    if (why := await self._find_fault(due, task, sample, local, pool)) is not None:
-                        return await self._reject(due, DIFFERENT, f"item {sample.item} {why}")
-                    price_ms = max(1, round(local.seconds * 1000))
-                    was_rerun, failed_here = True, local.failure is not None
-            await asyncio.to_thread(self._task_store.keep_results, RangeId(due.task, due.start), collect.count, stage)
-            return Verification(Verdict(due.start, due.runner, price_ms, ""), was_rerun, has_failed and failed_here)
+            finding = await self._check(collect, task, price_ms, pool, stage)
+            if finding is None:
+                return False
+            async with self._committing:
+                record(await asyncio.to_thread(self._commit, collect, finding, stage))
+            return True
         finally:
             await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
+
+    async def _check(
+        self, collect: Collect, task: Task, price_ms: int, pool: PoolSpec, stage: Path
+    ) -> Verification | _Fault | None:
+        """Stage a result and check it. Returns None if the runner did not deliver it."""
+        due = collect.due
+        if (details := (await asyncio.to_thread(self._task_store.faults, due.task)).get(due.runner)) is not None:
+            return _Fault(INVALID, details)
+        try:
+            sample = await self._stage_serially(collect, stage)
+        except (DocumentError, CorruptSources) as error:
+            return _Fault(INVALID, f"the result of the range starting at item {due.start} is invalid: {error}")
+        if sample is None:
+            return None
+        was_rerun, failed_here, has_failed = False, False, sample.outcome.failure is not None
+        if collect.is_checked or (has_failed and not task.terms.sources):
+            # If this machine cannot run the program at all, results are accepted unverified.
+            with suppress(WorkError):
+                (local,) = await self._runner.rerun(due.task, task, sample.item, pool)
+                if (why := await self._find_fault(due, task, sample, local, pool)) is not None:
+                    return _Fault(DIFFERENT, f"item {sample.item} {why}")
+                price_ms = max(1, round(local.seconds * 1000))
+                was_rerun, failed_here = True, local.failure is not None
+        return Verification(Verdict(due.start, due.runner, price_ms, ""), was_rerun, has_failed and failed_here)
+
+    def _commit(self, collect: Collect, finding: Verification | _Fault, stage: Path) -> Verification:
+        """Store a valid result. Otherwise, exclude its runner from the task and have its ranges run again. Blocking."""
+        due = collect.due
+        if isinstance(finding, _Fault):
+            self._task_store.keep_fault(due.task, due.runner, as_reason(finding.details))
+        elif due.runner not in self._task_store.faults(due.task):
+            self._task_store.keep_results(RangeId(due.task, due.start), collect.count, stage)
+            return finding
+        reason = finding.reason if isinstance(finding, _Fault) else INVALID
+        again = self._task_store.ranges_of(due.task, due.runner)[:AGAIN_MAX]
+        return Verification(Verdict(due.start, due.runner, 0, reason, tuple(again)))
 
     async def _find_fault(self, due: Due, task: Task, sample: _Sample, local: ItemResult, pool: PoolSpec) -> str | None:
         """Why the runner's outcome is wrong; None if it is right, or if this member cannot reproduce its own."""
@@ -181,12 +224,6 @@ class Collector:
             left_bytes -= len(content)
             await asyncio.to_thread(self._task_store.stage_file, stage, due.start + index, name, content)
         return True
-
-    async def _reject(self, due: Due, fault: str, details: str) -> Verification:
-        """Exclude the runner from the task, and have its earlier ranges run again."""
-        await asyncio.to_thread(self._task_store.keep_fault, due.task, due.runner, as_reason(details))
-        spans = await asyncio.to_thread(self._task_store.forget_results, due.task, due.runner)
-        return Verification(Verdict(due.start, due.runner, 0, fault, tuple(spans[:AGAIN_MAX])))
 
 
 def _classify(outcomes: JsonArray[Outcome]) -> tuple[list[int], list[int]]:

@@ -22,7 +22,7 @@ from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, RunRange, Su
 from node.engine.capability import Capability
 from node.engine.exchange import CorruptSources, Fetcher
 from node.engine.tasks.capacity import CapacityTracker
-from node.engine.tasks.collector import Collector
+from node.engine.tasks.collector import Collector, Verification
 from node.engine.tasks.documents import DocumentError
 from node.engine.tasks.errors import internal_error, isolate_errors
 from node.engine.tasks.inputs import InputStore
@@ -33,7 +33,7 @@ from node.engine.tasks.store import TaskStore
 from node.engine.tasks.summary import Tally, tally_results
 from node.ledger.contracts import membership, resources, tasks
 from node.ledger.contracts.contract import View, touches, view
-from node.ledger.contracts.tasks import RangeId, Task
+from node.ledger.contracts.tasks import Due, RangeId, Task
 from node.ledger.system import later_ms
 
 POLL_S = 1.0
@@ -247,20 +247,26 @@ class TaskEngine(Capability):
         self._wake()
 
     async def _collect(self, effect: Collect, own: Pool) -> None:
-        id_, verdict = effect.due.task, None
+        id_, is_recorded = effect.due.task, False
         with isolate_errors(id_) as attempt:
             book = view(self._state, tasks.NAME)
             task, price_ms = tasks.task(book, id_), tasks.progress(book, id_).item_ms
             assert task is not None, "a result belongs to a task"
-            verification = await self._collector.verify(effect, task, price_ms, _pool_spec(own))
-            if verification.was_rerun:
-                self._owner.record_item(id_, has_failed=verification.has_failed)
-            verdict = verification.verdict
+            record = partial(self._record, effect.due)
+            is_recorded = await self._collector.verify(effect, task, price_ms, _pool_spec(own), record)
+        if is_recorded:
+            return
         if attempt.has_failed:
             self._owner.abort(id_, internal_error(self._org))
-        elif verdict is None:
+        else:
             await asyncio.sleep(RETRY_S)
-        self._owner.record_verdict(effect.due, verdict)
+        self._owner.record_verdict(effect.due, None)
+        self._wake()
+
+    def _record(self, due: Due, verification: Verification) -> None:
+        if verification.was_rerun:
+            self._owner.record_item(due.task, has_failed=verification.has_failed)
+        self._owner.record_verdict(due, verification.verdict)
         self._wake()
 
     async def _finish(self, id_: Digest) -> None:
@@ -295,6 +301,7 @@ class TaskEngine(Capability):
         tally, stage = Tally(), await asyncio.to_thread(self._task_store.new_stage)
         with isolate_errors(id_):
             try:
+                await asyncio.to_thread(self._task_store.forget_rejected, id_)
                 values = stage / "values.json"
                 tally = await asyncio.to_thread(tally_results, self._task_store.collected(id_), values)
                 if task.terms.items and not tally.done:

@@ -169,19 +169,25 @@ class TaskStore:
         self._write(stage / STAGED, write_collected(runner, outcomes))
 
     def keep_results(self, range_id: RangeId, count: int, stage: Path) -> None:
-        """Commit a staged range with its files, replacing another runner's results for it."""
-        results = self.results(range_id.task)
+        """Commit a staged range with its files, unless the range has results from a runner that was not rejected.
+
+        Those stay untouched: the ledger may have accepted them, and the task may have ended and be reading them.
+        """
+        results, path = self.results(range_id.task), self._collected(range_id)
         with self._replacing:
             make_private_folder(results)
-            if (results / f"{range_id.start:07}").exists():
-                self._forget_range(range_id, count)
+            if path.exists():
+                runner, _ = read_collected(path.read_bytes())
+                if runner not in self.faults(range_id.task):
+                    return
+                self._forget_files(range_id, count)
             for folder in stage.glob("[0-9]*"):
                 make_private_folder(results / "files")
                 shutil.rmtree(results / "files" / folder.name, ignore_errors=True)
                 folder.rename(results / "files" / folder.name)
             if (results / "files").exists():
                 OS_FILES.sync_folder(results / "files")
-            (stage / STAGED).rename(results / f"{range_id.start:07}")
+            (stage / STAGED).rename(path)
             OS_FILES.sync_folder(results)
 
     def adopt(self, range_id: RangeId, org: OrgId, count: int) -> list[str | None]:
@@ -201,13 +207,17 @@ class TaskStore:
             shutil.rmtree(stage, ignore_errors=True)
         return failures
 
-    def forget_results(self, task: Digest, runner: OrgId) -> list[tuple[int, int]]:
-        """Delete all of one runner's results for a task. Returns the (start, count) of each range."""
+    def ranges_of(self, task: Digest, runner: OrgId) -> list[tuple[int, int]]:
+        """The (start, count) of each range whose stored results are this runner's."""
+        return [(start, len(outcomes)) for start, org, outcomes in self.collected(task) if org == runner]
+
+    def forget_rejected(self, task: Digest) -> None:
+        """Delete the results of rejected runners that no other run has replaced."""
         with self._replacing:
-            spans = [(start, len(outcomes)) for start, org, outcomes in self.collected(task) if org == runner]
-            for start, count in spans:
-                self._forget_range(RangeId(task, start), count)
-        return spans
+            for runner in self.faults(task):
+                for start, count in self.ranges_of(task, OrgId(runner)):
+                    self._forget_files(RangeId(task, start), count)
+                    self._collected(RangeId(task, start)).unlink()
 
     def collected(self, task: Digest) -> Iterator[tuple[int, OrgId, JsonArray[Outcome]]]:
         """The results collected so far, as (start, runner, outcomes) for each range."""
@@ -219,10 +229,14 @@ class TaskStore:
         """Record why a runner's result was rejected."""
         self._write(self.results(task) / "faults" / runner, details.encode())
 
+    def faults(self, task: Digest) -> dict[str, str]:
+        """The rejected runners, with the details that are not on the ledger."""
+        # Names that begin with a dot are unfinished writes.
+        return {path.name: path.read_text("utf-8") for path in sorted(self.results(task).glob("faults/[!.]*"))}
+
     def with_faults(self, task: Digest, reasons: Mapping[str, str]) -> dict[str, str]:
-        """The ledger's reasons for leaving members out of a task, with the details that are stored here instead."""
-        faults = {path.name: path for path in self.results(task).glob("faults/*")}
-        return {org: faults[org].read_text("utf-8") if org in faults else why for org, why in reasons.items()}
+        """The ledger's reasons for leaving members out of a task, with the rejections that are stored here."""
+        return {**reasons, **self.faults(task)}
 
     def mark_unreproducible(self, task: Digest) -> None:
         """Record that a task's results cannot be verified by rerunning items."""
@@ -282,12 +296,14 @@ class TaskStore:
         self._write(self.run_result(range_id), write_results([without_time(item) for item in outcomes]))
         self.held_result(range_id).unlink(missing_ok=True)
 
-    def _forget_range(self, range_id: RangeId, count: int) -> None:
+    def _forget_files(self, range_id: RangeId, count: int) -> None:
         results = self.results(range_id.task)
         if (results / "files").exists():
             for item in range(range_id.start, range_id.start + count):
                 shutil.rmtree(results / "files" / str(item), ignore_errors=True)
-        (results / f"{range_id.start:07}").unlink()
+
+    def _collected(self, range_id: RangeId) -> Path:
+        return self.results(range_id.task) / f"{range_id.start:07}"
 
     def _run(self, range_id: RangeId) -> Path:
         return self._folder / "runs" / f"{range_id.task.hex()}-{range_id.start:07}"

@@ -2,6 +2,7 @@
 
 import json
 import os
+from pathlib import Path
 
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId
@@ -40,12 +41,15 @@ def test_what_ended_tasks_left_is_deleted_after_a_while(tmp_path):
     assert [task_store.run_result(RangeId(TASK, start)).exists() for start in (0, 1)] == [False, True]
 
 
-def test_what_a_liar_did_is_forgotten_and_the_rest_stays(tmp_path):
+def test_only_a_rejected_runners_results_are_deleted(tmp_path):
     task_store = TaskStore(tmp_path)
     for start, org in enumerate(("ada", "bob", "bob-2", "bob")):
         keep(task_store, start, org, "plot")
 
-    assert task_store.forget_results(TASK, OrgId("bob")) == [(1, 1), (3, 1)]
+    task_store.keep_fault(TASK, OrgId("bob"), "wrong")
+
+    assert task_store.ranges_of(TASK, OrgId("bob")) == [(1, 1), (3, 1)]
+    task_store.forget_rejected(TASK)
 
     assert [runner for _, runner, _ in task_store.collected(TASK)] == ["ada", "bob-2"]
     assert files_of(task_store) == {"0/plot": "ada", "2/plot": "bob-2"}
@@ -72,6 +76,18 @@ def test_a_range_that_two_members_ran_counts_once(tmp_path):
     for org in ("ada", "bob"):
         keep(task_store, 0, org, f"{org}.txt")
 
+    assert [(start, runner) for start, runner, _ in task_store.collected(TASK)] == [(0, "ada")]
+    assert files_of(task_store) == {"0/ada.txt": "ada"}
+
+
+def test_a_rejected_runners_range_is_replaced_with_its_files(tmp_path):
+    task_store = TaskStore(tmp_path)
+    keep(task_store, 0, "ada", "ada.txt")
+    task_store.keep_fault(TASK, OrgId("ada"), "wrong")
+
+    keep(task_store, 0, "bob", "bob.txt")
+    task_store.forget_rejected(TASK)
+
     assert [(start, runner) for start, runner, _ in task_store.collected(TASK)] == [(0, "bob")]
     assert files_of(task_store) == {"0/bob.txt": "bob"}
 
@@ -97,3 +113,18 @@ def test_a_result_that_an_earlier_release_held_is_released_without_its_running_t
     task_store.release(held)
 
     assert list(read_results(task_store.run_result(held).read_bytes(), 1)) == [Outcome(seconds=0, value=5)]
+
+
+def test_a_stored_range_stays_readable_while_a_duplicate_arrives(tmp_path, monkeypatch):
+    """The last verdict may end the task at any moment, and its results are then counted in another thread."""
+    task_store, counts, rename = TaskStore(tmp_path), [], Path.rename
+    keep(task_store, 0, "bob")
+
+    def count_and_rename(source, target):
+        counts.append(len(list(task_store.collected(TASK))))
+        return rename(source, target)
+
+    monkeypatch.setattr(Path, "rename", count_and_rename)
+    keep(task_store, 0, "cid")
+
+    assert {*counts, len(list(task_store.collected(TASK)))} == {1}
