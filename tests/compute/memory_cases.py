@@ -34,6 +34,10 @@ def child(work):
         time.sleep(60)
         os._exit(0)
 
+def wait_for_content(path):
+    while not os.path.getsize(path):
+        time.sleep(0.01)
+
 def without_main_thread():
     threading.Thread(target=lambda: (time.sleep(0.5), kept.append(b"x" * (40 * MIB)), time.sleep(60))).start()
     ctypes.CDLL(None).pthread_exit(0)

@@ -19,6 +19,23 @@ async def engine():
     assert psutil.Process().children(recursive=True) == []
 
 
+@pytest.fixture
+async def skip_time(monkeypatch):
+    """Advances the event loop's clock, so that a timeout expires exactly when the test wants it to."""
+    loop = asyncio.get_running_loop()
+
+    def skip(seconds):
+        now = loop.time
+        monkeypatch.setattr(loop, "time", lambda: now() + seconds)
+
+    return skip
+
+
+async def until(condition):
+    while not condition():  # noqa: ASYNC110
+        await asyncio.sleep(0.01)
+
+
 def program(body, rest=""):
     lines = "".join(f"    {line}\n" for line in body.splitlines())
     return WorkProgram("test", f"import os, time\n{rest}\ndef run(item, data, config):\n{lines}")
@@ -53,8 +70,6 @@ async def test_items_run_side_by_side_in_processes_that_stay_warm(engine, tmp_pa
         ("if item == 2: raise ValueError('no')", "The program failed in run, line 4: ValueError: no"),
         ("if item == 2: os.abort()", "killed by SIGABRT"),
         ("if item == 2: raise SystemExit(3)", "line 4: SystemExit: 3"),
-        ("while item == 2: pass", "longer than 1 s"),
-        ("while item == 2: print('x' * 1000)", "longer than 1 s"),
         ("return {item} if item == 2 else None", "run returned a value that is not JSON serializable: .*set"),
         ("return float('nan') if item == 2 else None", "run returned a value that is not JSON serializable: "),
         ("return 'x' * (item == 2) * (1 << 20)", "use files"),
@@ -63,11 +78,37 @@ async def test_items_run_side_by_side_in_processes_that_stay_warm(engine, tmp_pa
     ],
 )
 async def test_an_item_that_fails_gets_its_reason_and_the_others_go_on(engine, body, words):
-    found = await results(engine, program(body), item_timeout_s=1, needs=Resources(1, 500 << 20))
+    found = await results(engine, program(body), needs=Resources(1, 500 << 20))
 
     assert found[1].failure is not None
     assert re.search(words, found[1].failure)
     assert [found[0].failure, found[2].failure] == [None, None]
+
+
+@pytest.mark.parametrize("loop", ["pass", "print('x' * 1000)"])
+async def test_an_endless_item_times_out_and_the_others_go_on(engine, tmp_path, skip_time, loop):
+    source = program(f"if item == 2: open({str(tmp_path / 'started')!r}, 'w').close()\nwhile item == 2: {loop}")
+    one_slot = Resources(1, 1 << 30)
+    running = asyncio.create_task(results(engine, source, item_timeout_s=3600, pool_size=one_slot))
+    await until((tmp_path / "started").exists)
+
+    skip_time(3600)
+
+    failures = [result.failure for result in (await running).values()]
+    assert failures == [None, "The program took longer than 3600 s and was stopped.", None]
+
+
+async def test_the_import_does_not_count_towards_an_items_timeout(engine, tmp_path, skip_time, monkeypatch):
+    monkeypatch.setattr("node.edge.compute.worker.START_S", 10_000)
+    gate = tmp_path / "importing"
+    source = program("pass", f"open({str(gate)!r}, 'w').close()\nwhile os.path.exists({str(gate)!r}): time.sleep(0.01)")
+    running = asyncio.create_task(results(engine, source, [1], item_timeout_s=3600))
+    await until(gate.exists)
+
+    skip_time(3600)
+    gate.unlink()
+
+    assert (await running)[0].failure is None
 
 
 async def test_memory_is_limited_for_all_processes_of_an_item_together(engine):

@@ -24,7 +24,7 @@ async def engine():
 
 @pytest.mark.parametrize("body", TOO_MUCH.values(), ids=TOO_MUCH)
 async def test_a_program_over_its_limit_is_stopped(engine, body):
-    assert (await run_limited(engine, f"{body}; time.sleep(10)")).failure == EXCEEDED
+    assert (await run_limited(engine, f"{body}; time.sleep(600)")).failure == EXCEEDED
 
 
 @pytest.mark.parametrize("body", WITHIN_LIMIT.values(), ids=WITHIN_LIMIT)
@@ -49,14 +49,18 @@ async def test_an_item_cannot_finish_between_two_measurements(engine):
 
 async def test_the_limit_holds_during_the_import(engine):
     with pytest.raises(WorkError, match=EXCEEDED):
-        await run_limited(engine, "pass", at_import="memfd(160); time.sleep(10)")
+        await run_limited(engine, "pass", at_import="memfd(160); time.sleep(600)")
 
 
-async def test_the_limit_holds_between_items(engine, monkeypatch):
+async def test_the_limit_holds_between_items(engine, monkeypatch, tmp_path):
     monkeypatch.setattr("node.edge.compute.local.IDLE_S", 3600)
-    assert (await run_limited(engine, "threading.Timer(1, memfd, [160]).start()")).failure is None
+    gate = tmp_path / "gate"
+    gate.touch()
+    body = "threading.Thread(target=lambda: (wait_for_content(data), memfd(160))).start()"
+    assert (await run_limited(engine, body, data=gate)).failure is None
     ((_, pid),) = engine.processes()
 
+    gate.write_text("open")
     async with asyncio.timeout(60):
         while psutil.pid_exists(pid):  # noqa: ASYNC110
             await asyncio.sleep(0.05)

@@ -107,7 +107,7 @@ def test_it_takes_no_more_memory_than_it_may(data):
 
 
 def test_shared_memory_counts_towards_the_training_limit(data):
-    attack = "import mmap, time; kept = [mmap.mmap(-1, 400 << 20) for _ in range(3)]; time.sleep(10)"
+    attack = "import mmap, time; kept = [mmap.mmap(-1, 400 << 20) for _ in range(3)]; time.sleep(600)"
 
     with pytest.raises(LearnerError, match="used more than 1000 MiB of memory"):
         tried(data, attack, memory_mb=1000)

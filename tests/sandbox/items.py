@@ -46,16 +46,16 @@ async def test_other_files_and_processes_are_out_of_reach(engine, tmp_path):
     assert len(many.value) < 5
 
 
-async def test_limits_hold_behind_walls(engine):
-    endless, memory, forks = [
-        (await run(engine, body, needs=Resources(1, mib << 20), item_timeout_s=5))[0].failure
+async def test_limits_hold_in_the_sandbox(engine):
+    (endless,) = await run(engine, "time.sleep(600)", item_timeout_s=1)
+    memory, forks = [
+        (await run(engine, body, needs=Resources(1, mib << 20)))[0].failure
         for body, mib in (
-            ("time.sleep(60)", 300),
-            ("[os.fork() or (b'x' * (150 << 20), time.sleep(60)) for _ in range(3)]; time.sleep(60)", 300),
-            ("[os.fork() or time.sleep(60) for _ in range(300)]; time.sleep(60)", 2000),
+            ("[os.fork() or (b'x' * (150 << 20), time.sleep(600)) for _ in range(3)]; time.sleep(600)", 300),
+            ("[os.fork() or time.sleep(600) for _ in range(300)]; time.sleep(600)", 2000),
         )
     ]
 
-    assert endless == "The program took longer than 5 s and was stopped."
+    assert endless.failure == "The program took longer than 1 s and was stopped."
     assert memory.startswith("The item exceeded its memory limit")
     assert forks.startswith("The item started more than 200 processes") or "BlockingIOError" in forks

@@ -17,7 +17,7 @@ async def engine():
 
 @pytest.mark.parametrize("folder", ["/tmp", "/dev/shm"])
 async def test_closed_files_in_a_tmpfs_count(engine, folder):
-    body = f"fill(open('{folder}/much', 'wb'), 160).close(); time.sleep(10)"
+    body = f"fill(open('{folder}/much', 'wb'), 160).close(); time.sleep(600)"
 
     assert (await run_limited(engine, body)).failure == EXCEEDED
 
@@ -29,6 +29,6 @@ async def test_a_mapped_file_in_a_tmpfs_counts_once(engine):
 
 
 async def test_orphaned_processes_count(engine):
-    body = "[child(lambda: (os.setsid(), child(lambda: shared(40)), os._exit(0))) for _ in range(4)]; time.sleep(10)"
+    body = "[child(lambda: (os.setsid(), child(lambda: shared(40)), os._exit(0))) for _ in range(4)]; time.sleep(600)"
 
     assert (await run_limited(engine, body)).failure == EXCEEDED
