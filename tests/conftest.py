@@ -1,12 +1,16 @@
 """Process-wide settings for all tests."""
 
 import signal
+import sys
 
+import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.tools import cheap_keys
+from tests.tools.forking.client import LAUNCHER
 
 cheap_keys.install()
+LAUNCHER.install()
 
 # Both checks measure wall-clock time, so they fail on a loaded machine.
 settings.register_profile("lepton", settings.default, deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -28,3 +32,14 @@ def pytest_collection_modifyitems(config, items):
         (selected if is_long == config.getoption("long") else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
     items[:] = selected
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    # The files that other scripts run, such as tests/sandbox, have no `test_` prefix and test real deployments.
+    is_in_suite = item.path.name.startswith("test_") and item.path.parent.name != "flower"
+    LAUNCHER.is_enabled = sys.platform == "linux" and is_in_suite and item.get_closest_marker("real_exec") is None
+
+
+def pytest_sessionfinish():
+    LAUNCHER.stop()

@@ -6,7 +6,9 @@ polls until a condition holds, up to a time-out.
 
 import asyncio
 import json
+import os
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -25,7 +27,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import TrainingRound, training_round
 from node.local.processes import LOG, ProcessCluster
 from node.operator import OperatorError
-from tests.tools import forked_cli
+from tests.tools.forking.client import children
 
 T = TypeVar("T")
 
@@ -135,7 +137,7 @@ def family(processes: Iterator[psutil.Process]) -> list[psutil.Process]:
     found: dict[int, psutil.Process] = {}
     for process in processes:
         try:
-            for one in (process, *process.children(recursive=True)):
+            for one in (process, *children(process)):
                 found.setdefault(one.pid, one)
         except psutil.NoSuchProcess:
             continue
@@ -173,7 +175,15 @@ def assert_clean(logs: Mapping[str, str]) -> None:
 
 def lepton(*words: object, stdin: str = "", check: bool = True) -> subprocess.CompletedProcess[str]:
     """Run the command line as a process of its own; with `check` it must succeed."""
-    done = forked_cli.run(words, stdin, COMMAND_S_MAX)
+    done = subprocess.run(
+        [sys.executable, "-P", "-m", "node.cli", *map(str, words)],
+        input=stdin,
+        capture_output=True,
+        text=True,
+        timeout=COMMAND_S_MAX,
+        env={**os.environ, "COLUMNS": "200", "NO_COLOR": "1"},
+        check=False,
+    )
     if check:
         assert done.returncode == 0, f"lepton {words} ended with {done.returncode}: {done.stderr}{done.stdout}"
     return done
@@ -215,12 +225,6 @@ class Tools:
     raised = staticmethod(raised)
     refused = staticmethod(refused)
     wait_for = staticmethod(wait_for)
-
-
-@pytest.fixture(scope="module", autouse=True)
-def _stop_fork_server():
-    yield
-    forked_cli.stop()
 
 
 @pytest.fixture(scope="session")

@@ -16,6 +16,7 @@ from node.app.folder.settings import Folder
 from node.base.types import Digest
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, Phase, job
+from tests.tools.forking.client import children
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
@@ -54,7 +55,7 @@ def site(tmp_path_factory, tools):
 @contextmanager
 def workers_suspended(site, org):
     """The member keeps voting and serving, but cannot train."""
-    workers = psutil.Process(site.pid(org)).children(recursive=True)
+    workers = children(psutil.Process(site.pid(org)))
     assert workers
     try:
         for worker in workers:

@@ -4,11 +4,11 @@ import asyncio
 import re
 from itertools import pairwise
 
-import psutil
 import pytest
 
 from node.base.work import Resources, WorkError, WorkProgram, WorkRange
 from node.edge.compute.local import LocalEngine
+from tests.tools.forking.client import children
 
 
 @pytest.fixture
@@ -16,7 +16,7 @@ async def engine():
     engine = LocalEngine(Resources(2, 2 << 30), needs_sandbox=lambda _program: False)
     yield engine
     await engine.close()
-    assert psutil.Process().children(recursive=True) == []
+    assert children() == []
 
 
 @pytest.fixture
@@ -175,7 +175,7 @@ async def test_a_cancelled_range_leaves_nothing_and_makes_room(engine):
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
 
-    assert [one for one in psutil.Process().children(recursive=True) if one.is_running()] == []
+    assert [one for one in children() if one.is_running()] == []
     assert (await results(engine, source, [1]))[0].failure is None
 
 
@@ -209,4 +209,4 @@ async def test_a_lease_that_ends_leaves_no_warm_process(engine):
     await engine.vacate("lease")
 
     assert [pool for pool, _ in engine.processes()] == ["own"]
-    assert len(psutil.Process().children()) == 1
+    assert len(children()) == 1

@@ -20,6 +20,7 @@ from node.learning.worker.learner import PROCESSES_MAX, ProcessLearner
 from node.learning.worker.output_checks import prepared_model
 from node.ml.ports import Learner, LearnerError, PreparedModel
 from node.programs.process import STDERR_BYTES_MAX
+from tests.tools.forking import client
 
 pytestmark = pytest.mark.slow
 
@@ -68,7 +69,7 @@ def ignore(_line: str) -> None:
 
 def children() -> list[psutil.Process]:
     """Without Python's own tracker, which the first pool of processes starts and which stays as long as pytest."""
-    found = psutil.Process().children(recursive=True)
+    found = client.children()
     return [child for child in found if "resource_tracker" not in " ".join(child.cmdline())]
 
 

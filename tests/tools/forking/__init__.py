@@ -1,0 +1,11 @@
+"""Starts daemons, `lepton` commands and training workers by forking a server that has already imported their modules.
+
+Importing takes 1 to 5 s of CPU for each of these processes, and a fork takes under 0.1 s. `tests/conftest.py` hooks
+into `subprocess.Popen`, so tests and the product start processes as usual. A forked process is a direct child of the
+process that started it, with the requested command line, streams, environment, folder and session. Signals, exit codes
+and `waitpid` therefore work as after an exec.
+
+It differs in three ways: it has torch loaded, it shares the server's hash seed, and `/proc/PID/environ` shows the
+server's environment. Mark a test `real_exec` if it depends on one of them. Sandboxed processes, processes with a memory
+limit, and all other commands always use exec.
+"""

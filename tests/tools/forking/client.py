@@ -1,0 +1,226 @@
+"""The hooks that send process launches to the fork server, and the choice of which launches to send."""
+
+import asyncio
+import ctypes
+import inspect
+import json
+import os
+import resource
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from asyncio.unix_events import _UnixSubprocessTransport
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import psutil
+
+from tests.tools import ROOT
+
+TITLE = "fork-server"
+"""The command line of a server."""
+COMMAND = ["-P", "-m", "node.cli"]
+WORKER = ["-P", "-m", "node.programs.background", "node.learning.worker.process"]
+TITLE_BYTES_MAX = 4096
+_PR_SET_CHILD_SUBREAPER = 36
+_READ_AT_STARTUP = ("PYTHON", "LD_", "MALLOC_", "LC_", "LANG", "TZ", "OMP_", "ARROW_", "TORCH_", "PYTORCH_", "CUDA_")
+"""Prefixes of the variables that a fork cannot change, because the interpreter or a library has already read them."""
+_ENVIRONMENT = {
+    **os.environ,
+    "OMP_NUM_THREADS": "1",
+    "ARROW_DEFAULT_MEMORY_POOL": "system",
+    "PYTHONPATH": str(ROOT),
+    "PYTHONUNBUFFERED": "1",
+}
+_LIMITS = [getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")]
+_execute_child = subprocess.Popen._execute_child
+_create_subprocess_exec = asyncio.create_subprocess_exec
+
+
+@dataclass(frozen=True)
+class Request:
+    """What a process would get from exec. Its three streams and a pipe for its process id accompany the request."""
+
+    words: list[str]
+    environment: dict[str, str]
+    folder: str
+    group: int | None
+    """The process group to join; 0 for a new group, None for a new session."""
+    umask: int
+    limits: list[tuple[int, int, int]]
+    ignored_signals: list[int]
+
+
+class Server:
+    """The connection to a fork server, which must be a child of this process."""
+
+    def __init__(self, pid: int, channel: socket.socket, *, is_ready: bool) -> None:
+        self._pid = pid
+        self._channel = channel
+        self._is_ready = is_ready
+        self._owner = os.getpid(), os.geteuid()
+        self._lock = threading.Lock()
+
+    @classmethod
+    def start(cls) -> "Server":
+        """Start a server. It imports in the background."""
+        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        # The last argument reserves room for the command lines of the forked processes.
+        words = [sys.executable, "-P", "-m", "tests.tools.forking.server", TITLE, " " * TITLE_BYTES_MAX]
+        with theirs:
+            streams = [(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)]
+            pid = os.posix_spawn(sys.executable, words, _ENVIRONMENT, file_actions=streams, setpgroup=0)
+        return cls(pid, ours, is_ready=False)
+
+    @property
+    def is_ours(self) -> bool:
+        """False after this process has forked or changed its user."""
+        return self._owner == (os.getpid(), os.geteuid())
+
+    def wait_until_ready(self) -> None:
+        with self._lock:
+            self._is_ready = self._is_ready or self._channel.recv(1) != b""
+        assert self._is_ready, "the fork server failed to start; see its traceback on stderr"
+
+    def fork(self, request: Request, streams: list[int]) -> int:
+        """Start a child of this process, and return its process id."""
+        self.wait_until_ready()
+        reading, writing = os.pipe()
+        with self._lock, _adopting_orphans(), open(reading, "rb") as reply:
+            with open(writing, "wb"):
+                socket.send_fds(self._channel, [json.dumps(vars(request)).encode()], [*streams, writing])
+            # The pipe closes once the process is set up and its temporary parent has exited.
+            return int(reply.read())
+
+    def stop(self) -> None:
+        self._channel.close()
+        os.kill(self._pid, signal.SIGKILL)
+        os.waitpid(self._pid, 0)
+
+
+class Launcher:
+    """Replaces exec with a fork for the commands that the server can run. The server starts on first use."""
+
+    def __init__(self) -> None:
+        self.is_enabled = False
+        self.server: Server | None = None
+        self._lock = threading.Lock()
+
+    def install(self) -> None:
+        """Hook into `subprocess` and `asyncio`."""
+        subprocess.Popen._execute_child = lambda *arguments: self._execute(*arguments)
+        asyncio.create_subprocess_exec = self._create_subprocess
+
+    def stop(self) -> None:
+        if self.server is not None:
+            self.server.stop()
+            self.server = None
+
+    def _server_for(self, words: list[str], environment: Mapping[str, str] | None) -> Server | None:
+        if not self.is_enabled or not _can_fork(words, os.environ if environment is None else environment):
+            return None
+        with self._lock:
+            self.server = self.server or Server.start()
+        return self.server if self.server.is_ours else None
+
+    def _execute(self, process: subprocess.Popen[Any], *arguments: Any) -> None:
+        given = inspect.signature(_execute_child).bind(process, *arguments).arguments
+        special = ("executable", "preexec_fn", "pass_fds", "shell", "gid", "gids", "uid")
+        is_plain = isinstance(given["args"], list | tuple) and not any(given[name] for name in special)
+        words = [os.fsdecode(word) for word in given["args"]] if is_plain else []
+        server = self._server_for(words, given["env"])
+        if server is None:
+            _execute_child(process, *arguments)
+            return
+        ends = [given[name] for name in ("p2cread", "c2pwrite", "errwrite")]
+        streams = [number if end == -1 else end for number, end in enumerate(ends)]
+        process.pid = server.fork(_request(words, given), streams)
+        process._child_created = True
+        pipes = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
+        process._close_pipe_fds(*(given[name] for name in pipes))
+
+    async def _create_subprocess(self, *words: Any, **options: Any) -> asyncio.subprocess.Process:
+        server = self._server_for([os.fsdecode(word) for word in words], options.get("env"))
+        if server is None:
+            return await _create_subprocess_exec(*words, **options)
+        # Members in this process must keep running while the server imports.
+        await asyncio.to_thread(server.wait_until_ready)
+        if isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop):
+            return await _create_subprocess_exec(*words, **options)
+        return await _create_with_popen(words, **options)
+
+
+LAUNCHER = Launcher()
+
+
+def children(process: psutil.Process | None = None) -> list[psutil.Process]:
+    """All descendants of a process, by default this one, except fork servers."""
+    return [child for child in (process or psutil.Process()).children(recursive=True) if not _is_server(child)]
+
+
+def _is_server(process: psutil.Process) -> bool:
+    try:
+        return TITLE in process.cmdline()
+    except psutil.Error:
+        return False
+
+
+def _can_fork(words: list[str], environment: Mapping[str, str]) -> bool:
+    if words[:1] != [sys.executable] or len(os.fsencode(" ".join(words))) >= TITLE_BYTES_MAX:
+        return False
+    startup = {name: value for name, value in environment.items() if name.startswith(_READ_AT_STARTUP)}
+    paths = set(startup.pop("PYTHONPATH", str(ROOT)).split(os.pathsep))
+    is_same_startup = paths == {str(ROOT)} and startup.items() <= _ENVIRONMENT.items()
+    return is_same_startup and (words[1:4] == COMMAND or words[1:] == WORKER)
+
+
+def _request(words: list[str], given: Mapping[str, Any]) -> Request:
+    environment = os.environ if given["env"] is None else given["env"]
+    group = os.getpgrp() if given["process_group"] == -1 else given["process_group"]
+    status = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
+    return Request(
+        words,
+        {name: os.fsdecode(value) for name, value in environment.items()},
+        os.path.realpath(given["cwd"] or ".", strict=True),
+        None if given["start_new_session"] else group,
+        int(status["Umask"], 8) if given["umask"] == -1 else given["umask"],
+        [(limit, *resource.getrlimit(limit)) for limit in _LIMITS],
+        [number for number in signal.Signals if signal.getsignal(number) == signal.SIG_IGN],
+    )
+
+
+@contextmanager
+def _adopting_orphans() -> Iterator[None]:
+    """Become the parent of descendants whose parent exits. The server forks twice, which hands us the process."""
+    prctl = ctypes.CDLL(None).prctl
+    prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
+    try:
+        yield
+    finally:
+        prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(0))
+
+
+async def _create_with_popen(
+    words: tuple[Any, ...], stdin: Any = None, stdout: Any = None, stderr: Any = None, **options: Any
+) -> asyncio.subprocess.Process:
+    """`create_subprocess_exec` with asyncio's own transport, because that of uvloop bypasses `Popen`."""
+    loop = asyncio.get_running_loop()
+    protocol = asyncio.subprocess.SubprocessStreamProtocol(limit=1 << 16, loop=loop)
+    connected = loop.create_future()
+    transport = _UnixSubprocessTransport(loop, protocol, words, False, stdin, stdout, stderr, 0, connected, **options)
+    process = transport.get_extra_info("subprocess")
+    watched = os.pidfd_open(process.pid)
+
+    def reap() -> None:
+        loop.remove_reader(watched)
+        os.close(watched)
+        transport._process_exited(process.wait())
+
+    loop.add_reader(watched, reap)
+    await connected
+    return asyncio.subprocess.Process(transport, protocol, loop)
