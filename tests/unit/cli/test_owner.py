@@ -11,7 +11,7 @@ import pytest
 
 import node
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root becomes another user")
+pytestmark = [pytest.mark.skipif(os.geteuid() != 0, reason="only root becomes another user"), pytest.mark.real_exec]
 
 NOBODY = 65_534
 
