@@ -156,7 +156,7 @@ class Data:
         Args:
             table: A file, or the name of a data set in the vault.
             out: The output file, or None for a preview.
-            conversions: The conversion rules as TOML text; see docs/settings.md.
+            conversions: The conversion rules as TOML text; see docs/reference/conversions-file.md.
             schema: A schema that sets the output's column types, and against which the output is validated.
 
         Raises:

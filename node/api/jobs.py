@@ -189,7 +189,7 @@ class Jobs:
     ) -> Outcome:
         """Propose a job. The file's contents, except comments, become permanently visible to all members.
 
-        Keyword arguments override the file; docs/settings.md describes both.
+        Keyword arguments override the file; see docs/reference/job-file.md.
 
         Args:
             file: The job file, in TOML or JSON.

@@ -43,10 +43,15 @@ class AmountSpec(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     cpu: Annotated[int, Field(ge=0)] = 0
+    """Cores. If 0, one for each GPU."""
     memory: str = ""
+    """Memory, such as `16 GB`. Default: 1 GB for each core."""
     gpu: Annotated[int, Field(ge=0)] = 0
+    """GPUs."""
     storage: str = "0 MB"
+    """Space for replicas of data sets."""
     bandwidth: str = ""
+    """The limit for other members' traffic, such as `100 Mbit/s`. Leases can reserve parts of it. Default: no limit."""
 
     @property
     def amount(self) -> Amount:
@@ -57,16 +62,21 @@ class AmountSpec(BaseModel):
 
 
 class OfferFile(AmountSpec):
-    """The fields of an offer file."""
+    """The TOML file that `lepton resource offer` reads. Unknown fields are errors.
+
+    The amounts are the total that you lend to all other members. See docs/tasks.md#lend-your-machines.
+    """
 
     orgs: Annotated[list[str], Field(alias="for")] = []
+    """The members that may lease it, such as `["north", "west"]`. Default: all."""
     hours: Annotated[str, Field(pattern="^([01][0-9]|2[0-3]):[0-5][0-9]-([01][0-9]|2[0-3]):[0-5][0-9]$")] = (
         "00:00-00:00"
     )
-    """In UTC."""
+    """A time window in UTC, such as `18:00-06:00`. No new work starts outside it. Default: the whole day."""
     lease: AmountSpec | None = None
     """The limit for a single lease. Defaults to the whole offer."""
     longest: str = "1 d"
+    """The maximum duration of a lease."""
 
 
 class Resources:

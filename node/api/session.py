@@ -46,7 +46,9 @@ class Question:
     rows: tuple[tuple[object, ...], ...] = ()
     """The data that will be permanently visible to all members; empty if nothing is published."""
     subject: str = ""
+    """What `rows` describe."""
     columns: tuple[str, ...] = ("", "")
+    """The headings of `rows`."""
     words: str = "Publish this permanently to all members?"
 
 

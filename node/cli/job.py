@@ -102,7 +102,7 @@ def propose(
     Training starts once all participants have approved the job. The job file, without its comments, is recorded
     permanently on the ledger, where all members can read it.
 
-    To draft a job file, run `lepton job new`. The format is described in docs/settings.md.
+    To draft a job file, run `lepton job new`. The format is described in docs/reference/job-file.md.
 
     Example: lepton job propose job.toml --rounds 10
     """

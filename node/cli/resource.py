@@ -23,7 +23,9 @@ BAR_CHARACTERS = 30
 @commands.command()
 def offer(
     context: typer.Context,
-    file: Annotated[Path | None, typer.Argument(help="The offer file (TOML). See docs/tasks.md.")] = None,
+    file: Annotated[
+        Path | None, typer.Argument(help="The offer file (TOML). See docs/reference/offer-file.md.")
+    ] = None,
     end: Annotated[
         bool, typer.Option("--end", help="Withdraw your offer. Active leases run until they expire.")
     ] = False,

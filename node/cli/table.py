@@ -97,7 +97,7 @@ def convert(
     """Convert a table to another format, units or column names.
 
     A conversions file can drop, rename and add columns, mark missing values, map categories, and change units and
-    types. Its format is described in docs/settings.md. The output always uses UTF-8, decimal points and ISO dates
+    types. See docs/reference/conversions-file.md. The output always uses UTF-8, decimal points and ISO dates
     (2024-01-31).
 
     Shows the first rows before and after. If a value cannot be converted, it is reported and no file is written.

@@ -43,7 +43,7 @@ FAILURES_SHOWN_MAX = 5
 @commands.command()
 def run(
     context: typer.Context,
-    file: Annotated[Path, typer.Argument(help="The task file (TOML). See docs/tasks.md.")],
+    file: Annotated[Path, typer.Argument(help="The task file (TOML). See docs/reference/task-file.md.")],
     detach: Annotated[bool, typer.Option(help="Start the task and return without waiting for it.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Share the task's files without asking.")] = False,
     json: Json = False,

@@ -15,9 +15,13 @@ class Outcome:
     final: bool
     """Whether the transaction is in a block. The next four fields are valid only then."""
     height: int
+    """The height of its block."""
     accepted: bool
+    """Whether the contract accepted it."""
     code: str
+    """If it was refused, the code of the refusal, such as `purpose-outside`."""
     reason: str
+    """If it was refused, the explanation."""
     notes: tuple[str, ...] = ()
     """Notes for this member's operator about its own data; they are not on the ledger."""
 

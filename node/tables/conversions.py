@@ -1,27 +1,4 @@
-"""Parses a conversions file and applies it to batches of rows.
-
-```toml
-drop = ["patient_id"]                  # columns to leave out
-
-[constant]                             # new columns, the same value in every row
-hospital = "budapest"
-
-[column.chol]
-missing = [0, "?"]                     # values that mean "missing"
-unit = { factor = 38.67, decimals = 1, from = "mmol/l", to = "mg/dl" }    # value * factor + offset, rounded
-rename = "cholesterol_mg_dl"
-
-[column.sex]
-map = { m = "Male", f = "Female" }     # each value's replacement
-otherwise = "missing"                  # for values not named in map: "refuse" (the default), "keep" or "missing"
-
-[column.smoker]
-type = "boolean"                       # boolean, integer, number, text, date or time
-```
-
-A column's steps run in this order: missing, map, unit, type, rename. Unlisted columns are unchanged.
-The operator gives factors and offsets: 1 mmol/l is 38.67 mg/dl for cholesterol, and something else for glucose.
-"""
+"""Parses a conversions file and applies it to batches of rows."""
 
 import tomllib
 from collections.abc import Callable, Mapping, Sequence
@@ -57,33 +34,52 @@ class StrictModel(BaseModel):
 
 
 class Unit(StrictModel):
-    """A unit conversion: value * factor + offset."""
+    """A unit conversion: value · `factor` + `offset`.
+
+    You supply both, because they depend on the quantity: 1 mmol/l is 38.67 mg/dl for cholesterol, but not for glucose.
+    """
 
     factor: float | int = 1
+    """Multiplies the value."""
     offset: float | int = 0
+    """Is added to the product."""
     decimals: Annotated[int, Field(ge=0, le=15)] | None = None
-    """Digits kept after the decimal point; None keeps all."""
+    """Digits kept after the decimal point. Default: all."""
     from_: str = Field(default="", alias="from")
+    """The name of the old unit."""
     to: str = ""
+    """The name of the new unit."""
 
 
 class Conversion(StrictModel):
-    """The conversion steps for one column."""
+    """The steps for one column. They are applied in this order: missing, map, unit, type, rename."""
 
     missing: tuple[Scalar, ...] = Field(default=(), max_length=VALUES_MAX, strict=False)
+    """Values that count as missing."""
     map: Mapping[str, Scalar] = Field(default={}, max_length=VALUES_MAX)
+    """Each value's replacement."""
     otherwise: Literal["refuse", "keep", "missing"] = "refuse"
+    """What to do with a value that `map` doesn't name."""
     unit: Unit | None = None
+    """A unit conversion."""
     type: Type | None = None
+    """The new type."""
     rename: str | None = Field(default=None, min_length=1)
+    """The new name."""
 
 
 class Conversions(StrictModel):
-    """A parsed conversions file."""
+    """The TOML file that `lepton data convert --with` applies. Unknown fields are errors.
+
+    For an example, see docs/settings.md#schemas-and-conversions.
+    """
 
     drop: tuple[str, ...] = Field(default=(), strict=False)
+    """Columns to leave out."""
     constant: Mapping[str, Scalar] = {}
+    """New columns, with the same value in every row."""
     column: Mapping[str, Conversion] = {}
+    """The steps for each column, by name. Other columns are unchanged."""
 
 
 @dataclass(frozen=True, slots=True)

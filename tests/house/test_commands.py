@@ -9,14 +9,7 @@ from pathlib import Path
 import pytest
 from typer.main import get_command
 
-from node.api import resources
-from node.app.folder import settings
-from node.app.formats import schemafile
-from node.app.formats.rules import rulesfile
-from node.app.tasks import taskfile
 from node.cli.main import lepton
-from node.learning.spec import columns, recipe
-from node.tables import conversions
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md")), *sorted(ROOT.glob("node/**/*.md"))]
@@ -76,27 +69,6 @@ def test_every_link_inside_the_project_leads_somewhere(page):
             headings = re.findall(r"^#+ (.*)$", found.read_text(), re.MULTILINE)
             anchors = [re.sub(r"[^\w\- ]", "", one.lower()).replace(" ", "-") for one in headings]
             assert heading in anchors, f"{target}#{heading}"
-
-
-@pytest.mark.parametrize(
-    "part",
-    [
-        *(settings.Settings, settings.Egress, settings.Snapshots, settings.VaultLimits, settings.Models),
-        *(settings.Learning, settings.Tasks, settings.Compute, taskfile.TaskFile, taskfile.Needs, resources.OfferFile),
-        *(recipe.Recipe, columns.Numeric, columns.Categorical, columns.Boolean, recipe.Perceptron, recipe.Training),
-        *(recipe.Program, recipe.Start),
-        *(schemafile.SchemaFile, schemafile.FileColumn),
-        *(conversions.Conversions, conversions.Conversion, conversions.Unit),
-        *(rulesfile.RulePart, rulesfile.OtherwisePart, rulesfile.CasePart),
-        *(rulesfile.AgreementPart, rulesfile.DataPart, rulesfile.CountsPart),
-    ],
-    ids=lambda part: part.__name__,
-)
-def test_every_field_of_a_file_that_people_write_is_in_the_manual(part):
-    page = (ROOT / "docs" / "settings.md").read_text()
-
-    names = [field.alias or name for name, field in part.model_fields.items()]
-    assert [name for name in names if not re.search(rf"(?<![\w-]){name}(?![\w-])", page)] == []
 
 
 def test_scripts_named_in_documents_exist_and_are_executable():

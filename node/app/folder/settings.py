@@ -109,22 +109,23 @@ class _Strict(BaseModel):
 
 
 class Egress(_Strict):
-    """`[egress]`: limits for the model updates that this organisation sends, regardless of the job."""
+    """Limits on what this member sends, regardless of the job. See docs/privacy.md#the-egress-policy."""
 
     norm_max: Annotated[float, Field(gt=0, allow_inf_nan=False)] | None = None
-    """Updates are clipped to this L2 norm before they are committed."""
+    """Model updates are clipped to this L2 norm before they are committed."""
     values_max: Annotated[int, Field(gt=0)] | None = None
-    """Updates with more values are not sent."""
+    """The most values that a job's updates may have. Checked at approval, and again before an update is sent."""
     require_secure: Annotated[bool, Field(strict=True)] = False
     """Whether jobs must use secure aggregation."""
     epsilon_max: Annotated[float, Field(ge=0.01, le=1000, strict=True)] | None = None
     """Each job must use differential privacy, with at most this ε at `delta`."""
     delta: Annotated[float, Field(ge=1e-30, le=0.01, strict=True)] = DEFAULT_DELTA
-    """The δ at which jobs are compared with `epsilon_max`, whatever δ they state."""
+    """The δ to which a job's guarantee is converted for the comparison with `epsilon_max`, so that a large δ gains it
+    nothing."""
     contributors_min: Annotated[int, Field(ge=1, le=PARTICIPANTS_MAX, strict=True)] = 1
-    """Each job must require at least this many contributors per round."""
+    """Each job's `minimum` must be at least this."""
     allow_open_columns: Annotated[bool, Field(strict=True)] = True
-    """Whether jobs may share the names of categories that their recipe does not list."""
+    """Whether jobs may share the names of your categories. See docs/drafting.md#open-columns."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -134,7 +135,7 @@ class Egress(_Strict):
 
 
 class Snapshots(_Strict):
-    """`[snapshots]`: when this member makes and uses snapshots of the state."""
+    """When this member makes and uses snapshots of the state."""
 
     every: Annotated[int, Field(ge=0)] = 2_000
     """The number of blocks between snapshots; 0 disables them."""
@@ -145,49 +146,52 @@ class Snapshots(_Strict):
 
 
 class VaultLimits(_Strict):
-    """`[vault]`: what this member stores for others."""
+    """What this member stores for others."""
 
     replica_bytes: Annotated[int, Field(ge=0)] = 10 << 30
-    """The space for encrypted replicas of others' data sets, by default 10 GiB. Further replicas are declined.
-
-    Half of it is reserved for the other members in equal shares; the rest is first come, first served."""
+    """The space for encrypted replicas of other members' data sets, by default 10 GiB. Half is reserved in equal shares
+    for the other members; the rest is first come, first served."""
 
 
 class Models(_Strict):
-    """`[models]`: checkpoint retention."""
+    """Checkpoint retention."""
 
     keep: Annotated[int, AfterValidator(_check_models_kept)] = 20
-    """The number of recent rounds whose models are kept for each job, in addition to the best; 0 keeps all."""
+    """The number of recent rounds whose models are kept for each job, in addition to the best model. At least 4, or 0
+    to keep all."""
 
 
 class Learning(_Strict):
-    """`[learning]`: the processes that train this member's models."""
+    """The processes that train this member's models."""
 
     memory_mb: Annotated[int, Field(ge=500)] | None = None
-    """The combined memory limit of each job's processes; their libraries take about 300 MB."""
+    """The combined memory limit of each job's processes; their libraries take about 300 MB. See
+    docs/programs.md#memory-limits."""
     device: Literal["auto", "cpu", "cuda", "mps"] = "auto"
-    """The device for large models: `auto` selects a GPU if PyTorch can use one, otherwise the CPU."""
+    """The device for models with over 100,000 parameters. `auto` selects a GPU if PyTorch can use one, and otherwise
+    the CPU."""
     threads: Annotated[int, Field(ge=1)] | None = None
-    """CPU threads for large models, at lower priority than the daemon. None: `OMP_NUM_THREADS`, or all cores."""
+    """CPU threads for such models, at a lower priority than the daemon. Default: `OMP_NUM_THREADS`, or all cores."""
     files: str | None = None
-    """The folder with programs' extra files, such as pretrained weights. Relative to the member's folder."""
+    """The folder with programs' extra files, such as pretrained weights."""
     unconfined: bool = False
-    """Whether other members' programs may run without a sandbox if none is available."""
+    """Whether programs may run without the sandbox where bubblewrap doesn't work. They can then read the member's keys.
+    Where it works, it is always used."""
     workers: Annotated[int, Field(ge=1, le=64)] = 1
-    """The number of ranks that train each job with DistributedDataParallel."""
+    """The number of ranks that train with DistributedDataParallel. See docs/distributed-training.md#several-ranks."""
     engine: Literal["local", "dask"] = "local"
     """Where jobs train: on this machine, or on the cluster in `[compute]`."""
 
 
 class MetricsAddress(_Strict):
-    """`[metrics]`: the Prometheus endpoint."""
+    """The Prometheus endpoint. See docs/monitoring.md."""
 
     listen: Annotated[str, AfterValidator(_check_address)] | None = None
-    """`host:port` on which `/metrics` is served, without authentication. None disables it."""
+    """`host:port` on which `/metrics` is served, without authentication. Off by default."""
 
 
 class Tasks(_Strict):
-    """`[tasks]`: limits on the results of other members' tasks on this organisation's data."""
+    """Limits on the results of other members' tasks on this organisation's data."""
 
     result_bytes: Annotated[int, Field(ge=1)] = 1 << 20
     """Larger results, including their files, are not released."""
@@ -196,15 +200,16 @@ class Tasks(_Strict):
 
 
 class Web(_Strict):
-    """`[web]`: the dashboard that the daemon serves."""
+    """The dashboard that the daemon serves. See docs/dashboard.md."""
 
     enabled: bool = True
+    """Whether the daemon serves the dashboard."""
     listen: Annotated[str, AfterValidator(_check_address)] | None = None
-    """`host:port`. None: a free port on 127.0.0.1, chosen at each start."""
+    """`host:port`. Default: a free port on 127.0.0.1, chosen at each start."""
     upload_bytes: Annotated[int, Field(ge=1)] = 1 << 30
-    """The size limit for a file that is uploaded in the dashboard."""
+    """The size limit for a file that is uploaded in the dashboard, by default 1 GiB."""
     url: Annotated[str, AfterValidator(_check_public_url)] | None = None
-    """The address that browsers use, if it differs from `listen`, such as that of a reverse proxy."""
+    """The address at which browsers reach the dashboard through a reverse proxy. Needs `listen`."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -214,14 +219,15 @@ class Web(_Strict):
 
 
 class Network(_Strict):
-    """`[network]`: how this member connects to the others."""
+    """How this member connects to the others. See docs/firewalls.md#use-a-proxy."""
 
     proxy: Annotated[str, AfterValidator(_check_proxy)] | None = None
-    """`http://host:port` of a proxy that supports CONNECT. None: connect directly, whatever the environment says."""
+    """`http://host:port` of an HTTP proxy that supports CONNECT. Proxy environment variables are ignored."""
     no_proxy: tuple[Annotated[str, AfterValidator(_check_no_proxy)], ...] = ()
-    """Domains, IP addresses and CIDR ranges that are reached directly."""
+    """Domains (with their subdomains), IP addresses and CIDR ranges to reach directly, such as `["north.example",
+    "10.0.0.0/8"]`. Ranges only match peers that publish an IP address. Loopback is always direct."""
     proxy_credentials_file: str | None = None
-    """A file with `USER:PASSWORD`. Relative to the member's folder."""
+    """A file with `USER:PASSWORD` for the proxy. Other users must not be able to read it."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -231,18 +237,27 @@ class Network(_Strict):
 
 
 class Settings(_Strict):
-    """The contents of `node.toml`. Each TOML table is a nested model."""
+    """A member's settings, which `lepton init` creates in its folder. Unknown fields are errors.
+
+    The daemon reads the file at startup. Changes need a restart, except that a newly added `join_listen` takes effect
+    within seconds. Paths are relative to the member's folder.
+    """
 
     org: Annotated[str, AfterValidator(_check_org)]
+    """The organisation's name: 1 to 63 characters from `a-z`, `0-9`, `-` and `_`, starting with a letter or digit."""
     listen: str
-    """`host:port` to listen on. Others connect to the addresses on the card."""
+    """`host:port` that the daemon binds. Peers connect to the addresses on the member's card."""
     join_listen: str | None = None
-    """`host:port` on which organisations that are not members can send their cards. None: no such port."""
+    """`host:port` where invited organisations fetch the network's details and apply to join. `lepton init
+    --join-listen` sets it, as does `lepton network invite` if it is missing."""
     announce: bool = False
-    """Whether others on the local network can see this organisation: `lepton network discover`."""
+    """Whether `lepton network discover` shows this organisation on the local network, on the interfaces where it
+    listens."""
     passphrase_file: str | None = None
-    """Relative to the folder. None: the passphrase comes from a systemd credential, or is asked for."""
+    """The file with the passphrase of the keys. If unset, the daemon uses the systemd credential `lepton-passphrase`,
+    or prompts."""
     log_level: Literal["debug", "info", "warning", "error"] = "info"
+    """The lowest level that the daemon logs."""
     network: Network = Network()
     egress: Egress = Egress()
     snapshots: Snapshots = Snapshots()

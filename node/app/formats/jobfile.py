@@ -76,8 +76,8 @@ def _require_org(name: object) -> object:
 class JobFile(StrictModel):
     """A training job, in TOML if the file's name ends in `.toml`, and otherwise in JSON.
 
-    Unknown top-level fields are ignored with a warning, unless they resemble a setting of `[aggregation]` or
-    `[privacy]`.
+    `lepton job new` drafts one; for an example, see docs/privacy.md#propose-and-review. Unknown fields are errors. At
+    the top level, they are ignored with a warning, unless they resemble a setting of `[aggregation]` or `[privacy]`.
     """
 
     model_config = ConfigDict(extra="ignore")
@@ -95,7 +95,7 @@ class JobFile(StrictModel):
     """
     # Not a `Recipe`: the ledger gets the fields as they were written, without the defaults.
     recipe: dict[str, Any]
-    """The features, model and training settings."""
+    """The features, model and training settings: see `[recipe]` below."""
     participants: Sequence[Annotated[OrgId, BeforeValidator(_require_org)]] = ()
     """The members that train, such as `["north", "south"]`; at most 64. Default: all. `--participant` overrides it."""
     minimum: int | None = Field(default=None, ge=1, le=PARTICIPANTS_MAX)

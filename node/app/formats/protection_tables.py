@@ -49,7 +49,8 @@ class AggregationTable(StrictModel):
     Larger changes are clipped. The precision is 2⁻²¹ of the smallest power of two that is at least this large.
     """
     momentum: float = Field(default=0.0, ge=0, le=0.999999)
-    """Server momentum (FedAvgM)."""
+    """Server momentum (FedAvgM): adds this share of the previous round's change to the new model, except for
+    buffers."""
 
     @field_validator("secure", mode="before")
     @classmethod

@@ -41,25 +41,42 @@ class StrictModel(BaseModel):
 
 
 class FileColumn(StrictModel):
-    """A `[[column]]` of the file."""
+    """One column of the table."""
 
     name: str
+    """The column's name."""
     type: str
+    """`boolean`, `integer`, `number`, `text`, `date` (2013-01-31) or `time` (a date with a time of day)."""
     unit: str = ""
+    """The unit, as documentation for readers."""
     least: Bound | None = None
+    """The minimum of an `integer` or `number`."""
     most: Bound | None = None
+    """The maximum of an `integer` or `number`."""
     categories: Annotated[tuple[str | int, ...], Field(strict=False)] = ()
+    """The allowed values of a `text` or `integer` column. Default: any value."""
     meaning: str = ""
+    """Documentation for readers."""
     required: bool = True
+    """Whether a data set must have the column."""
     nullable: bool = False
+    """Whether values may be missing."""
 
 
 class SchemaFile(StrictModel):
-    """The whole file."""
+    """The TOML file that `lepton schema register` reads. Unknown fields are errors.
+
+    `lepton schema new` drafts it from your rows, without categories that fewer than five rows have, because they could
+    identify individuals. For an example, see docs/settings.md#schemas-and-conversions.
+    """
 
     name: str
+    """The schema's versions are called `owner/name/1`, `owner/name/2` and so on, and are immutable. `owner/name` means
+    the newest."""
     about: str = ""
+    """A description for readers."""
     column: Annotated[tuple[FileColumn, ...], Field(strict=False)]
+    """The table's columns."""
 
 
 def read_schema_file(path: Path) -> Register:

@@ -54,29 +54,43 @@ class Needs(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     cpu: Annotated[int, Field(ge=1)] = 1
+    """Cores."""
     memory: str = "1 GB"
+    """The limit for all of the item's processes. See docs/programs.md#memory-limits."""
     gpu: Annotated[int, Field(ge=0)] = 0
+    """GPUs."""
 
 
 class TaskFile(BaseModel):
-    """The fields of a task file."""
+    """The TOML file that `lepton task run` reads. Unknown fields are errors. For examples, see docs/tasks.md."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     program: str
-    """A built-in program's name, a .py file or folder next to the task file, or an allowed program's digest prefix."""
+    """A built-in program's name, a `.py` file or folder next to the task file, or the SHA-256 (or a prefix of it) of a
+    program that you have allowed."""
     name: str = ""
+    """What members see in `lepton task list`. Default: the program's name."""
     data: list[str] = []
+    """Data sets, as `owner/name`. Each is one item, which runs where the data is stored."""
     purpose: str = ""
-    """The purpose of using the data, as stated in the grants."""
+    """What `data` is used for. It must match the grants."""
     files: list[str] = []
-    """Paths relative to the task file. The files are sent to every member that runs an item."""
+    """Files that the program reads, relative to the task file: up to 256 MiB each, and 2 GiB for one item. They are
+    sent to every member that runs an item."""
     split: int | list[Any] | str | None = None
+    """How to split the task into items: a count, a list, `"files"` for one item per file, or `"rows:10000"` for chunks
+    of the table in `files`. Default: the program's own `split`. A task with no items completes immediately."""
     config: dict[str, JsonValue] = {}
+    """Values that are passed to the program's functions."""
     needs: Needs = Needs()
+    """The resources for one item."""
     start_within: str = "30 min"
+    """If no item has started by then, the task ends and reports why."""
     run_at_most: str = "2 h"
+    """The task's time limit. Completed results are kept."""
     tolerance: Annotated[float, Field(ge=0, le=1)] = 1e-6
+    """The relative tolerance for numbers when an item is rerun for verification."""
 
 
 def read_task_file(path: Path) -> TaskFile:

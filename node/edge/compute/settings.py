@@ -10,32 +10,39 @@ CLOUDS = "dask_cloudprovider."
 
 
 class Compute(BaseModel):
-    """By default items run on this machine; `scheduler` or `cluster` name a Dask cluster."""
+    """Where task items run: on this machine, unless `scheduler` or `cluster` names a Dask cluster.
+
+    In a container, cgroup limits (v1 or v2) are the machine's size. See docs/distributed-training.md#a-dask-cluster.
+    """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     cpu: Annotated[int, Field(ge=1)] | None = None
-    """The number of cores that tasks may use. The default is all."""
+    """The cores that tasks may use. Default: all. `cluster` requires it, as the cluster's total."""
     memory_mb: Annotated[int, Field(ge=100)] | None = None
+    """The memory that tasks may use. Default: all. `cluster` requires it, as the cluster's total."""
     gpu: Annotated[int, Field(ge=0)] | None = None
+    """The GPUs that tasks may use. Default: all."""
     scheduler: str | None = None
     """The address of a running Dask scheduler, such as `tls://host:8786`."""
     ca_file: str | None = None
     """The CA certificate for TLS. Like `cert_file` and `key_file`, it is relative to the member's folder."""
     cert_file: str | None = None
+    """The client's TLS certificate for the scheduler."""
     key_file: str | None = None
+    """The key of that certificate."""
     cluster: str | None = None
-    """The class of a Dask cluster to start on demand, such as `distributed.LocalCluster`."""
+    """Instead of `scheduler`: the class of a Dask cluster to start on demand, such as `distributed.LocalCluster`."""
     arguments: dict[str, Any] = {}
     """Keyword arguments for the cluster class."""
     price: Annotated[float, Field(ge=0)] = 0.0
-    """The hourly price of each machine in the cluster."""
+    """The hourly price of each machine in the cluster. Cloud clusters require it."""
     budget: Annotated[float, Field(gt=0)] | None = None
-    """The monthly spending limit, at which the cluster is shut down."""
+    """The monthly spending limit, at which the cluster is shut down. Cloud clusters require it."""
     idle_s: Annotated[int, Field(ge=1)] = 600
-    """The idle time after which the cluster is shut down."""
+    """The cluster shuts down after this many idle seconds."""
     start_s: Annotated[int, Field(ge=1)] = 900
-    """How long the cluster may take to start."""
+    """The cluster's startup timeout, in seconds."""
     environment: tuple[str, ...] = ()
     """Environment variables to pass from the daemon to the cluster class, such as `AWS_PROFILE`."""
 

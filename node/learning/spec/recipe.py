@@ -254,7 +254,10 @@ class Recipe(StrictModel):
     Optional with `load_data`: the program then defines its own targets and loss.
     """
     columns: tuple[Column, ...] = Field(default=(), max_length=COLUMNS_MAX)
-    """The features, in order. Other columns of the data are ignored. Empty if the program has `load_data`."""
+    """The features, in order. Other columns of the data are ignored. Empty if the program has `load_data`.
+
+    A column may be empty at some members, but it is rejected if no member has enough values.
+    """
     clip: float = Field(default=10.0, gt=0, le=1000)
     """Standardized values are clipped to [-clip, clip]."""
     model: Model

@@ -1,28 +1,4 @@
-"""Reads and checks the TOML file in which an organisation writes its contract.
-
-::
-
-    name = "patients-access"
-    data = ["patients"]                       # your data sets that this contract governs
-
-    [dates]                                   # times that conditions can use as dates.<name>
-    opening = 2027-01-01T00:00:00Z
-
-    [[rule]]                                  # the first rule whose condition is true decides
-    when = 'requester == "north" && now_ms >= dates.opening'
-    then = "allow"
-
-    [otherwise]                               # if no condition is true
-    then = "refuse"                           # or "error", for a request that makes no sense
-    words = "Ask north."                      # a message to the requester
-
-    [[case]]                                  # an example for testing, which is not published
-    name = "north asks in time"
-    requester = "north"
-    now = 2027-03-01T00:00:00Z
-    expect = "allow"
-    line = 1                                  # the rule that must decide; 0 stands for [otherwise]
-"""
+"""Reads and checks the TOML file in which an organisation writes its contract."""
 
 import datetime
 import re
@@ -86,74 +62,117 @@ class _StrictModel(BaseModel):
 
 
 class RulePart(_StrictModel):
-    """`[[rule]]`."""
+    """A rule. The first whose condition is true decides."""
 
     when: str
+    """A condition in CEL. See docs/access-rules.md#variables."""
     then: Says
+    """The decision."""
     words: str = ""
+    """A message for the requester."""
 
 
 class OtherwisePart(_StrictModel):
-    """`[otherwise]`."""
+    """The decision if no rule matches."""
 
     then: Says
+    """The decision."""
     words: str = ""
+    """A message for the requester."""
 
 
 class AgreementPart(_StrictModel):
-    """The agreement in a case."""
+    """The agreement that a test case's request names."""
 
     id: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")] = "00" * 32
+    """Its id: 64 hexadecimal digits."""
     title: str = ""
+    """Its title."""
     parties: list[str] = []
+    """The organisations that signed it."""
     purposes: list[str] = []
+    """The purposes that it covers."""
     operations: list[str] = []
+    """The operations that it covers."""
     in_force: bool = True
+    """Whether it is in force."""
     expires: Moment = 4_102_444_800_000
+    """When it expires, as a TOML date or time. Default: 2100-01-01."""
 
 
 class DataPart(_StrictModel):
-    """The data set in a case."""
+    """The published description of a test case's data set."""
 
     name: str | None = None
+    """Its name. Default: the contract's first data set."""
     kind: str = "csv"
+    """Its format."""
     label: str = ""
+    """Its short description."""
     purpose: str = ""
+    """What it may be used for."""
     schema_: str = Field(default="", alias="schema")
+    """Its schema."""
     version: int = 1
+    """Its version."""
 
 
 class CountsPart(_StrictModel):
     """How often data was granted and fetched before a case."""
 
     granted: int = 0
+    """Earlier grants to this requester."""
     fetched: int = 0
+    """Earlier fetches by this requester."""
     granted_all: int = 0
+    """Earlier grants to all requesters."""
     fetched_all: int = 0
+    """Earlier fetches by all requesters."""
 
 
 class CasePart(_StrictModel):
-    """`[[case]]`."""
+    """A test case for `lepton contract test`. It is not published."""
 
     name: str
+    """The case's name."""
     requester: str
+    """The requesting organisation."""
     expect: Says
+    """The expected decision."""
     line: int | None = None
+    """The number of the rule that must decide; 0 is `[otherwise]`. Default: any."""
     purpose: str = ""
+    """The request's purpose."""
     operation: str = "train"
+    """The request's operation."""
     now: Moment = 1_767_225_600_000
+    """The block time, as a TOML date or time. Default: 2026-01-01."""
     agreement: AgreementPart | None = None
+    """The agreement that the request names, if any."""
     data: DataPart = Field(default_factory=lambda: DataPart.model_validate({}))
+    """The requested data set."""
     counts: CountsPart = CountsPart()
+    """Its earlier grants and fetches."""
 
 
-class _File(_StrictModel):
+class ContractFile(_StrictModel):
+    """The TOML file that `lepton contract deploy` reads. Unknown fields are errors.
+
+    For a complete example, see docs/access-rules.md.
+    """
+
     name: str
+    """The contract's name."""
     data: list[str]
+    """Your data sets that the contract governs."""
     dates: dict[str, Moment] = {}
+    """TOML dates or times, which conditions refer to as `dates.NAME`. Without a zone, they are UTC."""
     rule: list[RulePart] = []
+    """The rules, in order."""
     otherwise: OtherwisePart
+    """The decision if no rule matches."""
     case: list[CasePart] = []
+    """Local test cases."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +191,7 @@ def read_rules(path: Path) -> RulesFile:
         raise RulesFileError(f"{path} has more than {FILE_BYTES_MAX >> 10} KiB, which is too large for a contract")
     try:
         source = path.read_text("utf-8-sig")
-        parsed = _File.model_validate(tomllib.loads(source))
+        parsed = ContractFile.model_validate(tomllib.loads(source))
     except UnicodeDecodeError as error:
         raise RulesFileError(f"{path} is not UTF-8 text") from error
     except ValidationError as error:
@@ -212,7 +231,7 @@ def _condition_problems(file: RulesFile) -> list[FileProblem]:
     return problems
 
 
-def _rule_set(parsed: _File) -> RuleSet:
+def _rule_set(parsed: ContractFile) -> RuleSet:
     return RuleSet(
         name=parsed.name,
         data=tuple(sorted(parsed.data)),

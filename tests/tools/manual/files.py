@@ -1,0 +1,77 @@
+"""The references of the files that users write, from the models that parse them."""
+
+from collections.abc import Iterator, Mapping
+
+from pydantic import BaseModel
+
+from node.api import resources
+from node.app.folder import settings
+from node.app.formats import jobfile, program_table, protection_tables, schemafile
+from node.app.formats.rules import rulesfile
+from node.app.tasks import taskfile
+from node.learning.spec import columns, recipe
+from node.tables import conversions
+from tests.tools.manual.docstrings import markdown
+from tests.tools.manual.fields import fields_table
+
+Sections = Mapping[str, type[BaseModel]]
+"""Models by heading. The first is the whole file, and its heading is the page's title."""
+
+NODE_TABLES = {
+    f"`[{name}]`": type(field.default)
+    for name, field in settings.Settings.model_fields.items()
+    if isinstance(field.default, BaseModel)
+}
+PAGES: Mapping[str, Sections] = {
+    "node-toml.md": {"node.toml": settings.Settings, **NODE_TABLES},
+    "job-file.md": {
+        "Job file": jobfile.JobFile,
+        "`[aggregation]`": protection_tables.AggregationTable,
+        "`[privacy]`": recipe.PrivacySettings,
+        "`[recipe]`": recipe.Recipe,
+        "`[recipe.training]`": recipe.Training,
+        "Linear model": recipe.Logistic,
+        "MLP": recipe.Perceptron,
+        "Program": recipe.Program,
+        "Program from a file": program_table.ProgramTable,
+        "Numeric column": columns.Numeric,
+        "Categorical column": columns.Categorical,
+        "Boolean column": columns.Boolean,
+        "Date column": columns.Date,
+        "Survival label": columns.Survival,
+        "Temporal split": recipe.Latest,
+        "`[recipe.metric]`": recipe.Metric,
+        "`[recipe.start]`": recipe.Start,
+        "`[recipe.privacy]`": recipe.Privacy,
+    },
+    "task-file.md": {"Task file": taskfile.TaskFile, "`needs`": taskfile.Needs},
+    "offer-file.md": {"Offer file": resources.OfferFile, "`lease`": resources.AmountSpec},
+    "schema-file.md": {"Schema file": schemafile.SchemaFile, "`[[column]]`": schemafile.FileColumn},
+    "conversions-file.md": {
+        "Conversions file": conversions.Conversions,
+        "`[column.NAME]`": conversions.Conversion,
+        "`unit`": conversions.Unit,
+    },
+    "contract-file.md": {
+        "Contract file": rulesfile.ContractFile,
+        "`[[rule]]`": rulesfile.RulePart,
+        "`[otherwise]`": rulesfile.OtherwisePart,
+        "`[[case]]`": rulesfile.CasePart,
+        "`[case.agreement]`": rulesfile.AgreementPart,
+        "`[case.data]`": rulesfile.DataPart,
+        "`[case.counts]`": rulesfile.CountsPart,
+    },
+}
+
+
+def pages() -> dict[str, Iterator[str]]:
+    """The blocks of each page, by file name."""
+    return {name: _page(sections) for name, sections in PAGES.items()}
+
+
+def _page(sections: Sections) -> Iterator[str]:
+    headings = {model.__name__: heading for heading, model in sections.items()}
+    for number, (heading, model) in enumerate(sections.items()):
+        yield f"{'##' if number else '#'} {heading}"
+        yield markdown(model.__doc__)
+        yield fields_table(model, headings)
