@@ -1,4 +1,4 @@
-"""Ten thousand inputs for every reader of foreign bytes, the same in each run, and those that failed once."""
+"""Fuzzes every parser of untrusted bytes with a fixed seed, and replays the inputs that once failed."""
 
 from pathlib import Path
 
@@ -6,7 +6,8 @@ import pytest
 
 from tests.tools.fuzz import TARGETS, Target, run_target
 from tests.tools.fuzz.command import main
-from tests.tools.fuzz.run import feed_one
+from tests.tools.fuzz.run import BATCH, feed_one
+from tests.tools.variants import sample
 
 INPUTS = 10_000
 KEPT = sorted((Path(__file__).parent / "kept").glob("*/*"))
@@ -14,11 +15,12 @@ KEPT = sorted((Path(__file__).parent / "kept").glob("*/*"))
 
 
 @pytest.mark.parametrize("target", TARGETS.values(), ids=list(TARGETS))
-def test_whatever_comes_is_accepted_or_refused_as_declared(target: Target) -> None:
-    tally = run_target(target, seed=1, first=0, inputs=INPUTS)
+@pytest.mark.parametrize("inputs", sample([BATCH, INPUTS], BATCH))
+def test_every_input_is_accepted_or_rejected_with_a_declared_error(target: Target, inputs: int) -> None:
+    tally = run_target(target, seed=1, first=0, inputs=inputs)
 
     assert tally.failures == []
-    assert tally.inputs == INPUTS
+    assert tally.inputs == inputs
     # Only spoilt inputs would try nothing behind the first check.
     assert tally.accepted > 0 or target.name in ("contract-evidence",)
 

@@ -30,7 +30,7 @@ def test_the_drills_catch_consensus_that_continues_below_a_fetched_block():
     assert "still runs a round at height" in hunt(bug, seeds=0).reason
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_the_simulator_catches_the_seeded_bugs():
     results = hunt_all(SEEDS, JOBS, bugs=SAMPLE)

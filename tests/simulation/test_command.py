@@ -15,8 +15,12 @@ from tests.tools.simulation import command
 from tests.tools.simulation.campaign import Campaign
 from tests.tools.simulation.plan import FAULTY_MS_MIN
 
-TOLD_AFTER = 20
-SEARCH = f"from tests.tools.simulation import command; command.PROGRESS_EVERY = {TOLD_AFTER}; exit(command.main())"
+REPORTED_AFTER = 2
+SEARCH = f"""
+from tests.tools.simulation import campaign, command
+command.PROGRESS_EVERY = campaign.CHUNK_SEEDS = {REPORTED_AFTER}
+exit(command.main())
+"""
 
 
 def test_seeds_that_pass_are_summed_up_and_the_exit_code_is_0(capsys):
@@ -91,21 +95,21 @@ def test_faults_of_every_kind_find_room_in_the_shortest_time():
     assert command.main(["--seeds", "20", "--minutes", f"{FAULTY_MS_MIN / 60_000}", "--jobs", "1"]) == 0
 
 
-def test_who_stops_a_campaign_is_told_how_far_it_was():
-    arguments = ["--seed", "7", "--seeds", "100000", "--minutes", f"{FAULTY_MS_MIN / 60_000}", "--jobs", "2"]
+def test_an_interrupted_campaign_reports_its_progress():
+    arguments = ["--seed", "7", "--seeds", "1000", "--minutes", f"{FAULTY_MS_MIN / 60_000}", "--jobs", "2"]
     with subprocess.Popen(
         [sys.executable, "-c", SEARCH, *arguments], cwd=ROOT, stderr=subprocess.PIPE, text=True, start_new_session=True
     ) as search:
         try:
-            assert search.stderr.readline() == f"{TOLD_AFTER} of 100000 seeds\n"
+            assert search.stderr.readline() == f"{REPORTED_AFTER} of 1000 seeds\n"
         finally:
             # As Ctrl-C does it: to the workers, too.
             os.killpg(search.pid, signal.SIGINT)
         said = search.stderr.read()
 
     assert search.returncode == INTERRUPTED
-    found = re.search(r"^sim: interrupted after (\d+) of 100000 seeds, 0 failed; go on with --seed (\d+)$", said, re.M)
+    found = re.search(r"^sim: interrupted after (\d+) of 1000 seeds, 0 failed; go on with --seed (\d+)$", said, re.M)
     assert found is not None, said
     assert int(found[2]) == 7 + int(found[1])
-    assert int(found[1]) >= TOLD_AFTER
+    assert int(found[1]) >= REPORTED_AFTER
     assert "Traceback" not in said

@@ -7,6 +7,7 @@ from tests.tools.simulation.campaign import Campaign, run_campaign
 from tests.tools.simulation.labels import ROW_CRASH, name_pair
 from tests.tools.simulation.rows import run_rows
 from tests.tools.simulation.twins import run_twins
+from tests.tools.variants import long, sample
 
 KEPT = [
     # A member that was a round ahead of the others stayed so for ever, once time-outs were at the cap.
@@ -26,7 +27,7 @@ KEPT = [
 """Seeds that found something, with what it was."""
 
 
-@pytest.mark.parametrize("first", range(0, 160, 40))
+@pytest.mark.parametrize("first", sample(range(0, 160, 40), 0))
 def test_four_members_agree_under_faults(first):
     report = run_campaign(Campaign(first, 40, byzantine=0), jobs=1)
 
@@ -37,27 +38,29 @@ def test_four_members_agree_under_faults(first):
     assert report.blocks >= 80
 
 
-@pytest.mark.parametrize("first", range(1_000, 1_100, 50))
+@pytest.mark.parametrize("first", sample(range(1_000, 1_100, 10), 1_000))
 def test_four_members_agree_with_one_byzantine_member(first):
-    report = run_campaign(Campaign(first, 50, byzantine=1), jobs=1)
+    report = run_campaign(Campaign(first, 10, byzantine=1), jobs=1)
 
     assert report.failures == ()
-    assert report.with_byzantine == 50
+    assert report.with_byzantine == 10
 
 
-@pytest.mark.parametrize("members", [1, 2, 3, 5, 6, 7, 10])
-def test_any_number_of_members_agrees_under_faults(members):
-    report = run_campaign(Campaign(2_000, 5, (members, members)), jobs=1)
+@pytest.mark.parametrize("members", sample([1, 2, 3, 5, 6, 7, 10], 1, 2, 3, 5, 7))
+@pytest.mark.parametrize(("first", "seeds"), [(2_000, 1), long(2_001, 4)])
+def test_any_number_of_members_agrees_under_faults(members, first, seeds):
+    report = run_campaign(Campaign(first, seeds, (members, members)), jobs=1)
 
     assert report.failures == ()
 
 
 @pytest.mark.parametrize("members", [4, 5, 6, 7])
-def test_twins_split_nobody(members):
-    report = run_campaign(Campaign(3_000, 25, (members, members), twins=True), jobs=1)
+@pytest.mark.parametrize(("first", "seeds"), [(3_000, 2), long(3_002, 23)])
+def test_twins_cause_no_fork(members, first, seeds):
+    report = run_campaign(Campaign(first, seeds, (members, members), twins=True), jobs=1)
 
     assert report.failures == ()
-    assert report.with_byzantine == 25
+    assert report.with_byzantine == seeds
 
 
 @pytest.mark.parametrize("plan", KEPT, ids=lambda plan: f"{plan.seed}")
@@ -65,14 +68,15 @@ def test_seeds_that_found_something(plan):
     run_seed(plan)
 
 
-def test_every_seed_replays_to_the_same_head_and_trace():
+@pytest.mark.parametrize("seeds", sample([2, 10], 2))
+def test_every_seed_replays_to_the_same_head_and_trace(seeds):
     def run(seed: int) -> list[RunOutcome]:
         return [run_seed(Plan(seed=seed, byzantine=None)), run_twins(Plan(seed=seed))]
 
-    outcomes = [run(seed) for seed in range(10)]
+    outcomes = [run(seed) for seed in range(seeds)]
 
-    assert [run(seed) for seed in range(10)] == outcomes
-    assert len({outcome.trace for pair in outcomes for outcome in pair}) == 20
+    assert [run(seed) for seed in range(seeds)] == outcomes
+    assert len({outcome.trace for pair in outcomes for outcome in pair}) == 2 * seeds
 
 
 def test_real_signatures_decide_as_the_hashes_do():

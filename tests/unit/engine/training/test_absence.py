@@ -12,6 +12,7 @@ from node.engine.training.files import MODELS_KEPT
 from node.ledger.contracts.training import Leave, Phase
 from node.ml.ports import LearnerError
 from tests.tools.training import TrainingWorld
+from tests.tools.variants import sample
 
 pytestmark = pytest.mark.virtual_time
 
@@ -24,7 +25,7 @@ PHASES = [
 ]
 
 
-@pytest.mark.parametrize("victim", range(4))
+@pytest.mark.parametrize("victim", sample(range(4), 0))
 @pytest.mark.parametrize(("number", "phase"), PHASES)
 async def test_a_member_that_vanishes_in_any_phase_stops_nobody(tmp_path, victim, number, phase):
     async with TrainingWorld(tmp_path, 4) as world:

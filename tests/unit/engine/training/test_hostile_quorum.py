@@ -10,6 +10,7 @@ from node.base.types import Digest
 from node.engine.exchange import Served
 from node.engine.training.requests import ModelRequest, StatisticsRequest
 from node.learning.spec import columns
+from node.learning.spec.approval import require_approved
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing, write_preprocessing
@@ -28,6 +29,7 @@ from node.learning.worker.learner import ProcessLearner
 from node.ledger.contracts.training import Aggregation, JobState, Rule
 from node.ml.ports import LearnerError, PreparedModel, Statistics
 from tests.tools.training import FakeLearner, TrainingWorld
+from tests.tools.variants import long, sample
 
 pytestmark = pytest.mark.virtual_time
 
@@ -183,14 +185,18 @@ class Learner(FakeLearner):
         return self._prepared
 
 
+def recipe_on_ledger(kind):
+    recipe, _ = KINDS[kind]
+    return canonical_json(recipe | {"model": FOLDER | {"source": ""}} if kind == "program folder" else recipe)
+
+
 async def run_job(folder, kind, forged, *, derives=False, initial=0):
     """Return what the honest member did with the model that the others agreed on, and its status.
 
     Unless it `derives` its own preprocessing first, it has only its approval to compare the model with.
     """
     recipe, terms = KINDS[kind]
-    on_ledger = recipe | {"model": FOLDER | {"source": ""}} if kind == "program folder" else recipe
-    async with TrainingWorld(folder, rounds=1, minimum=3, recipe=canonical_json(on_ledger), **terms) as world:
+    async with TrainingWorld(folder, rounds=1, minimum=3, recipe=recipe_on_ledger(kind), **terms) as world:
         for org, member in world.members.items():
             await member.stop()
             if org == HONEST:
@@ -249,10 +255,19 @@ async def test_the_approved_model_is_trained(tmp_path, kind):
     assert (actions, status) == ({"read its rows", "trained", "committed", "served", "stored"}, "")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
-async def test_a_model_with_another_recipe_is_rejected(tmp_path, kind):
+def test_every_changed_field_of_a_recipe_is_detected(kind):
     for path in CHANGES:
+        if (recipe := changed(KINDS[kind][0], path)) is not None:
+            with pytest.raises(LearnerError, match=f"differs from the approved one in: {path.partition('.')[0]}$"):
+                require_approved(recipe_on_ledger(kind), preprocessing_for(recipe))
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("paths", [["seed"], long(CHANGES)], ids=["seed", "every field"])
+async def test_a_model_with_another_recipe_is_rejected(tmp_path, kind, paths):
+    assert any(changed(KINDS[kind][0], path) for path in paths)
+    for path in paths:
         if (recipe := changed(KINDS[kind][0], path)) is not None:
             actions, status = await run_job(tmp_path / path, kind, preprocessing_for(recipe))
 
@@ -260,7 +275,7 @@ async def test_a_model_with_another_recipe_is_rejected(tmp_path, kind):
             assert f"differs from the approved one in: {path.partition('.')[0]}." in status
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", sample(KINDS, "plain", "private", "continued", "program"))
 async def test_a_model_with_another_preprocessing_is_rejected(tmp_path, kind):
     for name in PREPROCESSING_CHANGES:
         if (forged := with_field(preprocessing_for(KINDS[kind][0]), name)) is not None:

@@ -11,6 +11,7 @@ from node.engine.training.loading import IDLE_S
 from node.engine.training.trainer import DATA_WAIT_MS_MAX
 from node.ledger.contracts.training import JobState, awaited
 from tests.tools.training import TrainingWorld
+from tests.tools.variants import long
 
 pytestmark = pytest.mark.virtual_time
 
@@ -70,8 +71,9 @@ async def test_a_job_does_not_wait_for_a_missing_file_forever(tmp_path):
         assert world.job.state is JobState.FAILED
 
 
-@pytest.mark.parametrize("is_restart", [False, True])
-@pytest.mark.parametrize("uses_cpu", [True, False])
+@pytest.mark.parametrize(
+    ("is_restart", "uses_cpu"), [(False, True), (True, False), long(False, False), long(True, True)]
+)
 async def test_a_slow_load_is_kept_and_delays_one_round_only(tmp_path, is_restart, uses_cpu):
     async with paced(tmp_path, takes_s=10) as world:
         slow = world.members["m0"]

@@ -7,6 +7,7 @@ import pytest
 
 from node.ledger.contracts.training import Phase
 from tests.tools.training import TrainingWorld
+from tests.tools.variants import sample
 
 pytestmark = pytest.mark.virtual_time
 
@@ -14,23 +15,23 @@ DEADLINE_S = 5
 GATHERING = ((1, Phase.CLOSING), (2, Phase.COMMITTING))
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", sample(range(12), 0, 1))
 async def test_a_member_that_was_dropped_contributes_from_its_return_on(tmp_path, seed):
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     async with TrainingWorld(tmp_path, 4, rounds=100, progress_deadline_ms=1_000 * DEADLINE_S) as world:
-        mean_s = {org: chance.choice([0.002, 0.01, 0.03]) for org in world.orgs}
-        world.delay = lambda org: chance.expovariate(1 / mean_s[org])
+        mean_s = {org: rng.choice([0.002, 0.01, 0.03]) for org in world.orgs}
+        world.delay = lambda org: rng.expovariate(1 / mean_s[org])
         for member in world.members.values():
-            member.learner.takes_s = chance.uniform(0, 0.8)
-        victim = world.members[chance.choice(world.orgs)]
+            member.learner.takes_s = rng.uniform(0, 0.8)
+        victim = world.members[rng.choice(world.orgs)]
         world.approve()
         await world.until(lambda job: job.training_round == 1)
-        await asyncio.sleep(chance.uniform(0, 2))
+        await asyncio.sleep(rng.uniform(0, 2))
 
         await victim.stop()
         await world.until(lambda job: job.absent)
         assert world.job.absent == (victim.org,)
-        await asyncio.sleep(chance.uniform(0, 2))
+        await asyncio.sleep(rng.uniform(0, 2))
         victim.start()
         await world.until(lambda job: not job.absent)
 
