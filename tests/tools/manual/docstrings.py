@@ -96,7 +96,7 @@ def _link(reference: re.Match[str]) -> str:
     page, fragment = reference.groups()
     if page.startswith("reference/"):
         # The page may not have been generated yet.
-        return f"[{page}]({reference[0].removeprefix('docs/reference/')})"
+        return f"[the reference]({reference[0].removeprefix('docs/reference/')})"
     headings = re.findall(r"^#+ (.*)$", (ROOT / "docs" / page).read_text("utf-8"), re.MULTILINE)
     found = [heading for heading in headings if fragment in (None, anchor(heading))]
     if not found:

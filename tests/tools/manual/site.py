@@ -11,6 +11,8 @@ FENCE = re.compile(r"^```(\w+) (?:run|file=(\S+))$", re.MULTILINE)
 """The marks of blocks that the tests execute."""
 LINK = re.compile(r"(?<!!)\[([^\]]+)\]\((?!https?:|#)([^)#]+)(#[^)]*)?\)")
 SOURCES = ("README.md", "docs/**/*.md", "docs/**/*.png", "docs/**/*.svg", "docs/*.ipynb", "node/**/*.md")
+STYLE = ".md-grid { max-width: 76rem; } .md-typeset td code { word-break: normal; }"
+"""Makes room for the reference tables, and doesn't break the names in them."""
 
 
 def prepare(root: Path, folder: Path) -> Path:
@@ -24,6 +26,7 @@ def prepare(root: Path, folder: Path) -> Path:
             target.write_text(_adapt(root, name, names), "utf-8")
         else:
             shutil.copyfile(root / name, target)
+    (folder / "pages" / "style.css").write_text(STYLE, "utf-8")
     configuration = folder / "mkdocs.yml"
     # JSON is valid YAML.
     configuration.write_text(json.dumps(_configuration(root), indent=2), "utf-8")
@@ -64,6 +67,7 @@ def _configuration(root: Path) -> dict[str, Any]:
         "nav": [{"Overview": "README.md"}, *({section: pages} for section, pages in sections.items())],
         "not_in_nav": "/node/*/",
         "validation": dict.fromkeys(("omitted_files", "absolute_links", "unrecognized_links", "anchors"), "warn"),
+        "extra_css": ["style.css"],
         "theme": {
             "name": "material",
             # Web fonts would come from another host.
@@ -71,7 +75,7 @@ def _configuration(root: Path) -> dict[str, Any]:
             "features": ["content.code.copy", "search.highlight", "toc.follow"],
             "palette": [{"media": f"(prefers-color-scheme: {media})", "scheme": scheme} for media, scheme in schemes],
         },
-        # Also split at dots and underscores, so that `propose` finds `member.jobs.propose`.
-        "plugins": [{"search": {"separator": r"[\s\-._,:=\[\]()\"`/]+"}}],
+        # Also split at dots, so that `propose` finds `member.jobs.propose`.
+        "plugins": [{"search": {"separator": r"[\s\-.,:=\[\]()\"`/]+"}}],
         "markdown_extensions": ["footnotes", "tables", "pymdownx.superfences", {"toc": {"permalink": True}}],
     }
