@@ -7,16 +7,23 @@ import pytest
 from tests.tools.fuzz import TARGETS, Target, run_target
 from tests.tools.fuzz.command import main
 from tests.tools.fuzz.run import BATCH, feed_one
-from tests.tools.variants import sample
+from tests.tools.variants import long
 
 INPUTS = 10_000
+RARELY_VALID = ("contract-training",)
+"""Targets that accept no input of the first batch."""
 KEPT = sorted((Path(__file__).parent / "kept").glob("*/*"))
 """Inputs that a reader once took badly: `<target>/<what it was>`."""
 
 
-@pytest.mark.parametrize("target", TARGETS.values(), ids=list(TARGETS))
-@pytest.mark.parametrize("inputs", sample([BATCH, INPUTS], BATCH))
-def test_every_input_is_accepted_or_rejected_with_a_declared_error(target: Target, inputs: int) -> None:
+@pytest.mark.parametrize(
+    ("name", "inputs"),
+    [(name, INPUTS if name in RARELY_VALID else BATCH) for name in TARGETS]
+    + [long(name, INPUTS) for name in TARGETS if name not in RARELY_VALID],
+)
+def test_every_input_is_accepted_or_rejected_with_a_declared_error(name: str, inputs: int) -> None:
+    target = TARGETS[name]
+
     tally = run_target(target, seed=1, first=0, inputs=inputs)
 
     assert tally.failures == []

@@ -48,6 +48,7 @@ from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.tools.proposals import proposal
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say
+from tests.tools.variants import long
 
 OWNER, GRANTEE, HOLDER = OrgId("m1"), OrgId("m2"), OrgId("m3")
 
@@ -94,6 +95,8 @@ TASKS = {
 }
 NEVER_SUCCEED = ("predict", "train", "raise.py")
 """Predictions and models describe single rows, and the error of `raise.py` quotes the canary."""
+REPEATED = [("authorize", program) for program in ("check", "validate", "search")]
+"""Slow programs that are allowed, and that also run under the grant `compute`."""
 
 
 def canary(name):
@@ -201,7 +204,7 @@ async def served_ways(net, name, fetch):
 
 async def may_train(net, name):
     terms = JobTerms(name, PURPOSE, (OWNER, GRANTEE), 1, 1, json.dumps(RECIPE).encode())
-    job = await say(net.cluster, OWNER, "training", *proposal(terms))
+    job = await say(net.cluster, OWNER, "training", *proposal(terms, protocol=net.cluster.genesis.body.protocol))
     approval = Approve(job, Digest(bytes(32)), 200, (Used(f"m1/{name}", 1, net.bases[name]),))
     receipt = (await net.cluster[GRANTEE].submit("training", "approve", encode(approval))).receipt
     assert receipt.code in ("ok", "not-usable")
@@ -272,18 +275,23 @@ async def task_succeeds(net, name, program, folder, *, approved):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("protocol", "approved"), [(1, False), (2, True)])
-async def test_tasks_follow_the_grant_and_the_owners_approval(protocol, approved, temporary):
+@pytest.mark.parametrize(
+    ("protocol", "approved", "skipped"),
+    [(1, False, ()), (2, True, REPEATED), long(2, True, ())],
+    ids=["unapproved", "approved", "approved, every program"],
+)
+async def test_tasks_follow_the_grant_and_the_owners_approval(protocol, approved, skipped, temporary):
     assert set(KINDS) <= set(TASKS)
     for name, text in TASK_FILES.items():
         (temporary / name).write_text(text)
     async with network(protocol, temporary) as net:
         for name, allowed in ALLOWED.items():
+            programs = [program for program in TASKS if (name, program) not in skipped]
             expected = {"statistics"} & allowed
             if approved and "programs" in allowed:
-                expected = set(TASKS).difference(NEVER_SUCCEED)
+                expected = set(programs).difference(NEVER_SUCCEED)
 
-            succeeded = {one for one in TASKS if await task_succeeds(net, name, one, temporary, approved=approved)}
+            succeeded = {one for one in programs if await task_succeeds(net, name, one, temporary, approved=approved)}
 
             assert succeeded == expected, name
         assert net.leaked(temporary) == set()

@@ -19,6 +19,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.evidence import Fault, faults
 from node.ledger.memory import MemoryState
 from tests.tools.simulation import Plan, Simulation
+from tests.tools.variants import sample
 
 TWIN = OrgId("twin")
 
@@ -62,8 +63,8 @@ def submit_as_double(simulation: Simulation, slot: OrgId) -> None:
     simulation.submit(slot, simulation.transaction(simulation.members[TWIN].org))
 
 
-@pytest.mark.parametrize("seed", [0, 1])
-@pytest.mark.parametrize("members", [4, 5, 7])
+@pytest.mark.parametrize("seed", sample([0, 1], 0))
+@pytest.mark.parametrize("members", sample([4, 5, 7], 4, 5))
 def test_a_member_that_runs_twice_is_named_and_suspended_and_the_chain_goes_on(members, seed):
     simulation, double = running_twice(seed, members)
     keep_working(simulation, 20_000)

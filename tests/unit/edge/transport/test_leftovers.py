@@ -56,6 +56,7 @@ def failed_to_dial(party) -> bool:
     return any(words in (link(party).failure or "") for words in ("failed to connect", "cannot connect to"))
 
 
+@pytest.mark.slow
 async def test_a_peer_that_goes_and_comes_back_leaves_no_channel_call_or_socket(parties):
     a, b = await parties.start("a"), await parties.start("b")
     port = b.transport.bound_port
