@@ -1,11 +1,13 @@
 """Data use agreements between organisations."""
 
+import time
 from collections.abc import Sequence
 
-from node.api.arguments import parse_moment, parse_operation, parse_org
+from node.api.arguments import check_reason, parse_moment, parse_operation, parse_org, require_none
 from node.api.session import Question, Session
 from node.api.shapes import Agreement
 from node.app.common.timestamps import iso
+from node.app.formats.checks.data import agreement_problems
 from node.base.types import Digest
 from node.ledger.contracts.agreements import Sign, Terms, Withdraw
 from node.operator import Outcome, topics
@@ -59,7 +61,7 @@ class Agreements:
             The outcome, whose `id` is the agreement's id.
 
         Raises:
-            InvalidArgument: A party, an operation or the expiry is malformed.
+            InvalidArgument: A term is malformed, missing or too long, or a data set's owner is not a party.
         """
         session = self._session
         terms = Terms(
@@ -71,6 +73,7 @@ class Agreements:
             expires_ms=parse_moment(until),
             conditions=conditions,
         )
+        require_none(agreement_problems(terms, time.time_ns() // 1_000_000))
         for name in terms.data:
             # One query for each name: a list would contain only the newest data sets.
             if not await session.client.query(topics.SHARING, data=name):
@@ -86,6 +89,7 @@ class Agreements:
 
     async def withdraw(self, agreement: str, why: str = "") -> Outcome:
         """Terminate an agreement immediately for all parties, even if this member hasn't signed it."""
+        check_reason(why)
         id_ = await self._session.find("agreement", agreement)
         return await self._session.submit("agreements", "withdraw", Withdraw(id_, why))
 

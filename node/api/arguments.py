@@ -1,10 +1,24 @@
-"""Parsers for names, ids, timestamps and operations. All raise `InvalidArgument`."""
+"""Parsers and checks for names, ids, timestamps, operations and reasons. All raise `InvalidArgument`."""
 
 import datetime
+from collections.abc import Iterator
 
 from node.api.errors import InvalidArgument
+from node.app.formats.checks.values import text_problems
 from node.base.types import Digest, OrgId, is_org_id
 from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import WHY_CHARACTERS_MAX
+
+
+def require_none(problems: Iterator[str]) -> None:
+    """Raise the first problem that one of `node.app.formats.checks` finds."""
+    if problem := next(problems, None):
+        raise InvalidArgument(problem)
+
+
+def check_reason(why: str, characters_max: int = WHY_CHARACTERS_MAX) -> None:
+    """Validate the reason for a refusal, revocation or withdrawal."""
+    require_none(text_problems("the reason", why, characters_max))
 
 
 def parse_org(text: str) -> OrgId:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from node.api.arguments import require_none
 from node.api.converting import Converted, convert
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, no_progress, progress_counter, run_in_thread
@@ -13,8 +14,9 @@ from node.api.shapes import DataSet, ListedDataSet
 from node.api.sharing import Sharing
 from node.api.tables import Checked, check, registered_schema
 from node.app.folder.settings import Folder
-from node.app.folder.vaults import registration
-from node.base.types import is_data_name
+from node.app.folder.vaults import published_columns, registration
+from node.app.formats.checks.data import description_problems
+from node.app.formats.checks.values import name_problems
 from node.edge.storage import SqliteReader
 from node.edge.vault import (
     Busy,
@@ -190,16 +192,18 @@ class Data:
             replicas: How many other members to ask to store an encrypted replica.
 
         Raises:
-            InvalidArgument: The name is invalid, or there are too few members for `replicas`.
+            InvalidArgument: The name, the label, the purpose or a column's name is invalid, or there are too few
+                members for `replicas`.
             DoesNotFit: The rows don't match `schema`.
         """
-        if not is_data_name(name):
-            raise InvalidArgument(f"{name!r} is not a valid data set name: use 1 to 63 of a-z, 0-9, '.', '-' and '_'")
+        require_none(name_problems("data set", name))
+        require_none(description_problems(label, purpose))
         session, sharing_api = self._session, Sharing(self._session)
         # This also fails early, before any encryption, if the daemon isn't running.
         holders = await sharing_api.choose_holders(replicas)
         vault = await session.vault()
         source = await run_in_thread(lambda: open_source(Path(path)))
+        require_none(description_problems(label, purpose, published_columns(source.columns)))
         for note in source.notes:
             session.say(note)
         schema_name = None if schema is None else await self._require_match(Path(path), schema, progress)

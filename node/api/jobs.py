@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
-from node.api.arguments import parse_digest, parse_org
+from node.api.arguments import check_reason, parse_digest, parse_org
 from node.api.errors import InvalidArgument
 from node.api.job_files import fetch_shared_files
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
@@ -22,6 +22,7 @@ from node.app.tasks.allowlist import local_learner
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
+from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 from node.operator import Outcome, topics
 
 if TYPE_CHECKING:
@@ -306,6 +307,7 @@ class Jobs:
 
     async def refuse(self, job: str, why: str) -> Outcome:
         """Refuse a proposed job, which ends it. All members can read `why`."""
+        check_reason(why, REASON_CHARACTERS_MAX)
         return await self._session.submit(
             "training", "refuse", training.Refuse(await self._session.find("job", job), why)
         )
@@ -332,6 +334,7 @@ class Jobs:
 
     async def leave(self, job: str, why: str = "") -> Outcome:
         """Leave a running job. This member's earlier updates remain in the model."""
+        check_reason(why, REASON_CHARACTERS_MAX)
         return await self._session.submit(
             "training", "leave", training.Leave(await self._session.find("job", job), why)
         )

@@ -1,9 +1,10 @@
 """Requests for access to data sets, and the owners' decisions."""
 
-from node.api.arguments import parse_operation
+from node.api.arguments import check_reason, parse_operation, require_none
 from node.api.privacy import note_withheld_key
 from node.api.session import Question, Session
 from node.api.shapes import Request
+from node.app.formats.checks.data import request_problems
 from node.base.types import Digest
 from node.ledger.contracts import access
 from node.operator import Outcome, topics
@@ -49,11 +50,12 @@ class Requests:
             The outcome, whose `id` is the request's id.
 
         Raises:
-            InvalidArgument: The operation or the agreement is unknown.
+            InvalidArgument: The operation or the agreement is unknown, or the purpose or message is invalid.
         """
         session = self._session
         agreement_id = await session.find("agreement", agreement) if agreement else None
         call = access.Ask(data, purpose, parse_operation(operation), agreement_id, words)
+        require_none(request_problems(call))
         rows = [
             ("requester", session.settings.org),
             ("data", data),
@@ -79,11 +81,13 @@ class Requests:
 
     async def refuse(self, request: str, why: str) -> Outcome:
         """Refuse a request for a data set of this member. All members can read `why`."""
+        check_reason(why)
         id_ = self._confirm_and_get_id(await self.get(request), f"refuse this request: {why}")
         return await self._session.submit("access", "refuse", access.Refuse(id_, why))
 
     async def revoke(self, request: str, why: str) -> Outcome:
         """Revoke a grant. This doesn't recall data that the requester has already received."""
+        check_reason(why)
         return await self._session.submit("access", "revoke", access.Revoke(await self._id(request), why))
 
     async def cancel(self, request: str) -> Outcome:

@@ -7,11 +7,12 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from node.api.arguments import parse_org
+from node.api.arguments import check_reason, parse_org, require_none
 from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.api.shapes import Lease, Lending
 from node.app.common.units import duration_ms, rate_mbit_s, size_mb
+from node.app.formats.checks.compute import lease_problems, length_problems, offer_problems
 from node.app.formats.protection_tables import UPGRADE
 from node.base.errors import describe_errors
 from node.ledger.contracts.resources import (
@@ -143,7 +144,7 @@ class Resources:
             wait: How long to wait for free capacity, such as `30m`.
 
         Raises:
-            InvalidArgument: A count is negative, or no provider grants the lease in time.
+            InvalidArgument: An amount or duration is out of range, or no provider grants the lease in time.
         """
         wait_ms = duration_ms(wait) if wait else 0
         if min(cpu, gpu) < 0:
@@ -151,10 +152,11 @@ class Resources:
         application = Apply(
             AmountSpec(cpu=cpu, memory=memory, gpu=gpu, storage=storage).amount, duration_ms(length), wait_ms or 60_000
         )
+        if bandwidth and application.amount == Amount():
+            raise InvalidArgument("bandwidth is leased together with cores or storage; add --cpu or --storage")
+        require_none(lease_problems(application))
         if not bandwidth:
             applied = await self._session.submit("resources", "apply", application)
-        elif application.amount == Amount():
-            raise InvalidArgument("bandwidth is leased together with cores or storage; add --cpu or --storage")
         else:
             call = ApplyBandwidth(application, _bandwidth_mbit_s(bandwidth))
             await self._require_bandwidth()
@@ -163,11 +165,17 @@ class Resources:
 
     async def renew(self, lease: str, length: str) -> Outcome:
         """Extend a lease to end `length` from now, such as `2h`."""
+        length_ms = duration_ms(length)
+        require_none(length_problems(length_ms))
         id_ = await self._session.find("lease", lease)
-        return await self._session.submit("resources", "renew", Renew(id_, duration_ms(length)))
+        lending = await self._session.client.query(topics.RESOURCES, org=self._session.settings.org)
+        if any(application["id"] == id_.hex() for application in lending["waiting"]):
+            raise InvalidArgument(f"lease {id_.hex()[:12]} has not been granted yet, so it cannot be renewed")
+        return await self._session.submit("resources", "renew", Renew(id_, length_ms))
 
     async def release(self, lease: str, why: str = "") -> Outcome:
         """End a lease as its holder or its provider. All members can read `why`."""
+        check_reason(why)
         id_ = await self._session.find("lease", lease)
         return await self._session.submit("resources", "release", Release(id_, why))
 
@@ -230,7 +238,9 @@ def _read_offer(path: Path, bandwidth: str) -> tuple[Offer, Bandwidth | None]:
     total, per_lease = bandwidth or spec.bandwidth, spec.lease and spec.lease.bandwidth
     if per_lease and not total:
         raise InvalidArgument(f"{path} limits the bandwidth of a lease, so it also needs a total `bandwidth`")
-    return offer, Bandwidth(_bandwidth_mbit_s(total), _bandwidth_mbit_s(per_lease or total)) if total else None
+    rates = Bandwidth(_bandwidth_mbit_s(total), _bandwidth_mbit_s(per_lease or total)) if total else None
+    require_none(f"{path}: {problem}" for problem in offer_problems(offer, rates))
+    return offer, rates
 
 
 def _bandwidth_mbit_s(text: str) -> int:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
 
+from node.api.arguments import check_reason
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Task, TaskResult
@@ -14,6 +15,7 @@ from node.app.folder.settings import Folder
 from node.base.types import Digest, data_owner
 from node.engine.tasks import TaskStore
 from node.ledger.contracts.tasks import Stop
+from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX
 from node.operator import Outcome, topics
 from node.operator.shapes import LedgerTask
 
@@ -126,6 +128,7 @@ class Tasks:
 
     async def stop(self, task: str, why: str = "") -> Outcome:
         """Stop one of this member's tasks, keeping the completed results."""
+        check_reason(why, REASON_CHARACTERS_MAX)
         return await self._session.submit("tasks", "stop", Stop(await self._session.find("task", task), why))
 
     def waiting(self, task: str = "") -> Sequence[Waiting]:

@@ -101,6 +101,17 @@ MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
                 "The request is {state}. This is only possible while it is {wanted}."
             )
         },
+        "too-many": {
+            "You have {n} open requests for this data set; cancel one first.": (
+                "You already have {n} open requests for this data set, which is the limit. Cancel one first."
+            )
+        },
+        "other-data": {
+            "The agreement does not name this data set.": (
+                "The agreement does not cover this data set. To see its terms, run: lepton agreement show ID"
+            )
+        },
+        "not-recipient": {"Only {org} fetches on this basis.": ("Only {org} can fetch data under this grant.")},
     },
     "agreements": {
         "unknown-agreement": _UNKNOWN_AGREEMENT,
@@ -125,6 +136,11 @@ MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
             ),
         },
         "already-signed": {"You have signed this agreement.": "You have already signed this agreement."},
+        "not-member": {
+            "Every party must be a member of the network.": (
+                "A party is not a member of this network. To list the members, run: lepton network members"
+            )
+        },
     },
     "membership": {
         "not-in-force": {"Only members in force decide on motions.": "Only active members can vote on motions."},
@@ -149,14 +165,26 @@ MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
             )
         },
         "not-a-member": {
+            "The card's organisation is not in this network; a motion must admit it.": (
+                "The card's organisation is not in this network. The members must vote to admit it."
+            ),
+            "The organisation is not in the network; admit its card instead.": (
+                "The organisation is not in the network, so it has no card to replace. Admit it instead."
+            ),
+            "There is no such organisation in the network to remove.": (
+                "The network has no such organisation. To list the members, run: lepton network members"
+            ),
             "The organisation is no member, or is leaving already.": (
                 "The organisation is not a member, or is already leaving."
-            )
+            ),
         },
         "last-member": {
+            "You are the last member; admit another before you leave.": (
+                "The last member cannot leave. Admit another member first."
+            ),
             "It is the last member; admit another before it goes.": (
                 "The last member cannot be suspended or removed. Admit another member first."
-            )
+            ),
         },
         "unknown-key": {
             "This organisation never had such a key; compare its card.": (
@@ -215,6 +243,16 @@ MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
                 "To rotate it now, the members must vote for the new card with: lepton network replace"
             )
         },
+        "already-leaving": {"You are leaving already.": ("You are already leaving the network.")},
+        "already-revoked": {"The key is revoked already.": ("The key is already revoked.")},
+        "revoked-key": {
+            "A key of this card was revoked; make a new one.": (
+                "The card contains a revoked key. Create a card with new keys."
+            ),
+            "The organisation key on the ledger was revoked; a motion must replace it.": (
+                "The organisation key was revoked. The members must vote for a new card with: lepton network replace"
+            ),
+        },
     },
     "replicas": {
         "unknown-data": _UNKNOWN_DATA,
@@ -233,6 +271,14 @@ MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
             "Nobody asked this member to keep this version.": (
                 "This member has not been asked to hold a replica of this version."
             )
+        },
+        "too-many": {
+            "A member keeps at most {n} copies for you; release one first.": (
+                "This member already holds {n} of your replicas, which is the limit. Release one first."
+            ),
+            "A version has at most {n} copies; release one first.": (
+                "This version already has {n} replicas, which is the limit. Release one first."
+            ),
         },
     },
     "resources": {
@@ -265,6 +311,16 @@ MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
         "not-party": {
             "Only the holder and the provider end a lease.": "Only the holder or the provider of a lease can end it."
         },
+        "wrong-state": {
+            "The lease has not begun or has ended; apply for a new one.": (
+                "The lease is not active. To get a new one, run: lepton resource lease"
+            )
+        },
+        "unknown-lease": {
+            "No lease has this id, or it has been released.": (
+                "No such lease; released leases are deleted. To list leases, run: lepton resource list"
+            )
+        },
     },
     "rules": {
         "bad-name": {
@@ -291,6 +347,21 @@ MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
         "bound-elsewhere": {
             "Another contract of yours decides over this data set; upgrade that one.": (
                 "Another of your contracts already controls access to this data set. Upgrade that contract instead."
+            )
+        },
+        "already-deployed": {
+            "You have a contract of this name; upgrade it.": (
+                "You already have a contract with this name. To change it, run: lepton contract upgrade FILE"
+            )
+        },
+        "unknown-contract": {
+            "You have no contract of this name; deploy it.": (
+                "You have no contract with this name. To publish it, run: lepton contract deploy FILE"
+            )
+        },
+        "unknown-data": {
+            "A data set that the contract names is not registered; register it first.": (
+                "The contract lists a data set that you have not registered. To list yours, run: lepton data list"
             )
         },
     },
@@ -334,6 +405,18 @@ MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
                 "This handover is already recorded. To record another one, use a new salt."
             )
         },
+        "own-data": {"The owner needs no authorisation.": ("You own this data set and need no authorization.")},
+        "already-authorized": {"The recipient is authorised already.": ("The recipient is already authorized.")},
+        "not-authorized": {
+            "The recipient is not authorised; authorise it first.": (
+                "The recipient is not authorized for this data set."
+            )
+        },
+        "revoked": {
+            "The recipient's authorisation was withdrawn; authorise it again first.": (
+                "The recipient's authorization has already been withdrawn."
+            )
+        },
     },
     "tasks": {
         "not-usable": _NOT_USABLE,
@@ -368,6 +451,18 @@ MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
                 "Only the task's owner can verify its results or stop it."
             )
         },
+        "not-member": {"Only a member proposes a task.": ("Only active members can run tasks.")},
+        "unknown-data": {
+            "No data set of this name is registered; list the data sets.": (
+                "The task names a data set that is not registered. To list data sets, run: lepton data list"
+            )
+        },
+        "too-many": {
+            "You have {n} tasks already; wait until one ends, or stop one.": (
+                "You already have {n} active tasks, which is the limit. Wait until one ends, or stop one."
+            )
+        },
+        "ended": {"The task has ended already.": ("The task has already ended.")},
     },
     "training": {
         "not-usable": _NOT_USABLE,
@@ -428,6 +523,17 @@ MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
             )
         },
         "left-out": {"you take no part in this job any more": "You are no longer a participant in this job."},
+        "not-member": {
+            "every participant must be a member of the network": (
+                "A participant is not a member of this network. To list the members, run: lepton network members"
+            ),
+            "only a member proposes a job": ("Only active members can propose jobs."),
+        },
+        "unknown-data": {
+            "no such version of this data set is registered; list the data sets": (
+                "This version of the data set is not registered. To list data sets, run: lepton data list"
+            )
+        },
     },
 }
 """Contract, then error code, then the reason as in the receipt and its message. `{name}` stands for a value."""

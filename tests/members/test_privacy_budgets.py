@@ -2,12 +2,10 @@
 
 import asyncio
 import json
-from contextlib import asynccontextmanager
 
 import pytest
 
-from node.api import DaemonRefused, InvalidArgument, Member, NotAccepted
-from node.app.folder.settings import Settings, write_settings
+from node.api import DaemonRefused, InvalidArgument, NotAccepted
 from node.base.codec import encode
 from node.base.ports import LinkError
 from node.base.types import ZERO_DIGEST, OrgId
@@ -21,10 +19,9 @@ from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Aggregation, Approve, JobTerms, Stop, Used, job
 from node.ml.accounting import cost_of
-from node.operator import OperatorServer
 from node.testing.cluster import WAIT_S, Cluster
 from tests.tools.proposals import proposal
-from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say
+from tests.tools.sharing import PURPOSE, add_rows, client, fetched, grant, say
 
 M1, M2, M3 = OrgId("m1"), OrgId("m2"), OrgId("m3")
 DATA = "m1/patients"
@@ -36,18 +33,6 @@ RECIPE = {
     "training": {"epochs": 1, "batch_rows": 64, "optimiser": "sgd", "learning_rate": 0.1},
     "seed": 0,
 }
-
-
-@asynccontextmanager
-async def client(member, **options):
-    write_settings(member.folder.root, Settings(org=member.org, listen=member.listen))
-    server = OperatorServer(member.up.backend, member.folder.root)
-    await server.start()
-    try:
-        async with Member(member.folder.root, **options) as connected:
-            yield connected
-    finally:
-        await server.close()
 
 
 async def propose(cluster, epsilon=None, *, delta=1e-5, rounds=2, calibrated=None, minimum=2, cost="honest"):

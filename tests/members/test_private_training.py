@@ -10,8 +10,8 @@ from node.ledger.contracts.training import JobState
 from node.ledger.protocol import LATEST
 from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
-from tests.members.test_privacy_budgets import M1, client, job_of
-from tests.tools.sharing import PURPOSE, add_rows
+from tests.members.test_privacy_budgets import M1, job_of
+from tests.tools.sharing import PURPOSE, add_rows, client
 
 ROWS, UNUSED, ROUNDS, EPOCHS, RATE, NORM, EPSILON = 500, 1000, 2, 2, 0.1, 0.5, 8
 

@@ -1,9 +1,12 @@
 """Adds, grants and fetches data sets in an in-process cluster."""
 
 import asyncio
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from node.api import Member
+from node.app.folder.settings import Settings, write_settings
 from node.app.folder.vaults import registration, vault_of
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
@@ -11,6 +14,7 @@ from node.edge.storage import KeyName
 from node.edge.vault import open_source
 from node.ledger.contracts.access import Ask, Grant
 from node.ledger.contracts.agreements import Operation
+from node.operator import OperatorServer
 from node.testing.cluster import WAIT_S, Cluster, ClusterMember
 
 PURPOSE = "tests"
@@ -51,3 +55,16 @@ async def fetched(member: ClusterMember, data: str) -> dict[str, Any]:
                 if download["fetch"] == fetch and download["state"] in ("here", "stopped"):
                     return download
             await asyncio.sleep(0.01)
+
+
+@asynccontextmanager
+async def client(member, **options):
+    """The Python client of a member of an in-process cluster."""
+    write_settings(member.folder.root, Settings(org=member.org, listen=member.listen))
+    server = OperatorServer(member.up.backend, member.folder.root)
+    await server.start()
+    try:
+        async with Member(member.folder.root, **options) as connected:
+            yield connected
+    finally:
+        await server.close()

@@ -8,6 +8,7 @@ from node.app.folder.settings import Folder, read_settings
 from node.base.types import OrgId, PublicKey
 from node.edge.storage import PRIVATE_MODE, FileSealer, HeldKey, load_data_keys, write_atomically
 from node.edge.vault import Vault, Version
+from node.edge.vault.sources import Column as VaultColumn
 from node.ledger.contracts.sharing import COLUMN_CHARACTERS_MAX, COLUMNS_MAX, Column, Description, Register
 
 
@@ -29,13 +30,18 @@ def write_private(path: Path, content: bytes) -> None:
     write_atomically(path, content, mode=PRIVATE_MODE)
 
 
+def published_columns(columns: Sequence[VaultColumn]) -> tuple[Column, ...]:
+    """The columns of a data set as the ledger lists them."""
+    # The type of a nested Parquet column names all its parts and can exceed the ledger's limit, so it is truncated.
+    return tuple(
+        Column(column.name, column.type[: max(0, COLUMN_CHARACTERS_MAX - len(column.name))])
+        for column in columns[:COLUMNS_MAX]
+    )
+
+
 def registration(version: Version, schema: str | None = None) -> Register:
     """The call that registers a version on the ledger. `schema` is the schema that its rows were checked against."""
-    # The type of a nested Parquet column names all its parts and can exceed the ledger's limit, so it is truncated.
-    columns = tuple(
-        Column(column.name, column.type[: max(0, COLUMN_CHARACTERS_MAX - len(column.name))])
-        for column in version.columns[:COLUMNS_MAX]
-    )
+    columns = published_columns(version.columns)
     description = Description(
         version.kind, version.label, version.purpose, version.plain_bytes, len(version.digests), columns, schema
     )

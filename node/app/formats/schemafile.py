@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
+from node.app.formats.checks.data import schema_problems
 from node.base.errors import ExplainedError, describe_errors
-from node.ledger.contracts.schemas import TYPES, Register, SchemaColumn, fault
+from node.ledger.contracts.schemas import TYPES, Register, SchemaColumn
 
 if TYPE_CHECKING:
     from node.tables import DraftColumn
@@ -97,8 +98,8 @@ def read_schema_file(path: Path) -> Register:
     except (ValueError, RecursionError) as error:
         # Python also raises these for numbers that are too long and lists that are nested too deeply.
         raise SchemaFileError(f"{path} is not valid TOML: {error}") from error
-    if reason := fault(schema.name, schema.about, schema.columns):
-        raise SchemaFileError(f"{path}: {reason}")
+    if problem := next(schema_problems(schema), None):
+        raise SchemaFileError(f"{path}: {problem}")
     return schema
 
 

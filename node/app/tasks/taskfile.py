@@ -18,6 +18,7 @@ from pydantic import BaseModel, ConfigDict, Field, JsonValue, ValidationError
 
 from node.app.common.units import duration_ms, size_mb
 from node.app.folder.settings import Folder, read_settings
+from node.app.formats.checks.compute import task_problems
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import builtin_programs
 from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA
@@ -146,7 +147,7 @@ def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest
         parts=[part.name for part in parts],
         tolerance=task_file.tolerance,
     )
-    return Propose(
+    terms = Propose(
         task_file.name or program.name,
         Digest(bytes.fromhex(program.digest)),
         Digest(bytes.fromhex(task_store.keep_input(_document(path, inputs)))),
@@ -157,6 +158,9 @@ def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest
         duration_ms(task_file.start_within),
         duration_ms(task_file.run_at_most),
     )
+    if problem := next(task_problems(terms), None):
+        raise TaskFileError(f"{path}: {problem}")
+    return terms
 
 
 def shared_files(path: Path, task_file: TaskFile) -> dict[Path, int]:

@@ -41,8 +41,8 @@ NUMBER_MAX = 99_999_999
 
 # [0-9] and not \d: the latter's meaning follows Python's version of Unicode.
 _REFERENCE = re.compile(r"([a-z0-9][a-z0-9_-]{0,62})/([a-z0-9][a-z0-9._-]{0,62})/([1-9][0-9]{0,7})\Z")
-_INTEGER = re.compile(r"-?[0-9]{1,18}\Z")
-_NUMBER = re.compile(r"-?[0-9]{1,40}(\.[0-9]{1,40})?\Z")
+INTEGER_PATTERN = re.compile(r"-?[0-9]{1,18}\Z")
+NUMBER_PATTERN = re.compile(r"-?[0-9]{1,40}(\.[0-9]{1,40})?\Z")
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +133,7 @@ def registered(schemas: View, owner: OrgId) -> Iterator[Schema]:
 
 
 def fault(name: str, about: str, columns: tuple[SchemaColumn, ...]) -> str | None:
-    """Why this is not a valid schema; None if it is. Commands call this before they publish a schema."""
+    """Why this is not a valid schema; None if it is."""
     if not is_data_name(name):
         return "A schema's name is 1 to 63 of a-z, 0-9, '.', '-' and '_'."
     if not is_text(about, TEXT_CHARACTERS_MAX):
@@ -161,7 +161,7 @@ def _range_error(column: SchemaColumn) -> str | None:
     bounds = [bound for bound in (column.least, column.most) if bound is not None]
     if bounds and column.type not in RANGED:
         return f"a range belongs to the types {' and '.join(RANGED)} only."
-    pattern = _INTEGER if column.type == "integer" else _NUMBER
+    pattern = INTEGER_PATTERN if column.type == "integer" else NUMBER_PATTERN
     if any(pattern.match(bound) is None for bound in bounds):
         return "a range's ends are decimal digits, with a sign or a point where needed; whole for an integer."
     if len(bounds) == 2 and Decimal(bounds[0]) > Decimal(bounds[1]):
@@ -174,7 +174,7 @@ def _categories_error(column: SchemaColumn) -> str | None:
         return "categories belong to the types text and integer only."
     if len(column.categories) > CATEGORIES_MAX or len(set(column.categories)) < len(column.categories):
         return f"a column has at most {CATEGORIES_MAX} categories, each named once."
-    if column.type == "integer" and any(_INTEGER.match(category) is None for category in column.categories):
+    if column.type == "integer" and any(INTEGER_PATTERN.match(category) is None for category in column.categories):
         return "the categories of an integer are decimal digits."
     return None
 

@@ -10,6 +10,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError
 
+from node.app.formats.checks.rules import rules_problems
 from node.app.formats.rules.errors import RulesFileError
 from node.app.formats.rules.locations import FilePosition, locate_in_condition
 from node.base.errors import validation_errors
@@ -204,7 +205,7 @@ def read_rules(path: Path) -> RulesFile:
 
 def check_rules(file: RulesFile) -> tuple[Compiled | None, Sequence[FileProblem]]:
     """Compile the rules. Returns None and all errors if there are any."""
-    problems = _condition_problems(file)
+    problems = _condition_problems(file) or [FileProblem(*problem) for problem in rules_problems(file.rules)]
     if problems:
         return None, problems
     try:

@@ -147,7 +147,7 @@ def _check_shape(rules: RuleSet) -> None:
     if len(rules.dates) > DATES_MAX or not _ascending(tuple(date.name for date in rules.dates)):
         raise BrokenRules("bad-dates", f"There are at most {DATES_MAX} dates, ascending by name, each once.")
     for date in rules.dates:
-        if not _is_identifier(date.name) or not 0 <= date.time_ms < TIME_MS_LIMIT:
+        if not is_date_name(date.name) or not 0 <= date.time_ms < TIME_MS_LIMIT:
             raise BrokenRules(
                 "bad-dates", "A date's name is a word of a-z, 0-9 and '_', its time milliseconds from 1970."
             )
@@ -164,7 +164,8 @@ def _ascending(names: tuple[str, ...]) -> bool:
     return all(first < second for first, second in pairwise(names))
 
 
-def _is_identifier(text: str) -> bool:
+def is_date_name(text: str) -> bool:
+    """Whether conditions can refer to a date by this name."""
     return 0 < len(text) <= 32 and text.isascii() and text.isidentifier() and text == text.lower()
 
 
