@@ -59,27 +59,21 @@ def certificate_of_link(member: ClusterMember, peer: ClusterMember) -> bytes | N
     return None if link is None else link.certificate
 
 
-async def test_terms_that_are_over_at_all_members_do_not_block_their_renewal():
+async def test_certificates_that_expired_at_all_members_can_be_renewed():
     # fabric#4875: expired certificates blocked the transaction that would have replaced them.
-    until_ms = time.time_ns() // 1_000_000 + 4_000
+    term_ms = 3_600_000
+    until_ms = time.time_ns() // 1_000_000 + term_ms
     async with Cluster(members=4, tls_until_ms=until_ms) as cluster:
         assert any("TLS certificate" in note for note in cluster["m1"].up.renewal.warnings())
-        refusal = ""
-        async with asyncio.timeout(60):
-            # Time goes on with blocks; members sign their own until the ledger says that the term is over.
-            for number in range(10_000):
-                handed_in_ms = time.time_ns() // 1_000_000
-                try:
-                    record = await cluster["m1"].submit("sharing", "register", register(f"before-{number}"))
-                except SubmissionRefused as refused:
-                    refusal = refused.code
-                except TimeoutError:
-                    # Taken in the term's last instant: the others refuse it already, and no block comes for it alone.
-                    assert handed_in_ms > until_ms - 1_000, "what is handed in earlier must come"
-                else:
-                    refusal = "" if record.receipt.accepted else record.receipt.code
-                if refusal == "term-over":
-                    break
+        assert (await cluster["m1"].submit("sharing", "register", register("before"))).receipt.accepted
+
+        cluster.clock.ahead_ms += 2 * term_ms
+        # The ledger's time advances only with a block, so the first transaction may still be accepted.
+        for name in ("first", "second"):
+            try:
+                refusal = (await cluster["m1"].submit("sharing", "register", register(name))).receipt.code
+            except SubmissionRefused as refused:
+                refusal = refused.code
         assert refusal == "term-over"
 
         # Links are made anew while every term is over.

@@ -1,4 +1,4 @@
-"""Whole members that join by a snapshot: over loopback gRPC, with liars, restarts and pruned peers."""
+"""Whole members that join by a snapshot: over loopback gRPC, with Byzantine peers, restarts and pruned peers."""
 
 import asyncio
 import shutil
@@ -11,7 +11,7 @@ import pytest
 from node.app.admin.backup import prune_chain
 from node.base.codec import encode
 from node.base.crypto import digest
-from node.base.types import Digest, Height, OrgId, PeerMessage, Tip
+from node.base.types import Digest, Height, OrgId, Parameters, PeerMessage, Tip
 from node.engine.replica import HaltAt
 from node.engine.sync import Terms
 from node.ledger.apply import members_at_head
@@ -23,11 +23,13 @@ FRAME = struct.Struct(">III")
 EVERY = 10
 TERMS = Terms(every=EVERY, behind_max=15, keep=2)
 """With so little kept, who was away must take a snapshot: blocks cannot be faster."""
+QUICK_ROUNDS = Parameters(round_timeout_ms=200)
+"""Each turn of a stopped proposer costs one timeout. On a slow machine, later rounds get more time."""
 
 
 @pytest.fixture
 async def cluster() -> AsyncIterator[Cluster]:
-    async with Cluster(members=4, network="memory", snapshots=TERMS) as running:
+    async with Cluster(members=4, network="memory", parameters=QUICK_ROUNDS, snapshots=TERMS) as running:
         yield running
 
 
@@ -53,7 +55,7 @@ def has_snapshot(member: ClusterMember, height: int) -> bool:
 
 
 def forge_chunk(member: ClusterMember, height: int) -> None:
-    """What a liar would send: a whole frame with another value in it."""
+    """What a Byzantine peer would send: a whole frame with another value in it."""
     path = member.folder.snapshots / str(height) / "chunks"
     index, length, _ = FRAME.unpack(path.read_bytes()[: FRAME.size])
     chunk = path.read_bytes()[FRAME.size : FRAME.size + length]
@@ -116,7 +118,9 @@ async def test_who_finds_only_pruned_peers_takes_a_snapshot_and_serves_others_fr
 
 
 async def test_a_wiped_member_comes_back_where_the_others_were_pruned_by_hand_before_any_snapshot() -> None:
-    async with Cluster(members=4, network="memory", snapshots=Terms(every=1_000, behind_max=15)) as cluster:
+    async with Cluster(
+        members=4, network="memory", parameters=QUICK_ROUNDS, snapshots=Terms(every=1_000, behind_max=15)
+    ) as cluster:
         top = await grow(cluster, 5)
         await cluster.until_height(top)
         for org in ("m1", "m2", "m3", "m4"):
@@ -151,7 +155,11 @@ async def test_one_that_claims_a_height_that_is_not_there_keeps_nobody_from_maki
     claim = encode(Tip(Height(1 << 40), Digest(bytes(32))), PeerMessage)
     silent = OrgId("m4")
     async with Cluster(
-        members=4, network="memory", snapshots=TERMS, refuses=lambda one, other, bulk: one == silent
+        members=4,
+        network="memory",
+        parameters=QUICK_ROUNDS,
+        snapshots=TERMS,
+        refuses=lambda one, other, bulk: one == silent,
     ) as cluster:
         others = [cluster[org] for org in ("m1", "m2", "m3")]
         for member in others:
@@ -164,7 +172,9 @@ async def test_one_that_claims_a_height_that_is_not_there_keeps_nobody_from_maki
 
 
 async def test_no_snapshot_carries_a_member_over_the_height_at_which_it_halts() -> None:
-    async with Cluster(members=4, network="memory", snapshots=Terms(every=EVERY, behind_max=15)) as cluster:
+    async with Cluster(
+        members=4, network="memory", parameters=QUICK_ROUNDS, snapshots=Terms(every=EVERY, behind_max=15)
+    ) as cluster:
         await cluster.until_height(await grow(cluster, 5))
         halting = cluster["m4"]
         halt_at = Height(halting.height + 1)
