@@ -13,6 +13,7 @@ FILES_MAX = 9
 """The most files below `node/` that a new capability may add or change."""
 USE = """
 import asyncio, json, sys
+import pytest
 from node.operator import OperatorServer
 from node.testing.cluster import Cluster
 
@@ -69,6 +70,7 @@ def build(root: Path) -> set[str]:
     return set(touched)
 
 
+@pytest.mark.slow
 def test_a_contract_with_all_that_belongs_to_it_takes_few_files_and_works(tmp_path: Path) -> None:
     touched = build(tmp_path)
 

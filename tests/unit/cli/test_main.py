@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 from node.cli.main import _describe, lepton
 from node.edge.storage import StoreError
 
-pytestmark = pytest.mark.real_exec
+pytestmark = [pytest.mark.real_exec, pytest.mark.slow]
 NAMES = get_command(lepton).list_commands(None)
 
 

@@ -11,7 +11,11 @@ import pytest
 
 import node
 
-pytestmark = [pytest.mark.skipif(os.geteuid() != 0, reason="only root becomes another user"), pytest.mark.real_exec]
+pytestmark = [
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root becomes another user"),
+    pytest.mark.real_exec,
+    pytest.mark.slow,
+]
 
 NOBODY = 65_534
 

@@ -93,6 +93,7 @@ def split_of(content, data):
     return JobSplit(KEY.hex(), len(mask) if parsed.privacy else int((~mask).sum()), int(mask.sum())), mask
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", LABELS)
 def test_a_member_with_its_own_distribution_gains_from_fine_tuning(tmp_path, kind):
     model, data = shared_model(tmp_path, recipe(kind)), table(tmp_path / "own.csv", 600, slope=2)
