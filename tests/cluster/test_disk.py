@@ -73,7 +73,7 @@ async def signed(site, org):
     ]
 
 
-def test_a_disk_that_refuses_while_others_copies_are_looked_after_is_told_in_a_sentence(tmp_path, tools):
+def test_a_replica_that_cannot_be_deleted_is_logged_and_the_daemon_keeps_running(tmp_path, tools):
     site = tools.Site(tmp_path, ["ada"])
     site.found("copies")
     copy = site.folder("ada") / "vault" / "replicas" / "sets" / "bob" / "rows"
@@ -82,9 +82,8 @@ def test_a_disk_that_refuses_while_others_copies_are_looked_after_is_told_in_a_s
     (copy / "00000001.chunks").write_bytes(bytes(32))
     try:
         site.launch("ada")
-        tools.wait_for(lambda: site.ended("ada") is not None, "the daemon to end")
-        assert site.ended("ada") == 1
+        tools.wait_for(lambda: "deleting the copy of version 1 of bob/rows" in site.logs()["ada"], "the error")
+        assert tools.lepton_json("--dir", site.folder("ada"), "status")["org"] == "ada"
+        assert site.end("ada") == 0
     finally:
         site.stop()
-    tools.assert_clean(site.logs())
-    assert site.logs()["ada"].strip().splitlines()[-1].startswith("lepton: ")

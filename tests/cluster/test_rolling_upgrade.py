@@ -5,6 +5,7 @@ is at the same point at each upgrade on any machine.
 """
 
 import asyncio
+import compileall
 import json
 import os
 import re
@@ -23,7 +24,8 @@ from node.base.types import Digest
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, Phase, job
 from node.ledger.protocol import LATEST
-from tests.tools import ROOT
+from tests.tools import ROOT, cheap_keys
+from tests.tools.forking.client import LAUNCHER
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -38,9 +40,11 @@ UPGRADES = (
 """Who is upgraded, and at what point of the job. A default draft cannot stop early before round 10."""
 WAIT_S = 150
 DEADLINE_MS = 900_000
-FOUND = """
+FOUND = f"""
 import pathlib, sys
+from node.edge.storage import keys
 from node.local.processes import ProcessCluster
+vars(keys).update({cheap_keys.CHEAP})
 ProcessCluster(pathlib.Path(sys.argv[1]), sys.argv[2:]).found("rolling")
 """
 
@@ -55,6 +59,8 @@ def release(tmp_path_factory) -> Path:
         pytest.skip(f"the git history of this copy does not contain release {RELEASE}")
     folder = tmp_path_factory.mktemp("release")
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    # With PYTHONDONTWRITEBYTECODE, each of its processes would compile the sources again.
+    compileall.compile_dir(folder, quiet=2)
     return folder
 
 
@@ -62,7 +68,8 @@ def release(tmp_path_factory) -> Path:
 def network(release, tmp_path_factory, tools):
     site = tools.Site(tmp_path_factory.mktemp("net"), ORGS)
     try:
-        yield MixedNetwork(site, release, tools)
+        with LAUNCHER.serving(release):
+            yield MixedNetwork(site, release, tools)
     finally:
         processes = site.daemons()
         site.stop()

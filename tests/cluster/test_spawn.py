@@ -16,6 +16,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 ROOT = Path(__file__).resolve().parents[2]
 ORGS = ["budapest", "cleveland", "long_beach", "zurich_basel"]
+MODULE = [sys.executable, "-P", "-m", "node.cli", "spawn"]
+FORKED_BY_DEFAULT = pytest.mark.parametrize(
+    "forked", [pytest.param(True, id="fork"), pytest.param(False, id="exec", marks=pytest.mark.long)]
+)
+"""A run with exec takes about a minute of CPU, so the default suite has only one: the test with `--keep`."""
 MEMBER_KEYS = {
     "org", "pid", "dir", "height", "head_digest", "positives", "negatives", "auc_alone", "auc_together",
     "accuracy_alone", "accuracy_together", "r_squared_together", "mean_error_together", "metrics_alone",
@@ -35,11 +40,11 @@ def spawn(tmp_path, tools):
     """Starts `scripts/spawn` with its network in tmp_path/net; ends it and all that it left, also on failure."""
     started: list[subprocess.Popen[str]] = []
 
-    def start(*words: str) -> subprocess.Popen[str]:
+    def start(*words: str, forked: bool = False) -> subprocess.Popen[str]:
         log = (tmp_path / "spawn.log").open("w")
         with log:
             process = subprocess.Popen(
-                [*command(), "--dir", str(tmp_path / "net"), *words],
+                [*(MODULE if forked else command()), "--dir", str(tmp_path / "net"), *words],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -61,7 +66,7 @@ def command() -> list[str]:
     """The script itself in the project's own environment; elsewhere what it calls, for it would make that first."""
     if Path(sys.prefix) == ROOT / ".venv":
         return [str(ROOT / "scripts" / "spawn")]
-    return [sys.executable, "-P", "-m", "node.cli", "spawn"]
+    return MODULE
 
 
 def said(tmp_path: Path) -> str:
@@ -79,10 +84,11 @@ def until_training(site, spawned, tmp_path, tools) -> list[psutil.Process]:
     return site.daemons()
 
 
-def test_four_hospitals_train_together_and_nothing_is_left_running(spawn, tmp_path, tools):
+@FORKED_BY_DEFAULT
+def test_four_hospitals_train_together_and_nothing_is_left_running(spawn, tmp_path, tools, forked):
     site = tools.Site(tmp_path / "net", ORGS)
     out = tmp_path / "out.json"
-    spawned = spawn("--rounds", "2", "--seed", "1", "--json", str(out))
+    spawned = spawn("--rounds", "2", "--seed", "1", "--json", str(out), forked=forked)
     processes = until_training(site, spawned, tmp_path, tools)
 
     assert spawned.wait(150) == 0, said(tmp_path)
@@ -115,9 +121,10 @@ def test_four_hospitals_train_together_and_nothing_is_left_running(spawn, tmp_pa
     tools.assert_clean(site.logs())
 
 
-def test_interrupted_in_mid_training_it_stops_everything(spawn, tmp_path, tools):
+@FORKED_BY_DEFAULT
+def test_interrupted_in_mid_training_it_stops_everything(spawn, tmp_path, tools, forked):
     site = tools.Site(tmp_path / "net", ORGS)
-    spawned = spawn("--rounds", "50", "--json", str(tmp_path / "out.json"))
+    spawned = spawn("--rounds", "50", "--json", str(tmp_path / "out.json"), forked=forked)
     processes = until_training(site, spawned, tmp_path, tools)
 
     spawned.send_signal(signal.SIGINT)
@@ -132,7 +139,8 @@ def test_interrupted_in_mid_training_it_stops_everything(spawn, tmp_path, tools)
     tools.assert_clean(site.logs())
 
 
-def test_with_keep_the_figures_are_written_and_the_network_goes_on(spawn, tmp_path, tools):
+@pytest.mark.real_exec
+def test_with_keep_the_results_are_written_and_idle_daemons_keep_running_without_torch(spawn, tmp_path, tools):
     site = tools.Site(tmp_path / "net", ORGS)
     out = tmp_path / "out.json"
     spawned = spawn("--rounds", "1", "--keep", "--json", str(out))
@@ -146,6 +154,7 @@ def test_with_keep_the_figures_are_written_and_the_network_goes_on(spawn, tmp_pa
         assert f"--dir {member['dir']} status" in said(tmp_path)
     status = tools.lepton_json("--dir", site.folder("cleveland"), "status")
     assert (status["head_digest"], status["height"]) == (figures["head_digest"], figures["height"])
+    assert_idle_without_torch(site, tools)
     # Restarted by the plain command, as the script told the operator.
     pid = status["pid"]
     os.kill(pid, signal.SIGTERM)
@@ -157,9 +166,10 @@ def test_with_keep_the_figures_are_written_and_the_network_goes_on(spawn, tmp_pa
     site.stop()
 
 
-def test_killed_in_mid_training_with_keep_the_job_ends_on_idle_daemons_without_torch(spawn, tmp_path, tools):
+@FORKED_BY_DEFAULT
+def test_killed_in_mid_training_with_keep_the_job_still_finishes(spawn, tmp_path, tools, forked):
     site = tools.Site(tmp_path / "net", ORGS)
-    spawned = spawn("--rounds", "3", "--keep", "--json", str(tmp_path / "out.json"))
+    spawned = spawn("--rounds", "3", "--keep", "--json", str(tmp_path / "out.json"), forked=forked)
     until_training(site, spawned, tmp_path, tools)
     spawned.kill()
     spawned.wait()
@@ -175,19 +185,25 @@ def test_killed_in_mid_training_with_keep_the_job_ends_on_idle_daemons_without_t
     assert {hashlib.sha256(content).hexdigest() for content in contents} == {job["model"]}
     daemons = tools.wait_for(site.idle_daemons, "the learners to end with their job")
     assert len(daemons) == 4
-    for daemon in daemons:
-        maps = Path(f"/proc/{daemon.pid}/maps").read_text()
-        assert "libpython" in maps or "python" in maps
-        assert "torch" not in maps
-        assert daemon.memory_info().rss < 150 * 2**20
+    if not forked:
+        assert_idle_without_torch(site, tools)
     status = tools.lepton_json("--dir", site.folder("budapest"), "status")
-    print("idle after training:", status["memory_mb"], "MB")
-    assert status["memory_mb"] < 150
     assert (status["job"], status["pending"]) == (None, 0)
     for daemon in daemons:
         daemon.terminate()
     tools.wait_for(lambda: not tools.alive(daemons), "the daemons to end on SIGTERM")
     tools.assert_clean(site.logs())
+
+
+def assert_idle_without_torch(site, tools):
+    daemons = tools.wait_for(site.idle_daemons, "the learners to end with their job")
+    assert len(daemons) == 4
+    for daemon in daemons:
+        maps = Path(f"/proc/{daemon.pid}/maps").read_text()
+        assert "libpython" in maps or "python" in maps
+        assert "torch" not in maps
+        assert daemon.memory_info().rss < 150 * 2**20
+    assert tools.lepton_json("--dir", site.folder("budapest"), "status")["memory_mb"] < 150
 
 
 async def jobs(site, org):
@@ -210,6 +226,6 @@ def models_of(site, number):
     ],
 )
 def test_what_cannot_be_done_is_refused_before_anything_is_started(spawn, tmp_path, words, said_so):
-    assert spawn(*words).wait(60) != 0
+    assert spawn(*words, forked=True).wait(60) != 0
     assert said_so in said(tmp_path)
     assert not list((tmp_path / "net").glob("*"))

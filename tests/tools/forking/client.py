@@ -20,8 +20,11 @@ from typing import Any
 
 import psutil
 
+import node
 from tests.tools import ROOT
 
+CODE = str(Path(node.__file__).parents[1])
+"""The folder from which this process imported Lepton."""
 TITLE = "fork-server"
 """The command line of a server."""
 COMMAND = ["-P", "-m", "node.cli"]
@@ -34,7 +37,6 @@ _ENVIRONMENT = {
     **os.environ,
     "OMP_NUM_THREADS": "1",
     "ARROW_DEFAULT_MEMORY_POOL": "system",
-    "PYTHONPATH": str(ROOT),
     "PYTHONUNBUFFERED": "1",
 }
 _LIMITS = [getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")]
@@ -67,14 +69,15 @@ class Server:
         self._lock = threading.Lock()
 
     @classmethod
-    def start(cls) -> "Server":
-        """Start a server. It imports in the background."""
+    def start(cls, code: str) -> "Server":
+        """Start a server for the `node` package in this folder. It imports in the background."""
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         # The last argument reserves room for the command lines of the forked processes.
         words = [sys.executable, "-P", "-m", "tests.tools.forking.server", TITLE, " " * TITLE_BYTES_MAX]
+        environment = {**_ENVIRONMENT, "PYTHONPATH": f"{code}{os.pathsep}{ROOT}"}
         with theirs:
             streams = [(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)]
-            pid = os.posix_spawn(sys.executable, words, _ENVIRONMENT, file_actions=streams, setpgroup=0)
+            pid = os.posix_spawn(sys.executable, words, environment, file_actions=streams, setpgroup=0)
         return cls(pid, ours, is_ready=False)
 
     @property
@@ -104,11 +107,12 @@ class Server:
 
 
 class Launcher:
-    """Replaces exec with a fork for the commands that the server can run. The server starts on first use."""
+    """Replaces exec with a fork for the commands that a server can run. A server starts on first use."""
 
     def __init__(self) -> None:
         self.is_enabled = False
-        self.server: Server | None = None
+        self.servers: dict[str, Server | None] = {CODE: None}
+        """By the folder of the code that they run."""
         self._lock = threading.Lock()
 
     def install(self) -> None:
@@ -116,17 +120,29 @@ class Launcher:
         subprocess.Popen._execute_child = lambda *arguments: self._execute(*arguments)
         asyncio.create_subprocess_exec = self._create_subprocess
 
-    def stop(self) -> None:
-        if self.server is not None:
-            self.server.stop()
-            self.server = None
+    @contextmanager
+    def serving(self, code: Path) -> Iterator[None]:
+        """Also fork the processes whose `PYTHONPATH` is this folder, which holds another release."""
+        self.servers[str(code)] = None
+        try:
+            yield
+        finally:
+            self.stop(str(code))
+            del self.servers[str(code)]
+
+    def stop(self, code: str = CODE) -> None:
+        if (server := self.servers[code]) is not None:
+            server.stop()
+            self.servers[code] = None
 
     def _server_for(self, words: list[str], environment: Mapping[str, str] | None) -> Server | None:
-        if not self.is_enabled or not _can_fork(words, os.environ if environment is None else environment):
+        environment = os.environ if environment is None else environment
+        code, *others = dict.fromkeys(environment.get("PYTHONPATH", CODE).split(os.pathsep))
+        if not self.is_enabled or others or code not in self.servers or not _can_fork(words, environment):
             return None
         with self._lock:
-            self.server = self.server or Server.start()
-        return self.server if self.server.is_ours else None
+            server = self.servers[code] = self.servers[code] or Server.start(code)
+        return server if server.is_ours else None
 
     def _execute(self, process: subprocess.Popen[Any], *arguments: Any) -> None:
         given = inspect.signature(_execute_child).bind(process, *arguments).arguments
@@ -174,9 +190,8 @@ def _can_fork(words: list[str], environment: Mapping[str, str]) -> bool:
     if words[:1] != [sys.executable] or len(os.fsencode(" ".join(words))) >= TITLE_BYTES_MAX:
         return False
     startup = {name: value for name, value in environment.items() if name.startswith(_READ_AT_STARTUP)}
-    paths = set(startup.pop("PYTHONPATH", str(ROOT)).split(os.pathsep))
-    is_same_startup = paths == {str(ROOT)} and startup.items() <= _ENVIRONMENT.items()
-    return is_same_startup and (words[1:4] == COMMAND or words[1:] == WORKER)
+    startup.pop("PYTHONPATH", None)
+    return startup.items() <= _ENVIRONMENT.items() and (words[1:4] == COMMAND or words[1:] == WORKER)
 
 
 def _request(words: list[str], given: Mapping[str, Any]) -> Request:

@@ -20,7 +20,7 @@ from typing import NoReturn
 
 from node.base.collector import permanent_imports
 from tests.tools import cheap_keys
-from tests.tools.forking.client import COMMAND, LAUNCHER, TITLE, Request, Server
+from tests.tools.forking.client import CODE, COMMAND, LAUNCHER, TITLE, Request, Server
 
 # Not `node.cli`: its consoles must see each command's own environment and streams.
 PRELOADED = (
@@ -77,8 +77,8 @@ def _become(request: Request, descriptors: list[int]) -> NoReturn:
     # Replace the server's socket, so that the new server below does not keep it open.
     with open(os.devnull, "rb") as nothing:
         os.dup2(nothing.fileno(), 0)
-    LAUNCHER.server = _fork_own_server(descriptors) if request.words[1:4] == COMMAND else None
-    LAUNCHER.is_enabled = LAUNCHER.server is not None
+    LAUNCHER.is_enabled = request.words[1:4] == COMMAND
+    LAUNCHER.servers[CODE] = _fork_own_server(descriptors) if LAUNCHER.is_enabled else None
     _take_streams(streams, is_buffered=not request.environment.get("PYTHONUNBUFFERED"))
     _inherit(request)
     os.write(reply, str(os.getpid()).encode())
