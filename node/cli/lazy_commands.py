@@ -19,7 +19,7 @@ _PANELS: dict[str, dict[str, str | None]] = {
     "Get started": {"spawn": "spawn", "init": "member", "network": None, "run": "member"},
     "Train and compute": {"job": None, "model": None, "program": None, "task": None, "resource": None},
     "Share data": {"data": None, "schema": None, "agreement": None, "contract": None, "privacy": None},
-    "Monitor": {"status": "member", "doctor": "member", "web": "web"},
+    "Monitor": {"status": "status", "doctor": "status", "web": "web"},
     "Audit": {"audit": "audit", "prove": "proof", "verify": "proof"},
     "Administer": {"card": "member", "keys": None, "chain": None, "halt-at": "recovery", "recover": "recovery"},
 }

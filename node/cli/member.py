@@ -1,37 +1,27 @@
-"""`lepton init`, `card`, `run` and `status`: set up and run a member."""
+"""`lepton init`, `card` and `run`: set up and run a member."""
 
-import time
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from node.api.shapes import Status
-from node.app.admin.doctor import daemon_info
-from node.app.admin.doctor.snapshot import DaemonInfo
-from node.app.common.units import counted
 from node.app.folder.creation import TLS_DAYS, create_member, member_passphrase
 from node.app.folder.settings import Folder, read_settings
 from node.base.collector import permanent_imports
 from node.cli.common import (
     Json,
-    call_member,
-    console,
     print_json,
     print_table,
     print_text,
-    progress_lines,
     prompt_new_passphrase,
     prompt_passphrase,
-    sanitize,
 )
-from node.cli.doctor import doctor, peers_table
 from node.edge.storage import read_card, readable_card
 
 
 def add_to(lepton: typer.Typer) -> None:
     """Register the member commands."""
-    for command in (init, card, run, status, doctor):
+    for command in (init, card, run):
         lepton.command()(command)
 
 
@@ -116,66 +106,3 @@ def run(
     run_daemon(
         root, settings, lambda: member_passphrase(root, settings, prompt_passphrase), Dashboard, log_json=log_json
     )
-
-
-def status(context: typer.Context, json: Json = False) -> None:
-    """Show the ledger height, peers and training progress.
-
-    Example: lepton status --json
-    """
-    report = call_member(context.obj, lambda member: member.status())
-    if json:
-        print_json(report)
-        return
-    daemon = daemon_info(dict(report))
-    print_table(f"{report['org']} in network {report['network']}", ["", ""], _status_rows(report, daemon))
-    if daemon.peers:
-        console.print(peers_table(daemon))
-
-
-def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
-    age_s = max(0, time.time_ns() // 1_000_000 - status["head_time_ms"]) // 1000
-    rows = [
-        ("chain", status["chain"]),
-        ("height", f"{status['height']:,} (last block {age_s:,} s ago)"),
-        ("head", status["head_digest"]),
-        ("state root", status["state_root"]),
-        ("protocol", f"version {status['protocol']}"),
-    ]
-    consensus = daemon.agreement
-    if consensus is not None:
-        connected = {peer.org for peer in daemon.peers if peer.connected} | {status["org"]}
-        present = len(connected & set(consensus.members))
-        rows.append(("members", f"{len(consensus.members)} (quorum {consensus.quorum}, {present} connected)"))
-        activity = (
-            f"height {consensus.height:,}, round {consensus.round}, proposer {consensus.proposer}"
-            if consensus.wanted
-            else "idle"
-        )
-        rows.append(("consensus", activity))
-    rows.append(("pending", counted(status["pending"], "transaction")))
-    if status["job"] is not None:
-        loss = "" if status["loss"] is None else f", loss {status['loss']:.4f}"
-        rows.append(
-            ("job", f"{status['job'][:16]}, training round {status['training_round']}, {status['phase']}{loss}")
-        )
-        if working := progress_lines(status):
-            rows.append(("progress", "\n".join(working)))
-    job_id = (status["worked_on"] or "")[:16]
-    rows += [("note", sanitize(f"job {job_id}: {note}")) for note in status["notes"]]
-    if status["trouble"]:
-        rows.append(("error", f"job {job_id}: {status['trouble']}"))
-    if daemon.silent_because is not None:
-        rows.append(("not voting", daemon.silent_because))
-    if daemon.unfit_because is not None:
-        rows.append(("not voting", daemon.unfit_because))
-    if daemon.halt_at is not None:
-        rows.append(("halt height", f"{daemon.halt_at:,}"))
-    usage = (
-        f"{status['memory_mb']:.0f} MB, {status['open_files']} open files, "
-        f"{status['tasks']} tasks, {status['calls']} calls"
-    )
-    rows.append(
-        ("daemon", f"version {status['version']}, pid {status['pid']}, up {status['uptime_s']:,.0f} s; {usage}")
-    )
-    return rows

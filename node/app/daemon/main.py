@@ -16,7 +16,6 @@ from node.app.daemon.allocator import tune_allocator
 from node.app.daemon.assembly import MemberNode, Wiring
 from node.app.daemon.file_limits import raise_descriptor_limit
 from node.app.daemon.join_port import join_port
-from node.app.daemon.metrics import Metrics
 from node.app.daemon.transaction_log import Journal, with_transaction_logging
 from node.app.folder.formats import record_folder_format, require_supported_formats
 from node.app.folder.lock import exclusive_lock
@@ -116,6 +115,9 @@ async def _run(
     if settings.log_level == "debug":
         node.capabilities.append(Journal(org, node.store.chain))
     if settings.metrics.listen is not None:
+        # Imported here, because most daemons don't serve metrics.
+        from node.app.daemon.metrics import Metrics
+
         node.capabilities.append(Metrics(settings.metrics.listen, folder, node.store.chain, node.backend))
     node.capabilities.append(dashboard(folder, settings, node.backend))
     # These objects live as long as the daemon, so the garbage collector can skip them.

@@ -1,0 +1,61 @@
+"""A process from the fork server behaves like one started with exec."""
+
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.tools.forking.client import COMMAND, WORKER, children
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="the fork server needs Linux")]
+
+BOTH_WAYS = pytest.mark.parametrize("is_forked", [True, pytest.param(False, marks=pytest.mark.real_exec)])
+
+
+@BOTH_WAYS
+def test_a_command_gets_its_environment_folder_and_streams(tmp_path, is_forked):
+    (tmp_path / "secret").touch(0o600)
+    (tmp_path / "secret").write_text("a passphrase")
+    words = [sys.executable, *COMMAND, "init", "--passphrase-file", "secret"]
+    options = {"cwd": tmp_path, "env": os.environ | {"LEPTON_DIR": "member"}, "capture_output": True, "text": True}
+
+    first, second = (subprocess.run(words, input="ada\n", check=False, **options) for _ in range(2))
+
+    assert (first.returncode, second.returncode) == (0, 1)
+    assert "Organisation name" in first.stdout
+    assert second.stderr.startswith("lepton: ")
+    assert '"ada"' in (tmp_path / "member" / "card.json").read_text()
+
+
+@BOTH_WAYS
+def test_a_command_is_a_child_that_can_be_stopped_and_killed(tmp_path, is_forked):
+    words, pipe = [sys.executable, *COMMAND, "init"], subprocess.PIPE
+    with subprocess.Popen(words, cwd=tmp_path, stdin=pipe, stdout=pipe, start_new_session=True) as command:
+        assert command.stdout.read(12) == b"Organisation"
+        process = psutil.Process(command.pid)
+        assert ("libtorch" in Path(f"/proc/{command.pid}/maps").read_text()) is is_forked
+        assert (process.ppid(), os.getsid(command.pid)) == (os.getpid(), command.pid)
+        assert list(filter(None, process.cmdline())) == words
+        assert children(process) == []
+
+        command.send_signal(signal.SIGSTOP)
+        assert os.WIFSTOPPED(os.waitpid(command.pid, os.WUNTRACED)[1])
+        command.kill()
+
+    assert command.returncode == -signal.SIGKILL
+
+
+def test_a_worker_exits_when_its_stdin_closes():
+    assert subprocess.run([sys.executable, *WORKER], input=b"", check=False).returncode == 0
+
+
+def test_a_variable_that_python_reads_at_startup_forces_an_exec():
+    environment = os.environ | {"PYTHONPROFILEIMPORTTIME": "1"}
+
+    done = subprocess.run([sys.executable, *COMMAND, "--version"], env=environment, capture_output=True, check=True)
+
+    assert b"| encodings" in done.stderr
