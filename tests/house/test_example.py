@@ -7,13 +7,14 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = "docs/internals/extending.md"
 FILES_MAX = 9
 """The most files below `node/` that a new capability may add or change."""
 USE = """
 import asyncio, json, sys
-import pytest
 from node.operator import OperatorServer
 from node.testing.cluster import Cluster
 
