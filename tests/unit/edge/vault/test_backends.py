@@ -225,9 +225,11 @@ def test_data_at_s3_are_added_verified_extracted_and_removed(tmp_path: Path, s3:
 @pytest.mark.parametrize("size", [17, 100, SEALED_BYTES_MAX, SEALED_BYTES_MAX + 1])
 @pytest.mark.parametrize("is_local", [True, False])
 @pytest.mark.parametrize("named", [blake3, sha256], ids=["blake3", "sha256, before protocol version 4"])
-def test_a_chunk_from_elsewhere_is_stored_where_its_digest_says_so_and_nothing_else_is(
-    tmp_path: Path, s3: S3, size: int, is_local: bool, named: Callable[[bytes], Any]
+def test_a_received_chunk_is_stored_only_if_it_matches_its_digest(
+    tmp_path: Path, request: pytest.FixtureRequest, size: int, is_local: bool, named: Callable[[bytes], Any]
 ) -> None:
+    if not is_local:
+        request.getfixturevalue("s3")
     place, sealed = ChunkStorage(str(tmp_path / "chunks") if is_local else PLACE), os.urandom(size)
     digest, other = Digest(named(sealed).digest()), Digest(named(b"another").digest())
     assert place.put_if_valid(digest, memoryview(sealed))

@@ -30,6 +30,7 @@ def contributes(org):
     return lambda job: job.training_round > 0 and org in job.current.candidates
 
 
+@pytest.mark.slow
 async def test_a_member_rejoins_when_its_data_file_is_back(tmp_path):
     async with paced(tmp_path) as world:
         member = world.members["m3"]
@@ -63,6 +64,7 @@ async def test_a_job_that_would_fail_without_a_missing_file_waits_for_it(tmp_pat
         await world.finished()
 
 
+@pytest.mark.slow
 async def test_a_job_does_not_wait_for_a_missing_file_forever(tmp_path):
     async with paced(tmp_path, 2) as world:
         world.members["m1"].rows.error = MISSING
@@ -71,6 +73,7 @@ async def test_a_job_does_not_wait_for_a_missing_file_forever(tmp_path):
         assert world.job.state is JobState.FAILED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("is_restart", "uses_cpu"), [(False, True), (True, False), long(False, False), long(True, True)]
 )

@@ -139,6 +139,7 @@ async def test_a_round_that_needs_the_member_pauses_and_says_why(tmp_path, kind,
             assert note in approvals.notes(world.job)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "number", "fault"),
     [

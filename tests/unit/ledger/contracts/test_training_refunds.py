@@ -15,6 +15,7 @@ from node.ledger.contracts.membership import Upgrade
 from node.ledger.contracts.sharing import SHARING, Register
 from node.testing.contract_bench import ContractBench
 from tests.tools.private_jobs import ORGS, RandomPrivateJob
+from tests.tools.variants import sample
 
 MODEL, OTHER_MODEL = Digest(b"a" * 32), Digest(b"b" * 32)
 FOUR = ORGS[:4]
@@ -199,7 +200,7 @@ def assert_totals_match_the_charges_and_stay(run):
     assert all(privacy.spent(run.society.state, f"{org}/rows") == totals[f"{org}/rows"] for org in ORGS)
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", sample(range(30), *range(8)))
 def test_a_random_job_costs_exactly_the_rounds_with_a_commitment(seed):
     run = RandomPrivateJob(seed, protocol=3)
 
@@ -210,7 +211,7 @@ def test_a_random_job_costs_exactly_the_rounds_with_a_commitment(seed):
     assert_totals_match_the_charges_and_stay(run)
 
 
-@pytest.mark.parametrize("seed", range(30, 50))
+@pytest.mark.parametrize("seed", sample(range(30, 50), *range(30, 36)))
 def test_a_random_job_that_spans_the_upgrade_pays_for_every_commitment(seed):
     run = RandomPrivateJob(seed, protocol=2)
     run.run(run.random.randrange(50))
