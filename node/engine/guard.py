@@ -157,7 +157,7 @@ class Guard:
         self._records: dict[OrgId, _Record] = {}
 
     def admits(self, peer: OrgId, message: bytes) -> bool:
-        """Take tokens for the message if enough are left. If this returns False, call `judge`.
+        """Take tokens for the message if enough are left. If this returns False, call `evaluate`.
 
         This is the hot path, so it does not refill the bucket: reading the clock would double its cost.
         """
@@ -169,7 +169,7 @@ class Guard:
         record.left[kind] = left
         return True
 
-    def judge(self, peer: OrgId, message: bytes, now_ms: int) -> Verdict:
+    def evaluate(self, peer: OrgId, message: bytes, now_ms: int) -> Verdict:
         """Refill the bucket and retry a message that `admits` rejected."""
         record, kind = self._records[peer], kind_of(message)
         refill = (now_ms - record.filled_ms[kind]) * _LIMITS[kind].per_s // 1000

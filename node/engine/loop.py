@@ -117,7 +117,7 @@ class Engine:
     def peer_sent(self, peer: OrgId, message: bytes) -> None:
         """The transport's `OnMessage`."""
         if not self._guard.admits(peer, message):
-            verdict = self._guard.judge(peer, message, self._clock.now().mono_ms)
+            verdict = self._guard.evaluate(peer, message, self._clock.now().mono_ms)
             self._ban(verdict.cut)
             if not verdict.admitted:
                 return

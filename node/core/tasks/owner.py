@@ -13,7 +13,7 @@ from node.core.tasks.pools import Pool
 from node.core.tasks.worker import Submission
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import View, view
-from node.ledger.contracts.tasks import Due, Judge, RangeId, Stop, Verdict
+from node.ledger.contracts.tasks import Due, RangeId, Stop, Verdict, Verify
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX, REPORTS_MAX
 from node.ledger.state import Readable
 
@@ -90,7 +90,7 @@ class Owner:
         stops = self._stops(ledger, time_ms)
         ended = {stop.payload.task for stop in stops}
         verdicts = [
-            Submission("judge", Judge(id_, tuple(batch)[:REPORTS_MAX]))
+            Submission("judge", Verify(id_, tuple(batch)[:REPORTS_MAX]))
             for id_ in dict.fromkeys(entry.task for entry in self._verdicts)
             if id_ not in ended
             and (batch := [verdict for entry, verdict in self._verdicts.items() if entry.task == id_])

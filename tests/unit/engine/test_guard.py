@@ -30,7 +30,7 @@ def message(kind: type, size: int = 200) -> bytes:
 
 def send(guard: Guard, peer: OrgId, data: bytes, now_ms: int) -> Verdict:
     """As the loop asks."""
-    return Verdict(True, None) if guard.admits(peer, data) else guard.judge(peer, data, now_ms)
+    return Verdict(True, None) if guard.admits(peer, data) else guard.evaluate(peer, data, now_ms)
 
 
 def flood(guard: Guard, peer: OrgId, data: bytes, now_ms: int, count: int = 10_000) -> tuple[int, list[Cut]]:

@@ -61,7 +61,6 @@ from node.ledger.contracts.tasks.types import (
     WILLING_MAX,
     Decline,
     ItemRange,
-    Judge,
     Progress,
     Propose,
     Report,
@@ -74,6 +73,7 @@ from node.ledger.contracts.tasks.types import (
     TaskEvent,
     TaskState,
     Verdict,
+    Verify,
 )
 from node.ledger.state import Readable
 
@@ -198,12 +198,12 @@ def _lease_holder(context: Context, call: Take) -> str | None:
     return lease.holder
 
 
-def _judge(context: Context, call: Judge) -> None:
+def _verify(context: Context, call: Verify) -> None:
     record = _load_as_owner(context, call.task)
-    if len(call.judgements) > REPORTS_MAX:
+    if len(call.verdicts) > REPORTS_MAX:
         raise Rejected("too-many", f"Judge at most {REPORTS_MAX} ranges at once.")
     verdict_count = 0
-    for verdict in call.judgements:
+    for verdict in call.verdicts:
         if not 0 <= verdict.item_ms <= PRICE_MS_MAX or len(verdict.again) > AGAIN_MAX:
             raise Rejected("bad-price", "An item takes up to a year, and some hundred ranges are run again at most.")
         if not is_text(verdict.fault, REASON_CHARACTERS_MAX):
@@ -264,7 +264,7 @@ def _examples() -> Examples:
         yield Call(org, "take", Take((), (task,), 9))
     yield Call("bob", "take", Take((Report(task, 0, zero_digest),), (task,), 9))
     yield Call("cid", "take", Take((Report(task, 1, zero_digest),), (), 0))
-    yield Call("ada", "judge", Judge(task, (Verdict(0, OrgId("bob"), 5, ""),)))
+    yield Call("ada", "judge", Verify(task, (Verdict(0, OrgId("bob"), 5, ""),)))
     yield Call("dot", "decline", Decline(task, "no"))
 
 
@@ -273,7 +273,7 @@ TASKS = Contract(
     {
         "propose": Method(Propose, _propose),
         "take": Method(Take, _take),
-        "judge": Method(Judge, _judge),
+        "judge": Method(Verify, _verify),
         "decline": Method(Decline, _decline),
         "stop": Method(Stop, _stop),
     },
@@ -287,7 +287,6 @@ __all__ = [
     "Decline",
     "Due",
     "ItemRange",
-    "Judge",
     "Next",
     "Progress",
     "Propose",
@@ -302,6 +301,7 @@ __all__ = [
     "TaskEvent",
     "TaskState",
     "Verdict",
+    "Verify",
     "active",
     "due",
     "held",

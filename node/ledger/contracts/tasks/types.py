@@ -101,11 +101,11 @@ class Verdict:
 
 
 @dataclass(frozen=True, slots=True)
-class Judge:
+class Verify:
     """`judge`: accept or refuse reported ranges."""
 
     task: Digest
-    judgements: tuple[Verdict, ...]
+    verdicts: tuple[Verdict, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, RunRange, Su
 from node.core.tasks.lender import IDLE_MS
 from node.ledger.contracts.resources import RESOURCES, Amount, Apply, Offer
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
-from node.ledger.contracts.tasks import TASKS, Judge, Propose, RangeId, Report, Source, Stop, Take, Verdict
+from node.ledger.contracts.tasks import TASKS, Propose, RangeId, Report, Source, Stop, Take, Verdict, Verify
 from node.testing.contract_bench import ContractBench
 from tests.tools.lending import plan_over_bound
 
@@ -93,10 +93,10 @@ def test_an_owner_checks_one_result_of_a_member_before_it_accepts_any():
     assert isinstance(first, Collect)
     assert first.is_checked
     owner.record_verdict(first.due, Verdict(0, BOB, 5, ""))
-    judge, second = owner.poll(made.state, own, time_ms=made.time_ms)
+    verify, second = owner.poll(made.state, own, time_ms=made.time_ms)
 
-    assert isinstance(judge, Submission)
-    assert judge.payload.judgements == (Verdict(0, BOB, 5, ""),)
+    assert isinstance(verify, Submission)
+    assert verify.payload.verdicts == (Verdict(0, BOB, 5, ""),)
     assert isinstance(second, Collect)
 
 
@@ -145,7 +145,7 @@ def test_a_task_whose_price_would_overflow_an_account_is_declined():
     costly, _ = made.call("ada", "propose", Propose("t", RESULT, RESULT, 1, (), "", Amount(1 << 40), HOUR_MS, HOUR_MS))
     made.call("cid", "take", Take((), (costly,), 1))
     made.call("cid", "take", Take((Report(costly, 0, RESULT),), (), 0))
-    made.call("ada", "judge", Judge(costly, (Verdict(0, CID, (1 << 23) - 1, ""),)))
+    made.call("ada", "judge", Verify(costly, (Verdict(0, CID, (1 << 23) - 1, ""),)))
     rest, _ = made.call("ada", "propose", Propose("t", RESULT, RESULT, 1, (), "", Amount(18_325_193), HOUR_MS, HOUR_MS))
     made.call("cid", "take", Take((), (rest,), 1))
     id_, _ = made.call("ada", "propose", Propose("t", RESULT, RESULT, 9, (), "", Amount(1, 1), HOUR_MS, HOUR_MS))

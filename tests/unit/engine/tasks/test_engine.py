@@ -15,7 +15,7 @@ from node.engine.tasks import Inputs
 from node.engine.tasks.requests import TaskInput
 from node.ledger.contracts import tasks
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
-from node.ledger.contracts.tasks import Judge, Propose, RangeId, Report, Source, Stop, Take, Verdict
+from node.ledger.contracts.tasks import Propose, RangeId, Report, Source, Stop, Take, Verdict, Verify
 from tests.tools.task_members import HOUR_MS, NEEDS, SOME, Echo
 
 MARKER = b"Ann Smith,1961"
@@ -50,8 +50,8 @@ async def test_a_lender_fails_a_range_outside_the_task_also_after_a_restart(memb
     members.call("cid", "take", Take((), (id_,), 1))
     members.call("cid", "take", Take((Report(id_, 0, SOME),), (id_,), 1))
     members.call("cid", "take", Take((Report(id_, 1, SOME),), (), 0))
-    members.call("ada", "judge", Judge(id_, (Verdict(0, OrgId("cid"), 1, ""),)))
-    members.call("ada", "judge", Judge(id_, (Verdict(1, OrgId("cid"), 0, "wrong", ((start, 1),)),)))
+    members.call("ada", "judge", Verify(id_, (Verdict(0, OrgId("cid"), 1, ""),)))
+    members.call("ada", "judge", Verify(id_, (Verdict(1, OrgId("cid"), 0, "wrong", ((start, 1),)),)))
     members.call("bob", "take", Take((), (id_,), 1))
     place = RangeId(id_, start)
     assert list(tasks.held(members.bench.view, "bob")) == [place]

@@ -13,7 +13,6 @@ from node.ledger.contracts.sharing import SHARING, Authorize, Register, Unauthor
 from node.ledger.contracts.tasks import (
     TASKS,
     Decline,
-    Judge,
     Propose,
     RangeId,
     Report,
@@ -22,6 +21,7 @@ from node.ledger.contracts.tasks import (
     Take,
     TaskState,
     Verdict,
+    Verify,
     active,
     due,
     held,
@@ -63,7 +63,7 @@ def take(made: ContractBench, org: str, id_: Digest, *done: int, items_max: int 
 
 def judge(made: ContractBench, id_: Digest, start: int, org: str, item_ms: int = 10, fault: str = "") -> None:
     """ada judges a range."""
-    made.call("ada", "judge", Judge(id_, (Verdict(start, OrgId(org), item_ms, fault),)))
+    made.call("ada", "judge", Verify(id_, (Verdict(start, OrgId(org), item_ms, fault),)))
 
 
 def test_a_range_has_twice_as_many_items_as_were_accepted_before():
@@ -149,7 +149,7 @@ def test_a_refusal_names_both_and_ends_the_members_part():
     take(made, "bob", id_)
     take(made, "bob", id_, 0)
 
-    _, events = made.call("ada", "judge", Judge(id_, (Verdict(0, BOB, 10, "item 0 gives 4, not 5"),)))
+    _, events = made.call("ada", "judge", Verify(id_, (Verdict(0, BOB, 10, "item 0 gives 4, not 5"),)))
 
     assert [event.name for event in events] == ["refused"]
     assert runner(made.view, id_, BOB).refused == "item 0 gives 4, not 5"
@@ -268,7 +268,7 @@ def test_terms_that_are_refused(org: str, asked: Propose, code: str):
 def test_only_the_owner_judges_and_stops_and_only_once():
     made, id_ = proposed(4)
     assert made.refused("bob", "stop", Stop(id_, "")) == "not-owner"
-    assert made.refused("ada", "judge", Judge(id_, (Verdict(0, BOB, 1, ""),))) == "nothing-reported"
+    assert made.refused("ada", "judge", Verify(id_, (Verdict(0, BOB, 1, ""),))) == "nothing-reported"
     assert made.refused("ada", "stop", Stop(RESULT, "")) == "unknown-task"
 
     take(made, "bob", id_)
@@ -305,14 +305,14 @@ def reported(protocol: int, items: int = 4, **changes: object) -> tuple[Contract
 )
 def test_a_range_to_run_again_must_be_within_the_task(span):
     made, id_ = reported(protocol=2)
-    assert made.refused("ada", "judge", Judge(id_, (Verdict(1, BOB, 0, "wrong", (span,)),))) == "bad-range"
+    assert made.refused("ada", "judge", Verify(id_, (Verdict(1, BOB, 0, "wrong", (span,)),))) == "bad-range"
 
 
 @pytest.mark.parametrize(("protocol", "start"), [(1, -9), (1, 0), (2, 0)])
 def test_ranges_that_are_run_again(protocol, start):
     made, id_ = reported(protocol)
 
-    made.call("ada", "judge", Judge(id_, (Verdict(1, BOB, 0, "wrong", ((start, 1),)),)))
+    made.call("ada", "judge", Verify(id_, (Verdict(1, BOB, 0, "wrong", ((start, 1),)),)))
 
     assert item_range(made.view, RangeId(id_, start)).count == 1
 
