@@ -7,6 +7,7 @@
 | `power` | `scripts/power` | cuts the power at every moment of a recorded run |
 | `soak` | `scripts/soak` | runs real daemons under load, with faults |
 | `walk` | `scripts/walk` | types the commands of the manual |
+| `forking` | `scripts/test` | starts the tests' daemons, commands and workers from a fork server |
 | `bench` | `scripts/bench` | measures speed and memory |
 
 The modules are helpers that these packages and the tests share. Tools for people who write tests against Lepton are in

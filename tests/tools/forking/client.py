@@ -40,6 +40,8 @@ _ENVIRONMENT = {
     "PYTHONUNBUFFERED": "1",
 }
 _LIMITS = [getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")]
+_STRAYS: set[psutil.Process] = set()
+"""Unrelated processes that this one adopted, because their parent exited during a launch."""
 _execute_child = subprocess.Popen._execute_child
 _create_subprocess_exec = asyncio.create_subprocess_exec
 
@@ -94,11 +96,15 @@ class Server:
         """Start a child of this process, and return its process id."""
         self.wait_until_ready()
         reading, writing = os.pipe()
-        with self._lock, _adopting_orphans(), open(reading, "rb") as reply:
-            with open(writing, "wb"):
-                socket.send_fds(self._channel, [json.dumps(vars(request)).encode()], [*streams, writing])
-            # The pipe closes once the process is set up and its temporary parent has exited.
-            return int(reply.read())
+        with self._lock, open(reading, "rb") as reply:
+            before = set(psutil.Process().children())
+            with _adopting_orphans():
+                with open(writing, "wb"):
+                    socket.send_fds(self._channel, [json.dumps(vars(request)).encode()], [*streams, writing])
+                # The pipe closes once the process is set up and its temporary parent has exited.
+                pid = int(reply.read())
+            _STRAYS.update(child for child in set(psutil.Process().children()) - before if child.pid != pid)
+        return pid
 
     def stop(self) -> None:
         self._channel.close()
@@ -175,8 +181,9 @@ LAUNCHER = Launcher()
 
 
 def children(process: psutil.Process | None = None) -> list[psutil.Process]:
-    """All descendants of a process, by default this one, except fork servers."""
-    return [child for child in (process or psutil.Process()).children(recursive=True) if not _is_server(child)]
+    """All descendants of a process, by default this one, except fork servers and the orphans adopted by accident."""
+    descendants = (process or psutil.Process()).children(recursive=True)
+    return [child for child in descendants if child not in _STRAYS and not _is_server(child)]
 
 
 def _is_server(process: psutil.Process) -> bool:
