@@ -30,6 +30,7 @@ from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.tools.extremes import ExtremeMember
 from tests.tools.proposals import proposal
+from tests.tools.variants import long
 
 pytestmark = pytest.mark.slow
 
@@ -123,7 +124,7 @@ def read_everything(member):
     json.dumps([backend.status(), jobs, models, [backend.read(topic, {}) for topic in topics]], allow_nan=False)
 
 
-@pytest.mark.parametrize("version", [protocol.FIRST, protocol.LATEST])
+@pytest.mark.parametrize("version", [long(protocol.FIRST), protocol.LATEST])
 @pytest.mark.parametrize("seed", range(int(os.environ.get("EXTREME_SEEDS", "1"))))
 async def test_extreme_transactions_cause_no_unexpected_error(seed, version):
     settings = {"learning": {"unconfined": True, "threads": 1}}
