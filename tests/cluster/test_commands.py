@@ -168,7 +168,7 @@ def test_data_is_authorised_shared_and_refused_in_words(pair):
     late = pair.raised("east", "data", "share", "rows", data, "--to", "west", "--yes")
     foreign = pair.raised("west", "data", "authorize", "east/rows", "--to", "west", "--yes")
 
-    assert "not authorised" in early
+    assert "not authorized" in early
     assert shared["accepted"]
     assert "withdrawn" in late
     assert "owner" in foreign
