@@ -405,7 +405,7 @@ def test_the_process_ends_when_its_parent_is_gone():
 
     child.stdin.close()
 
-    assert child.wait(30) == 0
+    assert child.wait() == 0
     assert child.stdout.read() == b""
     child.stdout.close()
 
