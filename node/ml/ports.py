@@ -11,7 +11,6 @@ from typing import Protocol
 from node.base.errors import ExplainedError
 from node.base.types import Digest, OrgId
 from node.ml.metrics import Evaluation
-from node.ml.normalization import NormLayer, Span
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +34,7 @@ class Statistics:
 class PreparedModel:
     """The preprocessing and initial model, computed from the recipe and all statistics. Identical at every member."""
 
-    preparation: bytes
+    preprocessing: bytes
     """Canonical JSON: columns, categories, means, scales, model and layout of its tensors."""
     length: int
     """The number of float32 values in the flat model."""
@@ -53,7 +52,7 @@ class Trained:
     """Flat little-endian float32, with the same length as the base model."""
     loss: float
     """Mean training loss over the last local epoch, without the weight decay term."""
-    judged: Evaluation | None = None
+    evaluation: Evaluation | None = None
     """The base model's metrics on this member's held-out rows; None if the recipe has no holdout."""
 
 
@@ -68,14 +67,6 @@ class Learner(Protocol):
         """Validate `data` (CSV or Parquet) against the recipe and compute its statistics."""
         ...
 
-    def check_statistics(self, recipe: bytes, blob: bytes) -> None:
-        """Reject statistics that this member may not share, as `statistics` does. For stored ones. Blocking."""
-        ...
-
-    def start_of(self, recipe: bytes) -> tuple[Digest, int] | None:
-        """The SHA-256 of the file with the initial parameters, and their count, if the recipe names one."""
-        ...
-
     async def prepare(
         self, job: Digest, recipe: bytes, blobs: Mapping[OrgId, bytes], start: bytes | None = None
     ) -> PreparedModel:
@@ -85,14 +76,14 @@ class Learner(Protocol):
         """
         ...
 
-    async def load(self, job: Digest, preparation: bytes, data: Path) -> None:
-        """Load `data` if it is not loaded yet, so that `train` and `judge` can start immediately."""
+    async def load(self, job: Digest, preprocessing: bytes, data: Path) -> None:
+        """Load `data` if it is not loaded yet, so that `train` and `evaluate` can start immediately."""
         ...
 
     async def train(
         self,
         job: Digest,
-        preparation: bytes,
+        preprocessing: bytes,
         data: Path,
         training_round: int,
         base: bytes,
@@ -105,32 +96,8 @@ class Learner(Protocol):
         """
         ...
 
-    async def judge(self, job: Digest, preparation: bytes, data: Path, parameters: bytes) -> Evaluation | None:
+    async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
         """Evaluate a model on the held-out rows of `data`; None if the recipe has no holdout."""
-        ...
-
-    def model_file(self, preparation: bytes, parameters: bytes) -> bytes:
-        """Serialize a model and its preprocessing as safetensors. The file's SHA-256 is the model's digest."""
-        ...
-
-    def open_model(self, file: bytes) -> tuple[bytes, bytes]:
-        """Parse a model file into (preprocessing, parameters). Rejects any other format."""
-        ...
-
-    def require_approved(self, recipe: bytes, preparation: bytes) -> None:
-        """Reject a model's preprocessing unless it belongs to the approved recipe."""
-        ...
-
-    def pooled_layers(self, preparation: bytes) -> tuple[NormLayer, ...]:
-        """The model's BatchNorm layers, if the job pools their statistics."""
-        ...
-
-    def buffers(self, preparation: bytes) -> tuple[Span, ...]:
-        """The positions of the model's buffers, which are not trained by gradient descent."""
-        ...
-
-    def tensors(self, preparation: bytes) -> tuple[tuple[str, int], ...]:
-        """The name and size of each tensor in the flat model, in order."""
         ...
 
     def worked_s(self, job: Digest) -> float | None:

@@ -97,7 +97,7 @@ async def test_a_round_survives_a_cancellation_and_a_killed_worker(cluster, tmp_
     local = ProcessLearner(ORG, split_key=KEY)
     async with learner_on(address, tmp_path / "member") as learner:
         plan = await learner.prepare(JOB, recipe, {ORG: (await learner.statistics(JOB, recipe, data)).blob})
-        arguments = (JOB, plan.preparation, data, 1, plan.initial)
+        arguments = (JOB, plan.preprocessing, data, 1, plan.initial)
         try:
             expected = await local.train(*arguments, ignore)
         finally:
@@ -147,7 +147,7 @@ async def test_a_program_trains_on_two_sandboxed_ranks_and_vault_data_stays_in_m
             assert (await learner.statistics(JOB, recipe, data)).blob == blob
             plan = await learner.prepare(JOB, recipe, {ORG: blob}, start)
             one, two = [
-                await each.train(JOB, plan.preparation, data, 1, plan.initial, ignore) for each in (local, learner)
+                await each.train(JOB, plan.preprocessing, data, 1, plan.initial, ignore) for each in (local, learner)
             ]
         finally:
             await local.close_all()

@@ -97,7 +97,7 @@ async def test_a_worker_has_no_influence_on_the_initial_model(forging):
     prepared = await forging(forged).prepare(JOB, canonical_json(TABLE), {ORG: BLOB})
 
     assert (prepared.initial, prepared.length) == (BASE, 3)
-    assert read_preprocessing(prepared.preparation).numeric["age"].mean == 14
+    assert read_preprocessing(prepared.preprocessing).numeric["age"].mean == 14
 
 
 async def test_the_initial_model_contains_the_allowed_source_of_a_program_that_is_off_the_ledger(forging):
@@ -108,7 +108,7 @@ async def test_the_initial_model_contains_the_allowed_source_of_a_program_that_i
 
     prepared = await forging(**options).prepare(JOB, recipe, {ORG: BLOB}, start)
 
-    assert read_preprocessing(prepared.preparation).recipe.model.source == source
+    assert read_preprocessing(prepared.preprocessing).recipe.model.source == source
     assert prepared.initial == np.ones(2, "<f4").tobytes()
     with pytest.raises(LearnerError, match="is not allowed on this member"):
         await forging(allows=lambda _program: False, **options).prepare(JOB, recipe, {ORG: BLOB}, start)
@@ -144,9 +144,9 @@ async def test_the_recipe_decides_whether_there_are_metrics_and_which_is_selecte
     encoded = preprocessing({**TABLE, "held_out": held_out})
 
     trained = await forging(train_reply(metrics=metrics)).train(JOB, encoded, tmp_path, 1, BASE, print)
-    evaluated = await forging(({"kind": "done", "metrics": metrics}, [])).judge(JOB, encoded, tmp_path, BASE)
+    evaluated = await forging(({"kind": "done", "metrics": metrics}, [])).evaluate(JOB, encoded, tmp_path, BASE)
 
-    assert trained.judged == evaluated == (Evaluation(0.9, 0.8, 50, 50) if held_out else None)
+    assert trained.evaluation == evaluated == (Evaluation(0.9, 0.8, 50, 50) if held_out else None)
 
 
 async def test_notes_are_printable_and_bounded(forging, tmp_path):

@@ -47,8 +47,8 @@ async def test_the_rows_of_the_approval_serve_every_round(tmp_path):
         assert await learner.statistics(JOB, recipe, data) == approved
         plan = await learner.prepare(JOB, recipe, {ORG: approved.blob}, start)
         for number in (1, 2):
-            await learner.load(JOB, plan.preparation, data)
-            trained = await learner.train(JOB, plan.preparation, data, number, plan.initial, lambda _line: None)
+            await learner.load(JOB, plan.preprocessing, data)
+            trained = await learner.train(JOB, plan.preprocessing, data, number, plan.initial, lambda _line: None)
         assert trained.parameters != plan.initial
 
         data.write_text("400")

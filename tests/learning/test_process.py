@@ -13,6 +13,7 @@ import psutil
 import pytest
 
 from node.base.types import Digest, OrgId
+from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.statistics import write_blob
 from node.learning.training.initialization import initial_parameters
@@ -41,7 +42,7 @@ def recipe(hidden: list[int] | None = None, **training: object) -> bytes:
     ).encode()
 
 
-PREPROCESSING = prepared_model(recipe(), {A: write_blob({"age": range(30)}, {})}, b"").preparation
+PREPROCESSING = prepared_model(recipe(), {A: write_blob({"age": range(30)}, {})}, b"").preprocessing
 
 
 @pytest.fixture
@@ -78,18 +79,18 @@ async def test_a_job_from_statistics_to_model_file(learner, data):
     plan = await prepared(learner, data, recipe())
     process = learner.process_id(JOB)
 
-    first = await learner.train(JOB, plan.preparation, data, 1, plan.initial, told.append)
-    second = await learner.train(JOB, plan.preparation, data, 2, first.parameters, told.append)
+    first = await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, told.append)
+    second = await learner.train(JOB, plan.preprocessing, data, 2, first.parameters, told.append)
 
     assert len(plan.initial) == 4 * plan.length
-    assert plan.initial == initial_parameters(read_preprocessing(plan.preparation))
+    assert plan.initial == initial_parameters(read_preprocessing(plan.preprocessing))
     assert second.loss < first.loss
     assert told == ["epoch 1 of 2", "epoch 2 of 2"] * 2
     assert learner.process_id(JOB) == process, "the process stays warm"
     assert learner.worked_s(JOB) > 0
     assert psutil.Process(process).nice() >= 10
-    file = learner.model_file(plan.preparation, second.parameters)
-    assert learner.open_model(file) == (plan.preparation, second.parameters)
+    file = write_model(plan.preprocessing, second.parameters)
+    assert open_model(file) == (plan.preprocessing, second.parameters)
     await learner.close(JOB)
     assert not psutil.pid_exists(process)
 
@@ -103,7 +104,7 @@ async def test_what_the_others_hear_of_training_says_nothing_of_the_rows(learner
     told: list[str] = []
 
     plan = await prepared(learner, data, json.dumps(declared).encode())
-    await learner.train(JOB, plan.preparation, data, 1, plan.initial, told.append)
+    await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, told.append)
 
     assert told == ["epoch 1 of 2", "epoch 2 of 2"]
 
@@ -120,10 +121,10 @@ async def test_whose_rows_have_one_label_is_told_what_that_does_to_the_model(lea
 
 async def test_rows_that_changed_are_read_again(learner, data):
     plan = await prepared(learner, data, recipe())
-    before = await learner.train(JOB, plan.preparation, data, 1, plan.initial, ignore)
+    before = await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, ignore)
 
     data.write_text("age,ill\n" + "".join(f"{row},{int(row <= 15)}\n" for row in range(30)) + "\n")
-    after = await learner.train(JOB, plan.preparation, data, 1, plan.initial, ignore)
+    after = await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, ignore)
 
     assert after.parameters != before.parameters
 
@@ -135,13 +136,13 @@ async def test_refusals_in_words_leave_the_process_warm(learner, data, tmp_path)
     with pytest.raises(LearnerError, match="Invalid recipe"):
         await learner.statistics(JOB, b"{}", data)
     with pytest.raises(LearnerError, match=r"Cannot read .*absent"):
-        await learner.train(JOB, plan.preparation, tmp_path / "absent", 1, plan.initial, ignore)
+        await learner.train(JOB, plan.preprocessing, tmp_path / "absent", 1, plan.initial, ignore)
     with pytest.raises(LearnerError, match="no member sent valid statistics"):
         await learner.prepare(JOB, recipe(), {B: b"lie"})
     told = await learner.prepare(JOB, recipe(), {A: (await learner.statistics(JOB, recipe(), data)).blob, B: b"lie"})
     assert "Ignored the statistics of member b" in told.notes[0]
     with pytest.raises(LearnerError, match="base model has 2 bytes"):
-        await learner.train(JOB, plan.preparation, data, 1, b"no", ignore)
+        await learner.train(JOB, plan.preprocessing, data, 1, b"no", ignore)
 
     assert learner.process_id(JOB) == process
 
@@ -151,7 +152,7 @@ async def test_a_loss_that_is_no_number_leaves_the_process_warm(learner, data):
     process = learner.process_id(JOB)
 
     with pytest.raises(LearnerError, match="NaN or infinite"):
-        await learner.train(JOB, plan.preparation, data, 1, plan.initial, ignore)
+        await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, ignore)
 
     assert learner.process_id(JOB) == process
 
@@ -161,7 +162,7 @@ async def test_a_killed_process_is_told_and_replaced(learner, data):
     process = learner.process_id(JOB)
     begun = asyncio.Event()
     training = asyncio.create_task(
-        learner.train(JOB, plan.preparation, data, 1, plan.initial, lambda _line: begun.set())
+        learner.train(JOB, plan.preprocessing, data, 1, plan.initial, lambda _line: begun.set())
     )
     await begun.wait()
 
@@ -178,7 +179,7 @@ async def test_memory_running_out_is_told_and_the_next_request_gets_a_new_proces
     plan = await prepared(learner, data, recipe([4096, 6000], optimiser="adam", momentum=0))
 
     with pytest.raises(LearnerError, match=r"training process (exited|was killed).*(memory|allocate|Memory|MEM|SIG)"):
-        await learner.train(JOB, plan.preparation, data, 1, plan.initial, ignore)
+        await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, ignore)
 
     assert (await learner.statistics(JOB, recipe(), data)).rows == 30
     await learner.close(JOB)
@@ -188,7 +189,7 @@ async def test_cancelled_training_leaves_no_process_and_the_job_goes_on(learner,
     plan = await prepared(learner, data, recipe(epochs=1000, batch_rows=1))
     begun = asyncio.Event()
     training = asyncio.create_task(
-        learner.train(JOB, plan.preparation, data, 1, plan.initial, lambda _line: begun.set())
+        learner.train(JOB, plan.preprocessing, data, 1, plan.initial, lambda _line: begun.set())
     )
     await begun.wait()
 
@@ -204,7 +205,7 @@ async def test_closing_in_mid_training_ends_the_process(learner, data):
     plan = await prepared(learner, data, recipe(epochs=1000, batch_rows=1))
     begun = asyncio.Event()
     training = asyncio.create_task(
-        learner.train(JOB, plan.preparation, data, 1, plan.initial, lambda _line: begun.set())
+        learner.train(JOB, plan.preprocessing, data, 1, plan.initial, lambda _line: begun.set())
     )
     await begun.wait()
 
@@ -218,12 +219,12 @@ async def test_closing_in_mid_training_ends_the_process(learner, data):
 async def test_a_hundred_megabytes_pass_unharmed(learner, data):
     plan = await prepared(learner, data, recipe([4096, 6000], epochs=1, batch_rows=None))
 
-    trained = await learner.train(JOB, plan.preparation, data, 1, plan.initial, ignore)
+    trained = await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, ignore)
 
     assert len(plan.initial) == len(trained.parameters) == 4 * plan.length
     assert plan.length > 24_000_000
     assert trained.parameters != plan.initial
-    assert plan.initial == initial_parameters(read_preprocessing(plan.preparation))
+    assert plan.initial == initial_parameters(read_preprocessing(plan.preprocessing))
 
 
 @pytest.mark.parametrize(
@@ -364,7 +365,7 @@ async def main(recipe, data):
     statistics = await learner.statistics(job, recipe, data)
     plan = await learner.prepare(job, recipe, {"a": statistics.blob})
     tell = lambda line: print(learner.process_id(job), flush=True)
-    await learner.train(job, plan.preparation, data, 1, plan.initial, tell)
+    await learner.train(job, plan.preprocessing, data, 1, plan.initial, tell)
 
 asyncio.run(main(sys.argv[1].encode(), Path(sys.argv[2])))
 """
@@ -437,7 +438,7 @@ async def test_an_update_does_not_tell_of_a_category_with_a_few_rows(learner, tm
         told[org] = (await learner.statistics(JOB, json.dumps(declared).encode(), file)).blob
     plan = await learner.prepare(JOB, json.dumps(declared).encode(), told)
 
-    trained = await learner.train(JOB, plan.preparation, tmp_path / "a.csv", 1, plan.initial, ignore)
+    trained = await learner.train(JOB, plan.preprocessing, tmp_path / "a.csv", 1, plan.initial, ignore)
 
     moved = np.frombuffer(trained.parameters, "<f4") != 0
     assert moved.tolist() == [True, False, True, True, True]  # bias, the three towns, no town

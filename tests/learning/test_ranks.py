@@ -79,20 +79,20 @@ class Pair:
 
     async def assert_equal_round(self, plan, data):
         one, two = [
-            await learner.train(JOB, plan.preparation, data, 1, plan.initial, lambda _line: None)
+            await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, lambda _line: None)
             for learner in (self.one, self.two)
         ]
         base, expected, actual = (np.frombuffer(raw, "<f4") for raw in (plan.initial, one.parameters, two.parameters))
         assert np.abs(expected - base).max() > 1e-2
         assert np.abs(expected - actual).max() < 1e-5
         assert two.loss == pytest.approx(one.loss, abs=1e-5)
-        assert two.judged == one.judged
+        assert two.evaluation == one.evaluation
 
     async def assert_secret_seeds_and_equal_batches(self, data):
         training = {**TRAINING, "epochs": 1, "batch_rows": 10, "momentum": 0.0}
         fields = {"model": {"kind": "program", "source": NOISE_ON_OTHER_RANKS}, "training": training, "seed": 0}
         plan, _ = await self.prepare(fields, data)
-        attempts = [await self.two.train(JOB, plan.preparation, data, 1, plan.initial, print) for _ in range(2)]
+        attempts = [await self.two.train(JOB, plan.preprocessing, data, 1, plan.initial, print) for _ in range(2)]
         one, other = (np.frombuffer(one.parameters, "<f4") - np.frombuffer(plan.initial, "<f4") for one in attempts)
         assert one[4:].tolist() != other[4:].tolist()
         assert [one[0], other[0]] == pytest.approx([-0.1 * sum(index**2 for index in range(20)) / 10] * 2)
@@ -147,7 +147,7 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
     assert "one process trains this round" in failure
     assert "ValueError: not on this rank" in failure
 
-    await pair.two.load(JOB, plan.preparation, data)
+    await pair.two.load(JOB, plan.preprocessing, data)
     (rank,) = pair.other_ranks()
     rank.kill()
     await pair.assert_equal_round(plan, data)

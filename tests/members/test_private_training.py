@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from node.app.formats.jobfile import read_proposal
-from node.core.averaging import flat
+from node.core.averaging.fedavg import flat
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import JobState
 from node.ledger.protocol import LATEST

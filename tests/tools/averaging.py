@@ -5,10 +5,18 @@ from typing import Any
 
 import numpy as np
 
-from node.core.averaging import CommittedUpdate, Layout, Result, apply_sums, encode_update, reduce_range
-from node.core.averaging.integers import VALUE_BITS, Float32s, Int32s, allocate, pack24, unpack8, unpack24
+from node.core.averaging.fedavg import Buffers, Quantizer, apply_sums
+from node.core.averaging.fedavg.buffers import NO_BUFFERS
+from node.core.averaging.fedavg.vectors import Float32s
+from node.core.averaging.sum import CommittedUpdate, Layout, Result, Total, pack_update, reduce_range
+from node.core.averaging.sum.integers import VALUE_BITS, Int32s, allocate, pack24, unpack8, unpack24
 
 SEED = bytes(range(32))
+
+
+def encode_update(layout, base, new, exponent, seed, *, masker=None, **options):
+    """Quantize a model's change and commit to it. `options` are those of `Quantizer`."""
+    return pack_update(layout, Quantizer(layout, base, new, exponent, **options), seed, masker)
 
 
 def packed24(values: Int32s) -> bytes:
@@ -58,13 +66,18 @@ def applied(
 ) -> Float32s:
     """The new model, given the sum of all leaves."""
     new = np.empty_like(base)
-    apply_sums(layout, base, [result], exponent, weights, new, **options)
+    apply_sums(base, Total(layout, [result], weights), exponent, new, **options)
     return new
 
 
 def averaged(
-    layout: Layout, base: Float32s, models: Sequence[Float32s], exponent: int, weights: Sequence[int]
+    layout: Layout,
+    base: Float32s,
+    models: Sequence[Float32s],
+    exponent: int,
+    weights: Sequence[int],
+    buffers: Buffers = NO_BUFFERS,
 ) -> Float32s:
     """The result of an unmasked round in which the contributors trained `base` into `models`."""
-    updates = [encode_update(layout, base, new, exponent, SEED).update for new in models]
-    return applied(layout, base, reduced(updates, weights), exponent, weights)
+    updates = [encode_update(layout, base, new, exponent, SEED, pooled=buffers.pooled).update for new in models]
+    return applied(layout, base, reduced(updates, weights), exponent, weights, buffers=buffers)

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Collection, Sequence
+from functools import partial
 from types import SimpleNamespace
 
 import numpy as np
@@ -9,9 +10,10 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from node.app.formats.jobfile import read_proposal
 from node.base.types import ZERO_DIGEST
-from node.core.averaging import Layout, apply_sums, encode_update, flat, reduce_range
-from node.core.averaging.masking import Masker, Unmasker
-from node.core.averaging.shares import SecureRound, derive_seeds, revealed_seeds
+from node.core.averaging.fedavg import Dither, apply_sums, flat
+from node.core.averaging.sum import Layout, Total, reduce_range
+from node.core.averaging.sum.masks import Masker, Unmasker
+from node.core.averaging.sum.shares import SecureRound, derive_seeds, revealed_seeds
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import statistics_of, training_data
 from node.learning.evaluation.validation import evaluate_rows
@@ -26,6 +28,7 @@ from node.ledger.contracts.training.weights import weights_of
 from node.ledger.protocol import LATEST
 from node.local.plan import Scenario, Share, job_of
 from node.ml.metrics import Evaluation
+from tests.tools.averaging import encode_update
 from tests.tools.poisoning import Attack
 
 
@@ -79,17 +82,17 @@ class Federation:
     def _aggregate(self, base, trained, number: int, exponent: int) -> tuple[np.ndarray, int]:
         """Return the round's model and the next round's exponent."""
         layout, seeds = self.layout, [os.urandom(32) for _ in self._orgs]
-        maskers, unmasker = [None] * len(seeds), None
+        maskers, unmasker = [{}] * len(seeds), None
         if self._aggregation.secure:
             maskers, unmasker = self._masks(seeds, number, exponent)
         encoded = [
-            encode_update(layout, base, new, exponent, seed, masker=masker)
+            encode_update(layout, base, new, exponent, seed, **masker)
             for new, seed, masker in zip(trained, seeds, maskers, strict=True)
         ]
         inputs = [[each.update.leaves(*chunk) for chunk in layout.chunks(0, layout.count)] for each in encoded]
         result = reduce_range(layout, 0, layout.count, inputs, self._weights)
         model = np.empty_like(base)
-        apply_sums(layout, base, [result], exponent, self._weights, model, unmasker=unmasker)
+        apply_sums(base, Total(layout, [result], self._weights, unmasker), exponent, model)
         commitments = [
             SimpleNamespace(org=org, peak_exponent=each.peak_exponent)
             for org, each in zip(self._orgs, encoded, strict=True)
@@ -97,7 +100,7 @@ class Federation:
         record = SimpleNamespace(exponent=exponent, candidates=self._orgs, commitments=commitments)
         return model, exponent_after(record, self._aggregation)
 
-    def _masks(self, seeds: Sequence[bytes], number: int, exponent: int) -> tuple[list[Masker], Unmasker]:
+    def _masks(self, seeds: Sequence[bytes], number: int, exponent: int) -> tuple[list[dict], Unmasker]:
         orgs, max_update = self._orgs, self._aggregation.max_update_billionths / 1e9
         round_ = SecureRound(ZERO_DIGEST, number, ZERO_DIGEST, orgs, self._terms.minimum - 1)
         keys = {org: X25519PrivateKey.generate() for org in orgs}
@@ -105,6 +108,7 @@ class Federation:
         maskers, revealed = [], {}
         for org, seed, weight in zip(orgs, seeds, self._weights, strict=True):
             own = derive_seeds(round_, org, seed, keys[org].private_bytes_raw(), public_keys)
-            maskers.append(Masker(round_, org, own, seed, weight=weight, exponent=exponent, max_update=max_update))
+            dither = Dither(partial(round_.derive, seed), weight=weight, exponent=exponent, max_update=max_update)
+            maskers.append({"masker": Masker(org, own), "dither": dither})
             revealed[org] = {peer: own[peer] for peer in revealed_seeds(org, orgs, orgs)}
         return maskers, Unmasker(revealed, sum(self._weights))

@@ -1,11 +1,13 @@
 """One round of secure aggregation without a network: the keys, seeds, shares and masks of all participants."""
 
 import hashlib
+from functools import partial
 
 from node.base.crypto import exchange_public_key
 from node.base.types import Digest, OrgId
-from node.core.averaging.masking import Masker, Unmasker
-from node.core.averaging.shares import Dealing, SecureRound, SeedRecovery, derive_seeds, reveal, share_table
+from node.core.averaging.fedavg import Dither
+from node.core.averaging.sum.masks import Masker, Unmasker
+from node.core.averaging.sum.shares import Dealing, SecureRound, SeedRecovery, derive_seeds, reveal, share_table
 
 
 def secret(*parts):
@@ -28,12 +30,14 @@ class Participants:
         """The member's commitment to its table."""
         return Dealing(self.round, org, self.tables[org])
 
-    def masker(self, org, exponent=2, max_update=4.0):
+    def masker(self, org):
         """The member's masker."""
-        weight = self.weights[org]
-        return Masker(
-            self.round, org, self.seeds[org], secret(org), weight=weight, exponent=exponent, max_update=max_update
-        )
+        return Masker(org, self.seeds[org])
+
+    def dither(self, org, exponent=2, max_update=4.0):
+        """The member's quantizer."""
+        derive = partial(self.round.derive, secret(org))
+        return Dither(derive, weight=self.weights[org], exponent=exponent, max_update=max_update)
 
     def recovery(self, contributors, holders):
         """A recovery that has received what these holders reveal."""

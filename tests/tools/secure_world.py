@@ -3,7 +3,7 @@
 import numpy as np
 
 from node.ledger.contracts.training import Aggregation
-from tests.tools.training import TrainingWorld
+from tests.tools.training import TrainingWorld, open_model
 
 ROWS = {"m0": 70, "m1": 100, "m2": 130, "m3": 45}
 
@@ -22,7 +22,7 @@ async def assert_weighted_mean(world):
         orgs = world.record(number).candidates
         updates = [world.members[org].learner.update(number) for org in orgs]
         expected += np.average(updates, axis=0, weights=[world.job.weight(org) for org in orgs])
-    model = np.frombuffer(world.members["m0"].learner.open_model(file)[1], "<f4")
+    model = np.frombuffer(open_model(file)[1], "<f4")
     assert np.abs(model - expected).max() < world.terms.rounds * 2.0**-19
 
 

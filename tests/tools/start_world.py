@@ -3,7 +3,6 @@
 import json
 from dataclasses import replace
 
-from node.base.types import Digest
 from node.engine.training.files import file_digest
 from tests.tools.training import FakeLearner, TrainingWorld
 
@@ -11,7 +10,7 @@ START = b"initial parameters"
 
 
 def recipe_with(start):
-    return json.dumps({} if start is None else {"start": file_digest(start).hex()}).encode()
+    return json.dumps({} if start is None else {"start": {"sha256": file_digest(start).hex(), "values": 600}}).encode()
 
 
 class StartLearner(FakeLearner):
@@ -20,10 +19,6 @@ class StartLearner(FakeLearner):
     def __init__(self, org, length):
         super().__init__(org, length)
         self.starts = []
-
-    def start_of(self, recipe):
-        start = json.loads(recipe).get("start")
-        return start and (Digest(bytes.fromhex(start)), self.length)
 
     async def prepare(self, job, recipe, blobs, start=None):
         self.starts.append(start)

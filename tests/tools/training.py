@@ -20,11 +20,16 @@ from numpy.typing import NDArray
 from node.base.codec import decode
 from node.base.ports import BulkRefused, LinkError, PeerRefused, Writes
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
+from node.core.averaging.fedavg import Buffers
 from node.edge.storage.sealed import FileSealer
 from node.edge.telemetry import SystemEntropy
 from node.edge.transport.limits import FETCHES_PER_PEER_MAX
 from node.engine.exchange import Chunks, Fetcher, Served, Server
 from node.engine.training import EgressPolicy, TrainingEngine
+from node.engine.training.algorithms import ALGORITHMS
+from node.engine.training.algorithms.fedavg import FedAvg
+from node.engine.training.algorithms.interface import State
+from node.learning.spec.job import FEDAVG
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (
     TRAINING,
@@ -42,7 +47,6 @@ from node.ledger.contracts.training import (
 from node.ledger.memory import MemoryState
 from node.ledger.protocol import LATEST
 from node.ml.metrics import Evaluation
-from node.ml.normalization import NormLayer, Span
 from node.ml.ports import Learner, LearnerError, PreparedModel, Statistics, Trained
 from node.testing.contract_bench import ContractBench
 from tests.tools.proposals import PLAIN, proposal
@@ -52,8 +56,38 @@ WAIT_S = 30.0
 FORGED_STATISTICS = b"rows of the table"
 
 
+def open_model(file: bytes) -> tuple[bytes, bytes]:
+    """The preprocessing and parameters in a model file of `VectorFedAvg`."""
+    end = 8 + int.from_bytes(file[:8], "big")
+    return file[8:end], file[end:]
+
+
+class VectorFedAvg(FedAvg):
+    """FedAvg on a bare vector, so that a test needs no valid recipe and can choose any model size."""
+
+    def check_statistics(self, blob: bytes) -> None:
+        if blob == FORGED_STATISTICS:
+            raise LearnerError("Refusing to share the statistics.")
+
+    def open(self, file: bytes) -> State:
+        preprocessing, parameters = open_model(file)
+        return State(parameters, self._header(preprocessing, parameters), preprocessing)
+
+    def _header(self, preprocessing: bytes, parameters: bytes) -> bytes:
+        return len(preprocessing).to_bytes(8, "big") + preprocessing
+
+    def _buffers(self, preprocessing: bytes) -> Buffers:
+        return Buffers()
+
+    def _tensors(self, preprocessing: bytes) -> list[tuple[str, int]]:
+        return [("weights", self.job.length)]
+
+
 class FakeLearner:
     """A `Learner` that does not learn: each member's update is a fixed vector, halved in each training round."""
+
+    fedavg: type[FedAvg] = VectorFedAvg
+    """Reads the model files of this learner."""
 
     def __init__(self, org: str, length: int) -> None:
         self.org = org
@@ -85,21 +119,12 @@ class FakeLearner:
         await self.load(job, b"", data)
         return Statistics(json.dumps({"org": self.org, "rows": 10}).encode(), 10)
 
-    async def load(self, job: Digest, preparation: bytes, data: Path) -> None:
+    async def load(self, job: Digest, preprocessing: bytes, data: Path) -> None:
         """See `Learner`."""
         if not self._is_loaded:
             self.loads += 1
             await _pause(self.load_s)
             self._is_loaded = True
-
-    def check_statistics(self, recipe: bytes, blob: bytes) -> None:
-        """See `Learner`."""
-        if blob == FORGED_STATISTICS:
-            raise LearnerError("Refusing to share the statistics.")
-
-    def start_of(self, recipe: bytes) -> tuple[Digest, int] | None:
-        """See `Learner`."""
-        return None
 
     async def prepare(
         self, job: Digest, recipe: bytes, blobs: Mapping[OrgId, bytes], start: bytes | None = None
@@ -107,8 +132,8 @@ class FakeLearner:
         """See `Learner`."""
         if b"impossible" in recipe:
             raise LearnerError("nobody has the column age")
-        preparation = json.dumps({org: blobs[org].decode() for org in sorted(blobs)}).encode()
-        return PreparedModel(preparation, self.length, np.zeros(self.length, dtype="<f4").tobytes())
+        preprocessing = json.dumps({org: blobs[org].decode() for org in sorted(blobs)}).encode()
+        return PreparedModel(preprocessing, self.length, np.zeros(self.length, dtype="<f4").tobytes())
 
     def update(self, training_round: int) -> NDArray[np.float32]:
         """What this member's training adds to any base."""
@@ -120,7 +145,7 @@ class FakeLearner:
     async def train(
         self,
         job: Digest,
-        preparation: bytes,
+        preprocessing: bytes,
         data: Path,
         training_round: int,
         base: bytes,
@@ -131,14 +156,14 @@ class FakeLearner:
         self.began.set()
         if self.error:
             raise LearnerError(self.error)
-        await self.load(job, preparation, data)
+        await self.load(job, preprocessing, data)
         progress("epoch 1 of 1")
         await self.gate.wait()
         await _pause(self.takes_s)
         new = np.frombuffer(base, dtype="<f4") + self.update(training_round)
         return Trained(new.astype("<f4").tobytes(), 0.5, self._evaluation(training_round - 1))
 
-    async def judge(self, job: Digest, preparation: bytes, data: Path, parameters: bytes) -> Evaluation | None:
+    async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
         """See `Learner`."""
         return self._evaluation(-1)
 
@@ -148,30 +173,6 @@ class FakeLearner:
 
     def _evaluation(self, training_round: int) -> Evaluation | None:
         return Evaluation(self.areas[training_round], None, 100, 100) if self.areas else None
-
-    def model_file(self, preparation: bytes, parameters: bytes) -> bytes:
-        """See `Learner`."""
-        return len(preparation).to_bytes(8, "big") + preparation + parameters
-
-    def open_model(self, file: bytes) -> tuple[bytes, bytes]:
-        """See `Learner`."""
-        end = 8 + int.from_bytes(file[:8], "big")
-        return file[8:end], file[end:]
-
-    def require_approved(self, recipe: bytes, preparation: bytes) -> None:
-        """See `Learner`."""
-
-    def buffers(self, preparation: bytes) -> tuple[Span, ...]:
-        """See `Learner`."""
-        return ()
-
-    def tensors(self, preparation: bytes) -> tuple[tuple[str, int], ...]:
-        """See `Learner`."""
-        return (("weights", self.length),)
-
-    def pooled_layers(self, preparation: bytes) -> tuple[NormLayer, ...]:
-        """See `Learner`."""
-        return ()
 
     async def close(self, job: Digest) -> None:
         """See `Learner`."""
@@ -306,6 +307,7 @@ class WorldMember:
             log=self.log.append,
             behind=lambda: self.behind,
             egress=self.egress,
+            algorithms=ALGORITHMS | {FEDAVG: self.learner.fedavg},
         )
         self.server.register([self._observed(served) for served in self.engine.served()])
         self.alive = True
@@ -539,7 +541,7 @@ class TrainingWorld:
             for org, member in self.members.items():
                 if not member.alive or self.job.is_left_out(org):
                     continue
-                while (path := member.engine.result_path(self.job)) is None:  # noqa: ASYNC110 files give no event
+                while (path := member.engine.results.result_path(self.job)) is None:  # noqa: ASYNC110 files give no event
                     await asyncio.sleep(0.01)
                 found[org] = path.read_bytes()
         return found

@@ -114,7 +114,7 @@ class Backend:
         details: shapes.Job = {
             **self._job_json(job, queue),
             "notes": list(self._approvals.notes(job)),
-            "figures": read_figures(training, job, self._training.figures(job.id)),
+            "figures": read_figures(training, job, self._training.results.metrics(job.id)),
             "unused_rounds": read_unused_rounds(training, job, self._org),
             "recipe": JobSpec.lenient(job.terms.recipe).as_json(),
             "privacy": privacy_as_json(job),
@@ -127,13 +127,15 @@ class Backend:
         """List the models of a job's most recent rounds, oldest first. Raises `OperatorRefusal`."""
         training = view(self._store.state, "training")
         job = self._require_job(training, job_id)
-        return read_versions(training, job, self._training.figures(job.id), partial(self._training.path_of, job.id))
+        return read_versions(
+            training, job, self._training.results.metrics(job.id), partial(self._training.results.path_of, job.id)
+        )
 
     async def restore_model(self, job_id: bytes, number: int) -> str:
         """Download a round's model if it is missing, and return its path. Raises `OperatorRefusal`."""
         job, model = self._version(job_id, number)
         try:
-            return str(await self._training.restore_model(job, number, model))
+            return str(await self._training.results.restore(job, number, model))
         except (LearnerError, OSError) as error:
             raise OperatorRefusal(str(error)) from error
 
@@ -143,7 +145,7 @@ class Backend:
         if job.active:
             raise OperatorRefusal("the job is still running and needs its models; remove them after it ends")
         try:
-            return str(await self._training.remove_model(job.id, number))
+            return str(await self._training.results.remove(job.id, number))
         except OSError as error:
             raise OperatorRefusal(f"cannot delete the model: {error}") from error
 
@@ -309,7 +311,7 @@ class Backend:
         return job
 
     def _job_json(self, job: JobView, queue: JobQueue) -> shapes.JobSummary:
-        current, result, path = job.current, job.result, self._training.result_path(job)
+        current, result, path = job.current, job.result, self._training.results.result_path(job)
         return {
             "id": job.id.hex(),
             "name": job.name,

@@ -18,6 +18,7 @@ from node.app.tasks.allowlist import ProgramRefused, Programs
 from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault, VaultError, Version
+from node.engine.training.algorithms import algorithm_of
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.engine.training.short_ids import SHORT_ID_DIGITS, twin_of
 from node.engine.training.sitting_out import pause_notes
@@ -186,7 +187,7 @@ class Approvals:
     async def _statistics(self, job: JobView, path: Path, name: str, accept_range: Collection[str]) -> Statistics:
         try:
             self._programs.require_allowed(job.terms.recipe, job.id.hex()[:16])
-            statistics = await self._learner.statistics(job.id, job.terms.recipe, path)
+            statistics = await algorithm_of(job, self._learner).statistics(path)
             require_ranges(statistics.outside, accept_range)
         except ProgramRefused as error:
             raise OperatorRefusal(str(error)) from error

@@ -1,4 +1,4 @@
-"""The state machine of one member in one FedAvg round.
+"""The state machine of one member in one round.
 
 The ledger decides the phase. In each phase, this member does the following:
 

@@ -157,7 +157,7 @@ class RoundPlan:
             return works, calls
         outcome = self.done.get(prepare)
         if isinstance(outcome, PrepareOutcome):
-            payload = Prepared(job.id, record.attempt, outcome.preparation, outcome.model, outcome.length)
+            payload = Prepared(job.id, record.attempt, outcome.preprocessing, outcome.model, outcome.length)
             calls.append(("prepared", payload))
         elif prepare in self.failed:
             calls.append(("unable", Unable(job.id, record.attempt, UNABLE_REASON)))

@@ -126,7 +126,7 @@ class TrainOutcome:
 class PrepareOutcome:
     """The outcome of `Prepare`."""
 
-    preparation: Digest
+    preprocessing: Digest
     model: Digest
     length: int
 

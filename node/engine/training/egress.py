@@ -1,18 +1,17 @@
 """The egress policy: an organisation's limits on its outgoing updates, regardless of the job.
 
 The daemon checks a job's terms at approval, before each round, and before it serves any of a round's data, so a policy
-that was tightened after the approval still applies. It clips updates between local training and the commitment, so a
-training program cannot bypass that.
+that was tightened after the approval still applies. The algorithm clips updates to `norm_max` between local
+training and the commitment, so a training program cannot bypass that.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
 from node.base.ports import StateReader
 from node.base.types import OrgId
-from node.core.averaging import flat, limit_norm
 from node.engine.exchange import Served
 from node.engine.training.requests import ModelRequest
 from node.learning.spec.job import JobSpec
@@ -104,19 +103,6 @@ class EgressPolicy:
         if replace(self, norm_max=None) == NO_LIMITS:
             return list(served)
         return [replace(handler, why_not=partial(why_not, handler)) for handler in served]
-
-    def apply(self, base: bytes, new: bytes, log: Callable[[str], None]) -> bytes:
-        """Return `new` with its distance from `base` clipped. All three are flat little-endian float32.
-
-        Raises `RuleError` if that distance is limited and is not finite.
-        """
-        if self.norm_max is None:
-            return new
-        limited, norm = limit_norm(flat(base), flat(new), self.norm_max)
-        if norm <= self.norm_max:
-            return new
-        log(f"egress policy: clipped the update's norm from {norm:.4g} to {self.norm_max:g}")
-        return limited.astype("<f4", copy=False).tobytes()
 
 
 NO_LIMITS = EgressPolicy()

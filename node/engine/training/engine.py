@@ -35,41 +35,36 @@ from node.core.scheduling import (
 from node.core.scheduling import Input as ScheduleInput
 from node.engine.capability import Capability
 from node.engine.exchange import Fetcher, Served
+from node.engine.training.algorithms import ALGORITHMS, Registry
 from node.engine.training.all_reduce import AllReduce
+from node.engine.training.dispatch import Dispatcher
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.engine.training.files import MODELS_KEPT, TrainingFiles
 from node.engine.training.isolation import JobTasks
+from node.engine.training.jobs import OwnJobs
 from node.engine.training.loading import Loader
 from node.engine.training.models import Models
-from node.engine.training.preparation import Preparation
+from node.engine.training.preprocessing import Preprocessor
 from node.engine.training.report import Report
+from node.engine.training.results import Results
 from node.engine.training.retention import ModelRetention
 from node.engine.training.round_data import RunningRound
 from node.engine.training.rounds import RoundKey, Rounds
 from node.engine.training.secure import JobKeyStore, SecureAggregation
 from node.engine.training.serving import Server
-from node.engine.training.short_ids import owns_files
+from node.engine.training.site import Rows
 from node.engine.training.sitting_out import InputChecker, pause_notes
 from node.engine.training.starts import StartFiles
-from node.engine.training.task import Member
+from node.engine.training.step import Services
 from node.engine.training.threads import return_freed_memory
-from node.engine.training.trainer import Rows, Trainer
-from node.engine.training.work import Worker
-from node.ledger import protocol
-from node.ledger.contracts import membership
-from node.ledger.contracts.contract import touches, view
+from node.engine.training.trainer import Trainer
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import (
     CONTRACT,
     JobState,
     JobView,
-    Late,
-    Phase,
-    awaited_in,
-    changed_jobs,
     job,
-    jobs_of,
 )
-from node.ml.metrics import Evaluation
 from node.ml.ports import Learner, LearnerError
 
 CATCH_UP_MS = 500
@@ -106,6 +101,7 @@ class TrainingEngine(Capability):
         behind: Callable[[], bool] = lambda: False,
         egress: EgressPolicy = NO_LIMITS,
         models_kept: int = MODELS_KEPT,
+        algorithms: Registry = ALGORITHMS,
     ) -> None:
         """Set up the engine.
 
@@ -129,57 +125,40 @@ class TrainingEngine(Capability):
         self._tasks = JobTasks(self._abandon)
         self._loader = Loader(learner.worked_s, self)
         self._egress = egress
-        member = Member(org, state, learner, self._store, fetcher, clock, entropy, egress, log)
-        self._models = Models(member, self._stay_out)
-        self._starts = StartFiles(member, models, self._tasks, on_work_done)
-        self._server = Server(
-            org, state, self._store, self._running, learner.start_of, self._starts.path, learner.check_statistics
-        )
+        services = Services(org, state, learner, self._store, fetcher, clock, entropy, egress, log, algorithms)
+        self._models = Models(services, self._stay_out)
+        self._starts = StartFiles(services, models, self._tasks, on_work_done)
+        self._server = Server(org, state, self._store, self._running, self._starts.path, services.algorithm)
         self.job_keys = JobKeyStore(inputs, sealer, entropy)
-        self._secure = SecureAggregation(member, self.job_keys, self._running)
-        self._worker = Worker(
+        self._secure = SecureAggregation(services, self.job_keys, self._running)
+        dispatcher = Dispatcher(
             org,
-            InputChecker(member, self._models, self._secure),
-            Preparation(member, self._models, self._starts, self._report.on_notes),
-            Trainer(
-                member,
-                self._models,
-                self._secure,
-                rows,
-                self._loader,
-                self._report.on_trained,
-                self._report.on_data_error,
-            ),
-            AllReduce(member, self._models),
+            InputChecker(services, self._models, self._secure),
+            Preprocessor(services, self._models, self._starts, self._report.on_notes),
+            Trainer(services, self._models, self._secure, rows, self._loader, self._report),
+            AllReduce(services, self._models),
             self._secure,
         )
-        self._retention = ModelRetention(org, state, self._store, self._models, log)
+        self._retention = ModelRetention(services, self._models)
+        self.results = Results(services, self._retention)
         self._schedule: deque[ScheduleInput] = deque()
         self._ready = asyncio.Event()
         self._behind = behind
         self._has_new_block = True
-        self._jobs_changed = True
-        self._jobs: dict[Digest, JobView] = {}
-        """This member's active and recently finished jobs, as of the last block that changed them."""
-        self._abandoned: dict[Digest, str] = {}
-        """Why each job was abandoned: an unexpected error, a rejected model, or the egress policy."""
-        self._self_reports: dict[Digest, Late] = {}
-        """The last `late` that this member submitted about itself, by abandoned job."""
-        self._unread: set[Digest] | None = None
-        """Jobs that changed since they were last read; None means that all must be read."""
+        self._jobs = OwnJobs(org, state)
         self._block_ms = clock.now().mono_ms - CATCH_UP_MS
         self._unpermitted_job: Digest | None = None
         """The job whose data this member has lost permission to use."""
         self._was_absent_loading = False
         self._rounds = Rounds(
-            member,
+            services,
             self._running,
-            worker=self._worker,
+            dispatcher=dispatcher,
             retention=self._retention,
             transport=transport,
             tasks=self._tasks,
             report=self._report,
-            abandoned=self._abandoned,
+            abandoned=self._jobs.abandoned,
             members=members,
             submit_call=self._submit_call,
             notify_scheduler=self._notify_scheduler,
@@ -198,84 +177,27 @@ class TrainingEngine(Capability):
         job that this member cannot train in to the reason.
         """
         current = self._current_job()
-        trouble = (current and self._rounds.why_sitting_out(current)) or self._report.error
-        status: dict[str, Any] = {
-            "job": None,
-            "training_round": 0,
-            "phase": "idle",
-            "progress": {},
-            "loss": self._report.loss,
-            "losses": dict(self._report.losses),
-            "trouble": trouble,
-            "failing_jobs": self._failing_jobs(trouble),
-            "notes": [
-                *self._report.notes,
-                *self._worker.trainer.notes(self._report.worked_on),
-                *self._starts.notes(),
-                *self._secure.notes(),
-                *(() if current is None else pause_notes(current)),
-                *([STILL_LOADING] if self._is_absent_loading() else []),
-            ],
-            "worked_on": None if self._report.worked_on is None else self._report.worked_on.hex(),
-        }
-        if current is not None and current.current is not None:
-            status |= {
-                "job": current.id.hex(),
-                "training_round": min(current.training_round, current.terms.rounds),
-                "phase": current.current.phase.name.lower(),
-                "progress": dict(self._report.progress),
-            }
-        return status
-
-    def _failing_jobs(self, trouble: str) -> dict[str, str]:
-        reasons = ({} if self._report.worked_on is None else {self._report.worked_on: trouble}) | self._abandoned
-        jobs = (job_view for job_view in self._jobs.values() if job_view.active and not job_view.is_left_out(self._org))
-        return {job_view.id.hex(): reason for job_view in jobs if (reason := reasons.get(job_view.id))}
+        error = (current and self._rounds.why_sitting_out(current)) or self._report.error
+        notes = [
+            *self._starts.notes(),
+            *self._secure.notes(),
+            *(() if current is None else pause_notes(current)),
+            *([STILL_LOADING] if self._is_absent_loading() else []),
+        ]
+        worked_on = self._report.worked_on
+        failing = self._jobs.failing({} if worked_on is None else {worked_on: error})
+        return self._report.status(current, error, failing, notes)
 
     def _is_absent_loading(self) -> bool:
         """Whether the current job continues without this member, which is loading its data."""
         current = self._current_job()
         return current is not None and self._org in current.absent and self._loader.is_loading(current.id)
 
-    def result_path(self, job_view: JobView) -> Path | None:
-        """The path of a job's current result, if this member has the file."""
-        result = job_view.result
-        return None if result is None else self._store.find_model(job_view.id, result.training_round, result.model)
-
-    def figures(self, job_id: Digest) -> Mapping[int, Evaluation]:
-        """The metrics of a job's models on this member's held-out rows, by round."""
-        return self._store.metrics(job_id)
-
-    def path_of(self, job_id: Digest, training_round: int) -> Path | None:
-        """The path of a round's model, if this member has the file."""
-        path = self._store.path(job_id, training_round)
-        return path if path.exists() else None
-
-    async def restore_model(self, job_view: JobView, training_round: int, model: Digest) -> Path:
-        """Fetch a round's model unless it is on disk. Raises `LearnerError` if no peer has it, and `OSError`."""
-        self._require_own_files(job_view.id)
-        return await self._retention.restore(job_view, training_round, model)
-
-    async def remove_model(self, job_id: Digest, training_round: int) -> Path:
-        """Delete a round's model from this member's folder. It is not fetched again automatically. Raises `OSError`."""
-        self._require_own_files(job_id)
-        return await asyncio.to_thread(self._store.remove, job_id, training_round)
-
-    def _require_own_files(self, job_id: Digest) -> None:
-        job_view = job(view(self._state, CONTRACT), job_id)
-        if job_view is None or not owns_files(self._org, job_view):
-            raise PermissionError("only a job's participants have its models, and this member did not approve the job")
-
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """Note which jobs the block may have changed."""
-        is_upgrade = writes is not None and any(key == protocol.KEY for key, _ in writes.state)
-        if writes is None:
-            self._unread = None
-        elif self._unread is not None:
-            self._unread |= changed_jobs(writes).union(self._jobs if is_upgrade else ())
-        self._jobs_changed |= is_upgrade or touches(writes, CONTRACT, membership.NAME)
+        self._jobs.on_block(writes)
         self._block_ms = self._clock.now().mono_ms
-        if self._jobs_changed or self._scheduler.current is not None:
+        if self._jobs.is_stale or self._scheduler.current is not None:
             # With a current job, every block matters, because it may end the permission to use the data.
             self._has_new_block = True
             self._ready.set()
@@ -306,7 +228,7 @@ class TrainingEngine(Capability):
             self._tasks.group = None
             # The supervisor may call `run` again, which then starts from the ledger.
             self._rounds.close_all()
-            self._has_new_block = self._jobs_changed = True
+            self._has_new_block = self._jobs.is_stale = True
             await self._loader.stop_all()
             if self._scheduler.current is not None:
                 await self._release(self._scheduler.current)
@@ -314,10 +236,9 @@ class TrainingEngine(Capability):
     def _process_events(self) -> None:
         if self._has_new_block and not self._catching_up():
             self._has_new_block = False
-            if self._jobs_changed:
-                self._jobs_changed = False
+            if self._jobs.is_stale:
                 self._read_jobs()
-                self._schedule.append(JobsSeen(tuple(self._jobs.values())))
+                self._schedule.append(JobsSeen(tuple(self._jobs.views.values())))
                 self._log_if_absent_loading()
             else:
                 # Any block may end a permission, through another contract or just through its timestamp.
@@ -331,23 +252,20 @@ class TrainingEngine(Capability):
                 with self._tasks.isolate_errors(effect.job):
                     self._perform_schedule(effect)
             if isinstance(input_, JobsSeen | ModelHeld | JobAbandoned):
-                self._rounds.follow_ledger(self._jobs, self._scheduler.current)
+                self._rounds.follow_ledger(self._jobs.views, self._scheduler.current)
                 self._stop_if_unpermitted()
-                self._report_self_late()
+                for late in self._jobs.self_reports():
+                    self._tasks.spawn(late.job, self._submit_call, "late", encode(late))
         self._rounds.process(now.mono_ms)
 
     def _read_jobs(self) -> None:
-        """Reload this member's changed jobs. The ledger may hold any number of others."""
-        training, unread = view(self._state, CONTRACT), self._unread
-        self._unread = set()
-        if unread is None:
-            self._jobs.clear()
-            changed = jobs_of(training, self._org)
+        """Follow this member's changed jobs: start and free what they need."""
+        changed, is_all = self._jobs.read()
+        if is_all:
             self._starts.resume(changed)
         else:
-            changed = [job_view for id_ in unread if (job_view := job(training, id_)) is not None]
             self._starts.follow(changed)
-        for id_ in self._secure.ended_jobs(None if unread is None else changed):
+        for id_ in self._secure.ended_jobs(None if is_all else changed):
             self._tasks.spawn(id_, self._secure.forget, id_)
         for job_view in changed:
             if self._org not in job_view.terms.participants:
@@ -355,33 +273,34 @@ class TrainingEngine(Capability):
                     # The job started early. An attempt to approve it may have left a learner process with the data.
                     self._tasks.spawn(job_view.id, self._release, job_view.id)
                 continue
-            was_running = self._jobs.pop(job_view.id, None) is not None
+            was_running = self._jobs.views.pop(job_view.id, None) is not None
             if job_view.active or job_view.state is JobState.DONE:
-                self._jobs[job_view.id] = job_view
+                self._jobs.views[job_view.id] = job_view
             if job_view.active and (why := self._egress.why_not(job_view)):
                 self._stay_out(job_view, why)
-            if not job_view.active and (was_running or job_view.id in self._jobs or job_view.id in self._abandoned):
+            if not job_view.active and (
+                was_running or job_view.id in self._jobs.views or job_view.id in self._jobs.abandoned
+            ):
                 self._tasks.spawn(job_view.id, self._retire, job_view)
             has_ended = not job_view.active and job_view.state is not JobState.PROPOSED
-            if unread is not None and has_ended and job_view.id != self._scheduler.current:
+            if not is_all and has_ended and job_view.id != self._scheduler.current:
                 # The job may never have had its turn, but its learner process started when this member approved it.
                 self._tasks.spawn(job_view.id, self._release, job_view.id)
 
     def _stay_out(self, job_view: JobView, why: str) -> None:
         """Abandon a job entirely: a member that only withheld its data would stall reducers and report them late."""
-        if job_view.active and job_view.id not in self._abandoned:
-            self._abandoned[job_view.id] = why
+        if job_view.active and job_view.id not in self._jobs.abandoned:
+            self._jobs.abandoned[job_view.id] = why
             self._log(f"{job_view.name}: {why}")
             self._notify_scheduler(JobAbandoned(job_view.id))
 
     async def _retire(self, job_view: JobView) -> None:
         """Free all memory of a job that has ended."""
         await asyncio.sleep(LINGER_DEADLINES * job_view.terms.progress_deadline_ms / 1000)
-        for by_job in (self._jobs, self._abandoned, self._self_reports):
-            by_job.pop(job_view.id, None)
+        self._jobs.forget(job_view.id)
         if self._scheduler.current is None:
             self._models.latest = None
-        self._has_new_block = self._jobs_changed = True
+        self._has_new_block = True
         self._ready.set()
         # Let the event loop close the job's last round first.
         await asyncio.sleep(0)
@@ -431,7 +350,7 @@ class TrainingEngine(Capability):
 
     def _current_job(self) -> JobView | None:
         id_ = self._scheduler.current
-        return None if id_ is None else self._jobs.get(id_)
+        return None if id_ is None else self._jobs.views.get(id_)
 
     def _notify_scheduler(self, input_: ScheduleInput) -> None:
         self._schedule.append(input_)
@@ -466,25 +385,12 @@ class TrainingEngine(Capability):
 
     def _abandon(self, job_id: Digest, error: BaseException) -> None:
         structlog.get_logger().error("training job failed at this member", job=job_id.hex(), exc_info=error)
-        if job_id not in self._jobs or job_id in self._abandoned:
+        if job_id not in self._jobs.views or job_id in self._jobs.abandoned:
             return
-        self._abandoned[job_id] = (
+        self._jobs.abandoned[job_id] = (
             f"An unexpected {type(error).__name__} stopped this job at this member; the log has the traceback. "
             "Restart the daemon to try again."
         )
         if job_id == self._report.worked_on:
-            self._report.error = self._abandoned[job_id]
+            self._report.error = self._jobs.abandoned[job_id]
         self._notify_scheduler(JobAbandoned(job_id))
-
-    def _report_self_late(self) -> None:
-        """Report this member late in abandoned jobs that wait for it, since the others may lack a quorum to do so."""
-        for job_view in self._jobs.values():
-            if not job_view.active or job_view.id not in self._abandoned:
-                continue
-            record = job_view.current
-            if record is None or record.phase is Phase.CLOSING or self._org not in awaited_in(record):
-                continue
-            late = Late(job_view.id, record.training_round, record.phase, record.attempt, self._org)
-            if self._self_reports.get(job_view.id) != late:
-                self._self_reports[job_view.id] = late
-                self._tasks.spawn(job_view.id, self._submit_call, "late", encode(late))

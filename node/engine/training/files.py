@@ -18,7 +18,7 @@ from node.base.documents import read_object
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics
-from node.core.averaging.integers import Buffer
+from node.core.averaging.sum.integers import Buffer
 from node.edge.storage.errors import FileError
 from node.edge.storage.files import (
     PRIVATE_MODE,
@@ -54,7 +54,7 @@ class Derived:
     """The digests that this member derived in round 0 from the statistics of these candidates."""
 
     candidates: tuple[OrgId, ...]
-    preparation: Digest
+    preprocessing: Digest
     model: Digest
 
 
@@ -137,13 +137,6 @@ class TrainingFiles:
         with path.open("rb") as file:
             file.seek(start)
             return file.read(count)
-
-    def read_into(self, path: Path, start: int, out: memoryview) -> None:
-        """Fill `out` with a part of a model file. Raises `OSError`."""
-        with path.open("rb") as file:
-            file.seek(start)
-            if file.readinto(out) != len(out):
-                raise OSError(f"{path} is truncated")
 
     def write_derived(self, job: Digest, derived: Derived) -> None:
         """Store this member's result of round 0, to compare it with the agreed one. Raises `OSError`."""

@@ -6,26 +6,13 @@ from dataclasses import dataclass, replace
 from node.base.codec import DecodeError, decode
 from node.base.ports import BadChunk, LinkError
 from node.base.types import Digest, OrgId
-from node.core.averaging import (
-    Chunk,
-    Layout,
-    Result,
-    SaltedStatistics,
-    open_result_chunk,
-    open_update_chunk,
-    statistics_digest,
-)
-from node.core.averaging.leaves import chunk_buffers
+from node.core.averaging import SaltedStatistics, statistics_digest
+from node.core.averaging.sum import Chunk, Layout, Result, open_result_chunk, open_update_chunk
+from node.core.averaging.sum.leaves import chunk_buffers
 from node.engine.training.requests import LeavesRequest, ResultRequest, StatisticsRequest
 from node.engine.training.threads import to_thread_if_large
 
 STATISTICS_BYTES_MAX = 1 << 20
-MODEL_HEADER_BYTES_MAX = 4 << 20
-
-
-def model_bytes_max(length: int) -> int:
-    """The maximum file size of a model with `length` values."""
-    return 4 * length + MODEL_HEADER_BYTES_MAX
 
 
 @dataclass(slots=True)

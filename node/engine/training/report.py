@@ -1,8 +1,10 @@
 """What the operator sees of the job that this member works on: losses, notes, progress and the last error."""
 
 from collections.abc import Callable, Sequence
+from typing import Any
 
 from node.base.types import Digest, OrgId
+from node.ledger.contracts.training import JobView
 
 LOSSES_KEPT_MAX = 200
 
@@ -19,6 +21,13 @@ class Report:
         self.notes: tuple[str, ...] = ()
         self.progress: dict[OrgId, str] = {}
         """Each member's last progress report in the current round."""
+        self._warned_job: Digest | None = None
+        self._warnings: tuple[str, ...] = ()
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """The algorithm's latest warnings about this member's update. They never leave this member."""
+        return self._warnings if self._warned_job == self.worked_on else ()
 
     def begin(self, job: Digest) -> None:
         """Start reporting on another job."""
@@ -42,3 +51,34 @@ class Report:
         if reason and reason != self.error:
             self._log(reason)
         self.error = reason
+
+    def on_warnings(self, job: Digest, warnings: Sequence[str]) -> None:
+        """Replace the warnings about the update. Only a job's first ones are logged."""
+        self._warnings = tuple(warnings)
+        if self._warned_job != job:
+            self._warned_job = job
+            for warning in warnings:
+                self._log(warning)
+
+    def status(self, current: JobView | None, error: str, failing: dict[str, str], notes: list[str]) -> dict[str, Any]:
+        """The JSON for `lepton status`, given the current job, its error and the other parts' notes."""
+        status: dict[str, Any] = {
+            "job": None,
+            "training_round": 0,
+            "phase": "idle",
+            "progress": {},
+            "loss": self.loss,
+            "losses": dict(self.losses),
+            "trouble": error,
+            "failing_jobs": failing,
+            "notes": [*self.notes, *self.warnings, *notes],
+            "worked_on": None if self.worked_on is None else self.worked_on.hex(),
+        }
+        if current is not None and current.current is not None:
+            status |= {
+                "job": current.id.hex(),
+                "training_round": min(current.training_round, current.terms.rounds),
+                "phase": current.current.phase.name.lower(),
+                "progress": dict(self.progress),
+            }
+        return status

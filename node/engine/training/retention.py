@@ -5,13 +5,13 @@ from collections.abc import Callable
 from itertools import count
 from pathlib import Path
 
-from node.base.ports import StateReader
-from node.base.types import Digest, OrgId
+from node.base.types import Digest
 from node.core.averaging.round_plan import has_left
 from node.engine.exchange import Watch
-from node.engine.training.files import TrainingFiles, disk_pause_s
+from node.engine.training.files import disk_pause_s
 from node.engine.training.models import Models
 from node.engine.training.round_data import RunningRound
+from node.engine.training.step import Services
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView
 from node.ledger.contracts.training import training_round as round_record
@@ -21,14 +21,13 @@ from node.ml.ports import LearnerError
 class ModelRetention:
     """Fetches and prunes one member's model files."""
 
-    def __init__(
-        self, org: OrgId, state: StateReader, store: TrainingFiles, models: Models, log: Callable[[str], None]
-    ) -> None:
-        self._org = org
-        self._state = state
-        self._store = store
+    def __init__(self, services: Services, models: Models) -> None:
+        self._org = services.org
+        self._state = services.state
+        self._store = services.store
+        self._log = services.log
+        self._algorithm = services.algorithm
         self._models = models
-        self._log = log
 
     async def restore(self, job: JobView, training_round: int, model: Digest) -> Path:
         """Fetch a round's model unless it is on disk. Raises `LearnerError` if no peer has it, and `OSError`."""
@@ -86,10 +85,10 @@ class ModelRetention:
                 # It gets no newer models to replace those that it has.
                 await asyncio.to_thread(self._store.forget_inputs, job.id, training_round if job.active else None)
                 return
-            # FedAvgM needs the last two models, whatever the operator's limit is.
-            needed = 2 if job.active and job.aggregation.momentum_millionths else 1
+            # This overrides the operator's limit.
+            needed = 2 if job.active and self._algorithm(job).uses_previous_state else 1
             await asyncio.to_thread(
                 self._store.forget, job.id, training_round, best, ended=not job.active, needed=needed
             )
-        except OSError as error:
+        except (LearnerError, OSError) as error:
             self._log(f"cannot delete old training files: {error}")

@@ -4,8 +4,9 @@ import asyncio
 from dataclasses import dataclass, field
 
 from node.base.types import Digest, OrgId
-from node.core.averaging import AveragingRound, Chunk, CommittedUpdate, LedgerView, Result, SaltedStatistics, Work
-from node.core.averaging.shares import Dealing, DealtShares, Seeds
+from node.core.averaging import AveragingRound, LedgerView, SaltedStatistics, Work
+from node.core.averaging.sum import Chunk, CommittedUpdate, Result
+from node.core.averaging.sum.shares import Dealing, DealtShares, Seeds
 from node.engine.training.files import TrainingFiles
 
 

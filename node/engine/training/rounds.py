@@ -27,7 +27,6 @@ from node.core.averaging import (
     OwnProgress,
     PeerProgressed,
     Prepare,
-    RuleError,
     Submit,
     Train,
     Work,
@@ -38,19 +37,20 @@ from node.core.averaging import (
 )
 from node.core.averaging import Effect as RoundEffect
 from node.core.averaging import Input as RoundInput
+from node.core.averaging.sum import RuleError
 from node.core.averaging.types import Corrupt
 from node.core.scheduling import Input as ScheduleInput
 from node.core.scheduling import JobFailed, JobSucceeded, ModelHeld
 from node.engine.exchange import Watch
+from node.engine.training.dispatch import Dispatcher
 from node.engine.training.files import DISK_ATTEMPTS, disk_pause_s
 from node.engine.training.isolation import JobTasks
 from node.engine.training.report import Report
 from node.engine.training.retention import ModelRetention
 from node.engine.training.round_data import RoundData, RunningRound
 from node.engine.training.sitting_out import input_status, why_sitting_out
-from node.engine.training.task import Member, Task
+from node.engine.training.step import Services, Step
 from node.engine.training.threads import return_freed_memory
-from node.engine.training.work import Worker
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import (
     CONTRACT,
@@ -74,10 +74,10 @@ class Rounds:
 
     def __init__(
         self,
-        member: Member,
+        services: Services,
         running: dict[RoundKey, RunningRound],
         *,
-        worker: Worker,
+        dispatcher: Dispatcher,
         retention: ModelRetention,
         transport: Transport,
         tasks: JobTasks,
@@ -90,9 +90,9 @@ class Rounds:
         wake: Callable[[], None],
     ) -> None:
         """Only this class changes `running`. `wake` asks the event loop to call `process`."""
-        self._member = member
+        self._services = services
         self._running = running
-        self._worker = worker
+        self._dispatcher = dispatcher
         self._retention = retention
         self._transport = transport
         self._tasks = tasks
@@ -169,7 +169,7 @@ class Rounds:
             job_view = jobs.get(id_)
             if (id_, number) in wanted or job_view is None or not self._is_round_needed(job_view, number, current_id):
                 continue
-            record = training_round(view(self._member.state, CONTRACT), id_, number)
+            record = training_round(view(self._services.state, CONTRACT), id_, number)
             if record is not None:
                 wanted[id_, number] = self._view_of(job_view, record)
         for key in [key for key in self._running if key not in wanted]:
@@ -183,9 +183,9 @@ class Rounds:
         if key not in self._running:
             self._report.progress.clear()
             self._running[key] = RunningRound(
-                AveragingRound(self._member.org),
-                RoundData(self._member.store, *key, ledger_view.job.leaf_values),
-                progress_ms=self._member.clock.now().mono_ms,
+                AveragingRound(self._services.org),
+                RoundData(self._services.store, *key, ledger_view.job.leaf_values),
+                progress_ms=self._services.clock.now().mono_ms,
             )
         running = self._running[key]
         if ledger_view.closing is None and (running.view is None or running.view.closing is not None):
@@ -193,21 +193,21 @@ class Rounds:
         ledger_view = replace(ledger_view, own=self._input_status(running, ledger_view))
         is_changed = running.view is None or running.view.own is not ledger_view.own
         if is_changed and (why := why_sitting_out(ledger_view, running.data.own_input)):
-            self._member.log(why)
+            self._services.log(why)
         running.view = ledger_view
         self._step(key, ledger_view)
         if ledger_view.round.phase is Phase.CLOSED and running.applied.is_set() and running.data.release():
             self._tasks.spawn(key[0], return_freed_memory, ledger_view.job.length)
 
     def _input_status(self, running: RunningRound, ledger_view: LedgerView) -> InputStatus:
-        return input_status(self._member.org, ledger_view, running.data.own_input)
+        return input_status(self._services.org, ledger_view, running.data.own_input)
 
     def _submit_present(self, job_id: Digest) -> None:
         for (id_, number), running in self._running.items():
             ledger_view = running.view
             if id_ != job_id or ledger_view is None or ledger_view.closing or number != ledger_view.job.training_round:
                 continue
-            if self._member.org in ledger_view.job.absent:
+            if self._services.org in ledger_view.job.absent:
                 if not may_rejoin(ledger_view, has_rejoined=running.has_rejoined):
                     return
                 running.has_rejoined = True
@@ -223,7 +223,7 @@ class Rounds:
         running = self._running.get((current.id, current.training_round))
         if running is None or running.model is None:
             return None
-        expected = follows(self._member.org, current, running.model)
+        expected = follows(self._services.org, current, running.model)
         if expected is None:
             return None
         job = replace(current, training_round=expected.training_round, model=running.model, current=expected)
@@ -254,7 +254,7 @@ class Rounds:
             return
         # Tag log entries with the job id, including those of tasks started here.
         with bound_contextvars(job=key[0].hex()), self._tasks.isolate_errors(key[0]):
-            for effect in running.machine.step(input_, now=self._member.clock.now()):
+            for effect in running.machine.step(input_, now=self._services.clock.now()):
                 self._perform(key, running, effect)
 
     def _perform(self, key: RoundKey, running: RunningRound, effect: RoundEffect) -> None:
@@ -262,8 +262,8 @@ class Rounds:
         assert ledger_view is not None, "the state machine has no effects before its first ledger view"
         match effect:
             case BeginWork(work):
-                task = Task(work, ledger_view.job, ledger_view.round, running, self._watch(key, running, work))
-                running.tasks[work] = self._tasks.spawn(key[0], self._run_work, key, task)
+                step = Step(work, ledger_view.job, ledger_view.round, running, self._watch(key, running, work))
+                running.tasks[work] = self._tasks.spawn(key[0], self._run_work, key, step)
             case CancelWork(work):
                 running.tasks.pop(work).cancel()
             case Submit(method, payload):
@@ -274,15 +274,15 @@ class Rounds:
                 assert_never(effect)
 
     def _announce(self, record: TrainingRound, progress: TrainingProgress) -> None:
-        self._report.progress[self._member.org] = progress.detail
+        self._report.progress[self._services.org] = progress.detail
         message = encode(progress, PeerMessage)
         for org in record.cohort:
-            if org != self._member.org:
+            if org != self._services.org:
                 self._transport.send(org, message)
 
     def _watch(self, key: RoundKey, running: RunningRound, work: Work) -> Watch:
         def arrived(peer: OrgId) -> None:
-            running.progress_ms = self._member.clock.now().mono_ms
+            running.progress_ms = self._services.clock.now().mono_ms
             self._put(key, PeerProgressed(peer))
             self._put(key, OwnProgress(f"receiving from {peer}"))
 
@@ -294,41 +294,41 @@ class Rounds:
 
         return Watch(arrived, waiting, unobtainable)
 
-    async def _run_work(self, key: RoundKey, task: Task) -> None:
+    async def _run_work(self, key: RoundKey, step: Step) -> None:
         """Run a work item, and report its result or failure to the state machine."""
         previous = self._running.get((key[0], key[1] - 1))
         for attempt in count(1):
             try:
-                outcome = await self._worker.perform(task, previous)
+                outcome = await self._dispatcher.perform(step, previous)
                 break
             except (LearnerError, RuleError) as error:
-                self._fail_work(key, task.work, str(error))
+                self._fail_work(key, step.work, str(error))
                 return
             except OSError as error:
                 if attempt == DISK_ATTEMPTS:
-                    self._fail_work(key, task.work, f"disk error: {error}")
-                    if isinstance(task.work, Train | Prepare):
+                    self._fail_work(key, step.work, f"disk error: {error}")
+                    if isinstance(step.work, Train | Prepare):
                         return
                     # Keep retrying: the round may depend on this member, and nothing else would restart this work.
                 await asyncio.sleep(disk_pause_s(attempt))
-        if isinstance(task.work, Train) or attempt > DISK_ATTEMPTS:
+        if isinstance(step.work, Train) or attempt > DISK_ATTEMPTS:
             self._report.error = ""
-        if isinstance(task.work, Train):
+        if isinstance(step.work, Train):
             self._notify_scheduler(JobSucceeded(key[0]))
         if isinstance(outcome, Corrupt):
             self._report.on_data_error(f"round {key[1]}: {outcome.reason}")
-        if isinstance(task.work, MakeModel | Prepare):
-            task.running.applied.set()
-        if isinstance(task.work, MakeModel) and isinstance(outcome, bytes):
-            task.running.model = Digest(outcome)
+        if isinstance(step.work, MakeModel | Prepare):
+            step.running.applied.set()
+        if isinstance(step.work, MakeModel) and isinstance(outcome, bytes):
+            step.running.model = Digest(outcome)
             self._notify_scheduler(ModelHeld(key[0], Digest(outcome)))
-        self._put(key, WorkDone(task.work, outcome))
+        self._put(key, WorkDone(step.work, outcome))
         self._on_work_done()
 
     def _fail_work(self, key: RoundKey, work: Work, reason: str) -> None:
         self._report.error = reason
         name = re.sub("(?!^)(?=[A-Z])", " ", type(work).__name__).lower()
-        self._member.log(f"round {key[1]}, {name} failed: {reason}")
+        self._services.log(f"round {key[1]}, {name} failed: {reason}")
         if isinstance(work, Train | Prepare):
             self._notify_scheduler(JobFailed(key[0]))
         self._put(key, WorkFailed(work, reason))

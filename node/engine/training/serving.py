@@ -21,9 +21,11 @@ from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics, statistics_digest
 from node.engine.exchange import PIECE_BYTES, Chunks, Served
 from node.engine.training.access import why_no_access, why_no_start
+from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.files import TrainingFiles
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
 from node.engine.training.round_data import RunningRound
+from node.engine.training.starts import start_digest
 from node.engine.training.threads import to_thread_if_large
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import (
@@ -48,18 +50,16 @@ class Server:
         state: StateReader,
         store: TrainingFiles,
         running: Mapping[tuple[Digest, int], RunningRound],
-        start_of: Callable[[bytes], tuple[Digest, int] | None],
         start_path: Callable[[Digest], Path],
-        check_statistics: Callable[[bytes, bytes], None],
+        algorithm: Callable[[JobView], Algorithm],
     ) -> None:
-        """`start_of` returns the digest and size of the start file that a recipe names, `start_path` a job's copy."""
+        """`start_path` returns where a job's start file is stored."""
         self._org = org
         self._state = state
         self._store = store
         self._running = running
-        self._start_of = start_of
         self._start_path = start_path
-        self._check_statistics = check_statistics
+        self._algorithm = algorithm
 
     def served(self) -> tuple[Served[Any], ...]:
         """The request types, each with its access check and handler."""
@@ -97,7 +97,7 @@ class Server:
         if statistics is None or job_view is None:
             return None
         try:
-            await asyncio.to_thread(self._check_statistics, job_view.terms.recipe, statistics.blob)
+            await asyncio.to_thread(self._algorithm(job_view).check_statistics, statistics.blob)
         except LearnerError:
             return None
         return statistics
@@ -174,8 +174,7 @@ class Server:
 
     def _is_start(self, job_view: JobView, request: ModelRequest) -> bool:
         """Whether the request is for the job's initial model."""
-        start = self._start_of(job_view.terms.recipe)
-        return start is not None and start[0] == request.model
+        return start_digest(job_view) == request.model
 
     def _is_committed(self, id_: Digest, number: int, root: Digest) -> bool:
         record = self._record(id_, number)

@@ -8,14 +8,14 @@ committed, or its egress policy forbids a stored one, it contributes nothing unt
 import asyncio
 
 from node.base.types import Digest, OrgId
-from node.core.averaging import InputStatus, LedgerView, RuleError, flat, statistics_digest
-from node.core.averaging.norms import least_norm
+from node.core.averaging import InputStatus, LedgerView, statistics_digest
+from node.core.averaging.sum import RuleError, Total
 from node.engine.training.files import input_name
 from node.engine.training.models import Models
 from node.engine.training.pieces import StatisticsPiece
 from node.engine.training.round_data import OwnInput, RunningRound
 from node.engine.training.secure import SecureAggregation
-from node.engine.training.task import Member, Task, root_of
+from node.engine.training.step import Services, Step, root_of
 from node.engine.training.updates import OwnUpdate
 from node.ledger.contracts.training import JobView, Phase
 from node.ml.ports import LearnerError
@@ -24,26 +24,26 @@ from node.ml.ports import LearnerError
 class InputChecker:
     """Runs `CheckInput`, and recovers lost statistics. Methods raise `OSError`."""
 
-    def __init__(self, member: Member, models: Models, secure: SecureAggregation) -> None:
-        self._member = member
+    def __init__(self, services: Services, models: Models, secure: SecureAggregation) -> None:
+        self._services = services
         self._models = models
         self._secure = secure
 
-    async def check(self, task: Task, previous: RunningRound | None) -> None:
+    async def check(self, step: Step, previous: RunningRound | None) -> None:
         """Record in the round's data what this member has stored for it."""
-        task.running.data.keep(await self._stored(task, previous))
+        step.running.data.keep(await self._stored(step, previous))
 
-    async def recover_statistics(self, task: Task) -> None:
+    async def recover_statistics(self, step: Step) -> None:
         """Fetch this member's own statistics from a peer that has them. Raises `LearnerError`."""
-        member, record = self._member, task.record
-        piece = StatisticsPiece(task.job.id, member.org, root_of(record, member.org))
-        await member.fetch(task.job, piece, member.others(record.cohort), task.watch)
+        services, record = self._services, step.record
+        piece = StatisticsPiece(step.job.id, services.org, root_of(record, services.org))
+        await services.fetch(step.job, piece, services.others(record.cohort), step.watch)
         assert piece.statistics is not None
-        await asyncio.to_thread(member.store.write_statistics, task.job.id, piece.statistics)
-        task.running.data.keep(OwnInput(record.base, piece.root))
+        await asyncio.to_thread(services.store.write_statistics, step.job.id, piece.statistics)
+        step.running.data.keep(OwnInput(record.base, piece.root))
 
-    async def _stored(self, task: Task, previous: RunningRound | None) -> OwnInput:
-        job, record, store = task.job, task.record, self._member.store
+    async def _stored(self, step: Step, previous: RunningRound | None) -> OwnInput:
+        job, record, store = step.job, step.record, self._services.store
         if record.training_round == 0:
             statistics = await asyncio.to_thread(store.statistics, job.id)
             return OwnInput(record.base, None if statistics is None else statistics_digest(statistics))
@@ -54,25 +54,26 @@ class InputChecker:
         try:
             if job.aggregation.secure:
                 await self._secure.require_key(job)
-            violation = await self._violation(task, previous, own)
+            violation = await self._violation(step, previous, own)
         except (LearnerError, RuleError) as error:
             return OwnInput(record.base, problem=str(error))
         if violation:
             return OwnInput(record.base, problem=violation, is_withheld=True)
         return OwnInput(record.base, own.encoded.update.root)
 
-    async def _violation(self, task: Task, previous: RunningRound | None, own: OwnUpdate) -> str:
+    async def _violation(self, step: Step, previous: RunningRound | None, own: OwnUpdate) -> str:
         """How the update violates `norm_max`, which may have changed since it was stored; empty if it complies."""
-        job, update, norm_max = task.job, own.encoded.update, self._member.egress.norm_max
+        job, update, norm_max = step.job, own.encoded.update, self._services.egress.norm_max
         if norm_max is None:
             return ""
-        base, layout = await self._models.base(task, previous)
-        unmasker = await self._secure.own_unmasker(task, update.seed) if job.aggregation.secure else None
-        weight = job.weight(self._member.org)
-        async with self._member.heartbeat("checking its stored update", task):
-            norm = await asyncio.to_thread(
-                least_norm, layout, update, flat(base.parameters), own.exponent, weight, unmasker
+        base, layout = await self._models.base(step, previous)
+        unmasker = await self._secure.own_unmasker(step, update.seed) if job.aggregation.secure else None
+        algorithm = self._services.algorithm(job)
+        async with self._services.heartbeat("checking its stored update", step):
+            total = await asyncio.to_thread(
+                Total.of_one, layout, update, algorithm.weight(self._services.org), unmasker
             )
+            norm = await asyncio.to_thread(algorithm.least_norm, base.state, step.record, total)
         if norm <= norm_max:
             return ""
         return (

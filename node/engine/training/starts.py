@@ -17,11 +17,12 @@ from node.base.types import Digest
 from node.edge.storage.files import PUBLIC_MODE, make_private_folder, write_atomically
 from node.engine.exchange import File, Watch
 from node.engine.training.access import has_approved
+from node.engine.training.algorithms.fedavg import model_bytes_max
 from node.engine.training.files import file_digest
 from node.engine.training.isolation import JobTasks
-from node.engine.training.pieces import model_bytes_max
 from node.engine.training.requests import ModelRequest
-from node.engine.training.task import Member
+from node.engine.training.step import Services
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView
@@ -43,12 +44,18 @@ def stage_start(models: Path, file: bytes) -> None:
     write_atomically(_staged_path(models / STARTS, file_digest(file)), file, mode=PUBLIC_MODE)
 
 
+def start_digest(job: JobView) -> Digest | None:
+    """The SHA-256 of the start file that the job's recipe names, if any."""
+    start = JobSpec.lenient(job.terms.recipe).start
+    return None if start is None else Digest(bytes.fromhex(start.sha256))
+
+
 class StartFiles:
     """The start files of the jobs that this member has proposed or approved."""
 
-    def __init__(self, member: Member, models: Path, tasks: JobTasks, on_stored: Callable[[], None]) -> None:
+    def __init__(self, services: Services, models: Path, tasks: JobTasks, on_stored: Callable[[], None]) -> None:
         """`on_stored` is called when there is a new file to serve."""
-        self._member = member
+        self._services = services
         self._folder = models / STARTS
         self._tasks = tasks
         self._on_stored = on_stored
@@ -71,7 +78,7 @@ class StartFiles:
             task.cancel()
         names = (_JOB_FILE.fullmatch(path.name) for path in self._folder.glob("job-*"))
         self._kept = {Digest(bytes.fromhex(name[1])): None for name in names if name}
-        jobs = view(self._member.state, CONTRACT)
+        jobs = view(self._services.state, CONTRACT)
         stored = filter(None, (training.job(jobs, id_) for id_ in self._kept))
         self._expire_staged()
         self.follow([*stored, *started, *training.newest_jobs(jobs, JOBS_SCANNED_MAX)])
@@ -87,7 +94,7 @@ class StartFiles:
 
     async def wait_for(self, job: JobView, watch: Watch) -> bytes | None:
         """The job's start file; None if its recipe names none. Raises `LearnerError` and `OSError`."""
-        if self._digest(job) is None:
+        if start_digest(job) is None:
             return None
         note = (
             f"{job.name} is waiting for its initial model from {job.proposer}, which must be online. "
@@ -97,7 +104,7 @@ class StartFiles:
             self._notes[job.id] = note
         try:
             if (file := await self._get(job, watch)) is None:
-                self._member.log(note)
+                self._services.log(note)
             while file is None:
                 file = await self._get(job, watch)
         finally:
@@ -105,32 +112,28 @@ class StartFiles:
         return file
 
     def _wants(self, job: JobView) -> bool:
-        org = self._member.org
+        org = self._services.org
         is_involved = org == job.proposer or (job.training_round == 0 and has_approved(job, org))
-        return is_involved and self._digest(job) is not None
-
-    def _digest(self, job: JobView) -> Digest | None:
-        start = self._member.learner.start_of(job.terms.recipe)
-        return None if start is None else start[0]
+        return is_involved and start_digest(job) is not None
 
     async def _get_early(self, job: JobView) -> None:
         """Get the file while its proposer is online, which it need not be when the job starts."""
         # Round 0 tries again, and reports the error.
         with suppress(LearnerError, OSError):
-            while await self._get(job, Watch()) is None and job.proposer != self._member.org:  # noqa: ASYNC110 a retry
+            while await self._get(job, Watch()) is None and job.proposer != self._services.org:  # noqa: ASYNC110 a retry
                 await asyncio.sleep(RETRY_S)
 
     async def _get(self, job: JobView, watch: Watch) -> bytes | None:
         """Store and return the file; None if nobody provides it now."""
-        start = self._member.learner.start_of(job.terms.recipe)
+        start = JobSpec.lenient(job.terms.recipe).start
         assert start is not None
-        digest, values = start
+        digest = Digest(bytes.fromhex(start.sha256))
         async with self._locks[job.id]:
             if (file := await asyncio.to_thread(_read, [self.path(job.id)], digest)) is not None:
                 return file
             file = await asyncio.to_thread(_read, self._local_copies(job, digest), digest)
-            if file is None and has_approved(job, self._member.org):
-                piece = File(ModelRequest(job.id, 0, digest), digest, model_bytes_max(values))
+            if file is None and has_approved(job, self._services.org):
+                piece = File(ModelRequest(job.id, 0, digest), digest, model_bytes_max(start.values))
                 file = await self._fetch(job, piece, watch)
             if file is not None:
                 await asyncio.to_thread(self._store, job, digest, file)
@@ -139,30 +142,30 @@ class StartFiles:
 
     def _local_copies(self, job: JobView, digest: Digest) -> list[Path]:
         """Where this member may have the file from the job's proposer, or as a model that the proposer has too."""
-        member, jobs = self._member, view(self._member.state, CONTRACT)
-        paths = [_staged_path(self._folder, digest)] if job.proposer == member.org else []
+        services, jobs = self._services, view(self._services.state, CONTRACT)
+        paths = [_staged_path(self._folder, digest)] if job.proposer == services.org else []
         for other in filter(None, (training.job(jobs, id_) for id_ in self._kept)):
-            if other.proposer == job.proposer and self._digest(other) == digest:
+            if other.proposer == job.proposer and start_digest(other) == digest:
                 paths.append(self.path(other.id))
-        for other in training.jobs_of(jobs, member.org):
+        for other in training.jobs_of(jobs, services.org):
             is_shared = job.proposer in other.terms.participants and not other.is_left_out(job.proposer)
             if is_shared and other.result is not None and other.result.model == digest:
-                paths.append(member.store.path(other.id, other.result.training_round))
+                paths.append(services.store.path(other.id, other.result.training_round))
         return paths
 
     async def _fetch(self, job: JobView, piece: File, watch: Watch) -> bytes | None:
-        holders = [job.proposer, *self._member.others(job.terms.participants)]
+        holders = [job.proposer, *self._services.others(job.terms.participants)]
         with suppress(TimeoutError):
             async with asyncio.timeout(None) as limit:
                 giving_up = Watch(watch.arrived, watch.waiting, lambda reason: limit.reschedule(0))
-                await self._member.fetch(job, piece, holders, giving_up)
+                await self._services.fetch(job, piece, holders, giving_up)
                 return piece.content
         return None
 
     def _store(self, job: JobView, digest: Digest, file: bytes) -> None:
         make_private_folder(self._folder)
         write_atomically(self.path(job.id), file, mode=PUBLIC_MODE)
-        if job.proposer == self._member.org:
+        if job.proposer == self._services.org:
             _staged_path(self._folder, digest).unlink(missing_ok=True)
         if job.id not in self._kept:
             # The job ended during the write, which cannot be cancelled.
@@ -175,15 +178,15 @@ class StartFiles:
         try:
             await asyncio.to_thread(self.path(job).unlink, missing_ok=True)
         except OSError as error:
-            self._member.log(f"cannot delete the initial model of job {job.hex()[:16]}: {error}")
+            self._services.log(f"cannot delete the initial model of job {job.hex()[:16]}: {error}")
 
     def _expire_staged(self) -> None:
         with suppress(OSError):
             staged = (path for path in self._folder.glob("*.safetensors") if not _JOB_FILE.fullmatch(path.name))
             if not (expired := {path for path in staged if path.stat().st_mtime < time.time() - STAGED_S_MAX}):
                 return
-            for job in training.jobs_in(view(self._member.state, CONTRACT), JobState.PROPOSED, JobState.PREPARING):
-                if job.proposer == self._member.org and (digest := self._digest(job)) is not None:
+            for job in training.jobs_in(view(self._services.state, CONTRACT), JobState.PROPOSED, JobState.PREPARING):
+                if job.proposer == self._services.org and (digest := start_digest(job)) is not None:
                     expired.discard(_staged_path(self._folder, digest))
             for path in expired:
                 path.unlink()

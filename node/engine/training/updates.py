@@ -11,9 +11,12 @@ from io import BufferedReader
 from node.base.codec import decode, encode
 from node.base.ports import Sealer
 from node.base.types import Digest
-from node.core.averaging import CommittedUpdate, Encoded, Layout
-from node.core.averaging.integers import allocate
+from node.core.averaging.fedavg import Buffers
+from node.core.averaging.sum import CommittedUpdate, Encoded, Layout
+from node.core.averaging.sum.integers import allocate
 from node.engine.training.records import read_record, record
+from node.ledger.contracts.training import Aggregation
+from node.ml.normalization import NormLayer, Span
 
 _MARKER = b"\x02"
 """Files that were encrypted whole begin with 0x01."""
@@ -30,13 +33,33 @@ class OwnUpdate:
 
 
 @dataclass(frozen=True, slots=True)
+class _StoredLayout:
+    length: int
+    width: int
+    leaf: int
+    aggregation: Aggregation
+    pooled: tuple[NormLayer, ...]
+    """Earlier releases listed the BatchNorm layers, from which it follows which values are wide."""
+    wide: tuple[Span, ...]
+
+    @classmethod
+    def of(cls, layout: Layout) -> "_StoredLayout":
+        wide = tuple(Span(*span) for span in layout.wide)
+        return cls(layout.length, layout.width, layout.leaf, layout.aggregation, (), wide)
+
+    def layout(self) -> Layout:
+        wide = Buffers(self.wide, self.pooled).wide(self.length)
+        return Layout(self.length, self.width, self.leaf, self.aggregation, wide)
+
+
+@dataclass(frozen=True, slots=True)
 class _Header:
     base: Digest
     exponent: int
     peak_exponent: int
     clipped: int
     seed: bytes
-    layout: Layout
+    layout: _StoredLayout
     root: Digest
 
 
@@ -54,9 +77,8 @@ class _ReleasedUpdate:
 def seal_update(sealer: Sealer, name: str, own: OwnUpdate) -> Iterator[bytes]:
     """The parts of the file `name`."""
     encoded, update = own.encoded, own.encoded.update
-    header = _Header(
-        own.base, own.exponent, encoded.peak_exponent, encoded.clipped, update.seed, update.layout, update.root
-    )
+    layout = _StoredLayout.of(update.layout)
+    header = _Header(own.base, own.exponent, encoded.peak_exponent, encoded.clipped, update.seed, layout, update.root)
     yield _MARKER
     yield from record(sealer.seal(name, encode(header)))
     for at in range(0, len(update.packed), _PIECE_BYTES):
@@ -70,10 +92,11 @@ def open_update(sealer: Sealer, name: str, file: BufferedReader, leaf: int) -> O
     if file.peek(1)[:1] == _MARKER:
         file.read(1)
         header = decode(_Header, sealer.open(name, read_record(file)))
-        packed = allocate(header.layout.update_bytes(0, header.layout.count))
+        layout = header.layout.layout()
+        packed = allocate(layout.update_bytes(0, layout.count))
         for at in range(0, len(packed), _PIECE_BYTES):
             packed[at : at + _PIECE_BYTES] = sealer.open(_piece_name(name, header, at), read_record(file))
-        update = CommittedUpdate(header.layout, packed, header.seed)
+        update = CommittedUpdate(layout, packed, header.seed)
     else:
         header = decode(_ReleasedUpdate, sealer.open(name, file.read()))
         # Serving and summing don't distinguish values from padding.

@@ -16,9 +16,8 @@ import psutil
 
 from node.base.types import Digest, OrgId
 from node.learning.program.catalog import is_builtin
-from node.learning.spec import approval, modelfile
+from node.learning.spec import approval
 from node.learning.spec.job import JobSpec
-from node.learning.spec.preprocessing import pooled_layers, read_preprocessing
 from node.learning.spec.recipe import (
     DEVICE_VARIABLE,
     THREADS_VARIABLE,
@@ -28,7 +27,6 @@ from node.learning.worker import messages, output_checks
 from node.learning.worker.launch import WORKERS_VARIABLE, Launch, StartedWorker
 from node.learning.worker.messages import FinalReply
 from node.ml.metrics import Evaluation
-from node.ml.normalization import NormLayer, Span
 from node.ml.ports import LearnerError, PreparedModel, Statistics, Trained
 from node.programs.background import command as in_background
 from node.programs.bundle import BundleError
@@ -154,20 +152,13 @@ class ProcessLearner:
         request = {"do": "statistics", "split_key": self._split_key}
         reply, parts = await self.call(job, request, [recipe], messages.StatisticsReply, data=data)
         notes = (*(self._processes[job].notes if job in self._processes else ()), *reply.notes)
-        await asyncio.to_thread(self.check_statistics, recipe, parts[0])
+        await asyncio.to_thread(output_checks.check_statistics, recipe, parts[0])
         return Statistics(parts[0], reply.rows, notes, reply.reading, reply.outside)
-
-    def check_statistics(self, recipe: bytes, blob: bytes) -> None:
-        output_checks.check_statistics(recipe, blob)
 
     async def start(self, job: Digest, recipe: bytes) -> bytes:
         """Build the recipe's program and return its start file."""
         _, (file,) = await self.call(job, {"do": "start"}, [recipe], messages.StartReply)
         return file
-
-    def start_of(self, recipe: bytes) -> tuple[Digest, int] | None:
-        start = JobSpec.lenient(recipe).start
-        return None if start is None else (Digest(bytes.fromhex(start.sha256)), start.values)
 
     async def prepare(
         self, job: Digest, recipe: bytes, blobs: Mapping[OrgId, bytes], start: bytes | None = None
@@ -204,29 +195,11 @@ class ProcessLearner:
             await asyncio.to_thread(self._output, job, list(reply.notes))
         return await asyncio.to_thread(output_checks.checked_training, recipe, reply, parts[0])
 
-    async def judge(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
+    async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
         request = {"do": "evaluate", "split_key": self._split_key}
         reply, _ = await self.call(job, request, [preprocessing, parameters], messages.EvaluateReply, data=data)
         recipe = await asyncio.to_thread(output_checks.recipe_in, preprocessing)
         return output_checks.checked_evaluation(recipe, reply.metrics)
-
-    def model_file(self, preprocessing: bytes, parameters: bytes) -> bytes:
-        return modelfile.write_model(preprocessing, parameters)
-
-    def open_model(self, file: bytes) -> tuple[bytes, bytes]:
-        return modelfile.open_model(file)
-
-    def require_approved(self, recipe: bytes, preprocessing: bytes) -> None:
-        approval.require_approved(recipe, preprocessing)
-
-    def pooled_layers(self, preprocessing: bytes) -> tuple[NormLayer, ...]:
-        return pooled_layers(preprocessing)
-
-    def buffers(self, preprocessing: bytes) -> tuple[Span, ...]:
-        return modelfile.buffer_spans(preprocessing)
-
-    def tensors(self, preprocessing: bytes) -> tuple[tuple[str, int], ...]:
-        return tuple((tensor.name, tensor.length) for tensor in read_preprocessing(preprocessing).layout)
 
     async def close(self, job: Digest) -> None:
         process = self._processes.pop(job, None)

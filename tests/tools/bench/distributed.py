@@ -90,8 +90,8 @@ async def _lepton(root: Path, learner: ProcessLearner) -> AsyncIterator[Round]:
         plan = await learner.prepare(JOB, recipe, {ORG: blob})
 
         async def run() -> None:
-            await learner.load(JOB, plan.preparation, data)
-            await learner.train(JOB, plan.preparation, data, 1, plan.initial, lambda _line: None)
+            await learner.load(JOB, plan.preprocessing, data)
+            await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, lambda _line: None)
 
         yield run
         if lines := job_logs(Folder(root)).read(JOB.hex()):

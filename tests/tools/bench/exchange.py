@@ -30,6 +30,7 @@ from node.edge.telemetry import SystemClock, SystemEntropy
 from node.edge.transport import GrpcTransport, TlsKey
 from node.engine.exchange import Fetcher, Server
 from node.engine.training import TrainingEngine
+from node.learning.spec.job import FEDAVG
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (
     LEAF_VALUES_MAX,
@@ -108,7 +109,7 @@ class GatedLearner(FakeLearner):
     async def train(
         self,
         job: Digest,
-        preparation: bytes,
+        preprocessing: bytes,
         data: Path,
         training_round: int,
         base: bytes,
@@ -229,6 +230,7 @@ class BenchMember:
             models=self._folder / "models",
             inputs=self._folder / "inputs",
             models_kept=MODELS_KEPT,
+            algorithms={FEDAVG: self._learner.fedavg},
             log=lambda text: print(text, file=sys.stderr, flush=True),
         )
         self._server.register(engine.served())
@@ -306,7 +308,7 @@ class BenchMember:
         return new
 
     async def _tell_when_held(self, number: int, found: JobView) -> None:
-        while await asyncio.to_thread(self._engine.result_path, found) is None:  # noqa: ASYNC110 files give no event
+        while await asyncio.to_thread(self._engine.results.result_path, found) is None:  # noqa: ASYNC110 files give no event
             await asyncio.sleep(HELD_POLL_S)
         peers = [org for org in self._members.orgs() if org != self._org]
         self._worker.say(

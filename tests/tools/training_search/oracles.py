@@ -9,10 +9,10 @@ import numpy as np
 
 from node.base.codec import decode
 from node.base.types import Digest, OrgId
-from node.core.averaging.shares import DealtShares
+from node.core.averaging.sum.shares import DealtShares
 from node.engine.training.secure.pieces import Revealed, RevealRequest, SharesRequest
 from node.ledger.contracts.training import JobView, Phase, Rule
-from tests.tools.training import TrainingWorld
+from tests.tools.training import TrainingWorld, open_model
 
 Seed = tuple[int, OrgId, OrgId]
 """A round, a dealer, and the other member of the pair. The dealer's own name stands for its self seed."""
@@ -114,6 +114,6 @@ def check_models(world: TrainingWorld, files: dict[OrgId, bytes]) -> None:
         else:
             expected += np.average(updates, axis=0, weights=[job.weight(org) for org in record.candidates])
         tolerance += 2.0 ** (record.exponent - 19)
-    org, file = next(iter(files.items()))
-    model = np.frombuffer(world.members[org].learner.open_model(file)[1], dtype="<f4")
+    _, file = next(iter(files.items()))
+    model = np.frombuffer(open_model(file)[1], dtype="<f4")
     require(np.abs(model - expected).max() <= tolerance, "the model is not the aggregate of the contributors' updates")

@@ -26,11 +26,11 @@ MESSAGE_SOURCES = (
     *(
         "app/daemon/key_reload.py",
         "engine/signing_permit.py",
-        "engine/training/*.py",
+        "engine/training/**/*.py",
         "engine/exchange/*.py",
         "learning/data/*.py",
     ),
-    *("learning/training/*.py", "learning/worker/*.py", "core/averaging/*.py", "ledger/contracts/training/*.py"),
+    *("learning/training/*.py", "learning/worker/*.py", "core/averaging/**/*.py", "ledger/contracts/training/*.py"),
 )
 
 

@@ -6,8 +6,8 @@ from contextlib import suppress
 from typing import Any
 
 from node.base.types import Digest, OrgId
-from node.core.averaging.masking import Masker, Unmasker
-from node.core.averaging.shares import SeedRecovery
+from node.core.averaging.sum.masks import Masker, Unmasker
+from node.core.averaging.sum.shares import SeedRecovery
 from node.engine.exchange import Served, Watch
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure.holding import Holdings, secure_round
@@ -15,23 +15,24 @@ from node.engine.training.secure.keys import JobKeyStore
 from node.engine.training.secure.pieces import RevealPiece, RevealRequest, SharesPiece, SharesRequest
 from node.engine.training.secure.serving import ShareServer
 from node.engine.training.short_ids import owns_files
-from node.engine.training.task import REFUSED_MS, Member, Task
+from node.engine.training.step import REFUSED_MS, Services, Step
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView
 from node.ledger.contracts.training import job as read_job
-from node.ledger.contracts.training.aggregation import BILLION
 from node.ml.ports import LearnerError
 
 
 class SecureAggregation:
     """One member's part in secure jobs. Methods may raise `LearnerError` and `OSError`."""
 
-    def __init__(self, member: Member, keys: JobKeyStore, running: Mapping[tuple[Digest, int], RunningRound]) -> None:
-        self._member = member
+    def __init__(
+        self, services: Services, keys: JobKeyStore, running: Mapping[tuple[Digest, int], RunningRound]
+    ) -> None:
+        self._services = services
         self._keys = keys
         self._running = running
-        self._holdings = Holdings(member.org, keys, member.store)
-        self._server = ShareServer(member.org, member.state, self._holdings, running)
+        self._holdings = Holdings(services.org, keys, services.store)
+        self._server = ShareServer(services.org, services.state, self._holdings, running)
 
     def served(self) -> tuple[Served[Any], ...]:
         """The requests for shares."""
@@ -43,12 +44,12 @@ class SecureAggregation:
 
     async def require_key(self, job: JobView) -> None:
         """Raise `LearnerError` if this member has lost its key for the job."""
-        await asyncio.to_thread(self._keys.private_key, job.id, job.key_of(self._member.org))
+        await asyncio.to_thread(self._keys.private_key, job.id, job.key_of(self._services.org))
 
     def ended_jobs(self, changed: Iterable[JobView] | None) -> list[Digest]:
         """The secure jobs among `changed` that have ended. With None, all jobs that have a key are checked."""
         if changed is None:
-            stored = (read_job(view(self._member.state, CONTRACT), id_) for id_ in self._keys.jobs())
+            stored = (read_job(view(self._services.state, CONTRACT), id_) for id_ in self._keys.jobs())
             # A ledger that is catching up may not have the job yet.
             changed = [job for job in stored if job is not None]
         return [
@@ -59,88 +60,79 @@ class SecureAggregation:
 
     async def forget(self, job: Digest) -> None:
         """Delete the key, and the stored updates and shares, of a job that has ended."""
-        ended = read_job(view(self._member.state, CONTRACT), job)
+        ended = read_job(view(self._services.state, CONTRACT), job)
         try:
             await asyncio.to_thread(self._keys.delete, job)
-            if ended is not None and owns_files(self._member.org, ended):
-                await asyncio.to_thread(self._member.store.forget_inputs, job)
+            if ended is not None and owns_files(self._services.org, ended):
+                await asyncio.to_thread(self._services.store.forget_inputs, job)
         except OSError as error:
-            self._member.log(f"cannot delete the secrets of job {job.hex()[:16]}, which has ended: {error}")
+            self._services.log(f"cannot delete the secrets of job {job.hex()[:16]}, which has ended: {error}")
 
-    def masker(self, task: Task, seed: bytes) -> Masker:
+    def masker(self, step: Step, seed: bytes) -> Masker:
         """The masker for an update with the secret `seed`. Blocking."""
-        job, record, org = task.job, task.record, self._member.org
-        return Masker(
-            secure_round(job, record),
-            org,
-            self._holdings.own_seeds(job, record, seed),
-            seed,
-            weight=job.weight(org),
-            exponent=record.exponent,
-            max_update=job.aggregation.max_update_billionths / BILLION,
-        )
+        return Masker(self._services.org, self._holdings.own_seeds(step.job, step.record, seed))
 
-    async def own_unmasker(self, task: Task, seed: bytes) -> Unmasker:
+    async def own_unmasker(self, step: Step, seed: bytes) -> Unmasker:
         """An unmasker for this member's own update with the secret `seed`."""
-        org = self._member.org
-        seeds = await asyncio.to_thread(self._holdings.own_seeds, task.job, task.record, seed)
-        return Unmasker({org: seeds}, task.job.weight(org))
+        org = self._services.org
+        seeds = await asyncio.to_thread(self._holdings.own_seeds, step.job, step.record, seed)
+        return Unmasker({org: seeds}, self._services.algorithm(step.job).weight(org))
 
-    async def deal(self, task: Task, seed: bytes) -> Digest:
+    async def deal(self, step: Step, seed: bytes) -> Digest:
         """Split the seeds of the update with the secret `seed`, and return the commitment to the shares."""
-        job, record = task.job, task.record
-        dealing = task.running.data.dealing = await asyncio.to_thread(self._holdings.deal, job, record, seed)
-        for org in self._member.others(record.cohort):
-            self._member.fetcher.ask_early(org, SharesRequest(job.id, record.training_round))
+        job, record = step.job, step.record
+        dealing = step.running.data.dealing = await asyncio.to_thread(self._holdings.deal, job, record, seed)
+        for org in self._services.others(record.cohort):
+            self._services.fetcher.ask_early(org, SharesRequest(job.id, record.training_round))
         return dealing.root
 
-    async def fetch_shares(self, task: Task, dealer: OrgId) -> None:
+    async def fetch_shares(self, step: Step, dealer: OrgId) -> None:
         """Fetch this member's shares from a candidate, verify them and store them durably."""
-        job, record, data = task.job, task.record, task.running.data
+        job, record, data = step.job, step.record, step.running.data
         if await self._holdings.held(job, record, data, dealer) is None:
-            piece = SharesPiece(secure_round(job, record), dealer, self._member.org, _share_root(task, dealer))
+            piece = SharesPiece(secure_round(job, record), dealer, self._services.org, _share_root(step, dealer))
             is_accused = any(complaint.member == dealer for complaint in record.missing)
-            await self._member.fetch(job, piece, [dealer], task.watch, REFUSED_MS if is_accused else None)
+            await self._services.fetch(job, piece, [dealer], step.watch, REFUSED_MS if is_accused else None)
             assert piece.dealt is not None
             await self._holdings.keep(job, data, dealer, piece.dealt)
-        self._member.fetcher.ask_early(dealer, RevealRequest(job.id, record.training_round))
+        self._services.fetcher.ask_early(dealer, RevealRequest(job.id, record.training_round))
 
-    async def recover_seeds(self, task: Task) -> None:
+    async def recover_seeds(self, step: Step) -> None:
         """Reconstruct the seeds that unmask the sum, waiting for as long as shares are lacking.
 
         Raises `UnmaskError` if a contributor's shares are inconsistent.
         """
-        job, record, data = task.job, task.record, task.running.data
-        roots = {dealer: _share_root(task, dealer) for dealer in record.candidates}
+        job, record, data = step.job, step.record, step.running.data
+        roots = {dealer: _share_root(step, dealer) for dealer in record.candidates}
         recovery = SeedRecovery(secure_round(job, record), roots)
         for revealed in await self._holdings.revealed(job, record, data):
-            recovery.add(self._member.org, revealed)
-        await self._collect(task, recovery)
+            recovery.add(self._services.org, revealed)
+        await self._collect(step, recovery)
         data.seeds = await asyncio.to_thread(recovery.seeds)
 
-    def unmasker(self, task: Task) -> Unmasker:
+    def unmasker(self, step: Step) -> Unmasker:
         """The unmasker for the round's sum. `recover_seeds` must have succeeded."""
-        seeds = task.running.data.seeds
+        seeds = step.running.data.seeds
         assert seeds is not None
-        return Unmasker(seeds, sum(task.job.weight(org) for org in seeds))
+        return Unmasker(seeds, sum(map(self._services.algorithm(step.job).weight, seeds)))
 
-    async def _collect(self, task: Task, recovery: SeedRecovery) -> None:
+    async def _collect(self, step: Step, recovery: SeedRecovery) -> None:
         """Ask all other contributors at once, so that those that are down cause no delay."""
-        data, changed = task.running.data, asyncio.Event()
-        awaited = set(self._member.others(task.record.candidates))
+        data, changed = step.running.data, asyncio.Event()
+        awaited = set(self._services.others(step.record.candidates))
 
         def on_overdue(reason: str) -> None:
             data.note = (
-                f"Round {task.record.training_round} cannot be unmasked until more contributors reveal their shares. "
+                f"Round {step.record.training_round} cannot be unmasked until more contributors reveal their shares. "
                 f"Waiting for: {', '.join(sorted(awaited))}."
             )
 
         async def ask(holder: OrgId) -> None:
-            piece = RevealPiece(secure_round(task.job, task.record), holder, recovery, changed.set)
-            watch = Watch(task.watch.arrived, task.watch.waiting, on_overdue)
+            piece = RevealPiece(secure_round(step.job, step.record), holder, recovery, changed.set)
+            watch = Watch(step.watch.arrived, step.watch.waiting, on_overdue)
             # The fetcher reports a holder that sends forged shares. Enough others may remain.
             with suppress(LearnerError):
-                await self._member.fetch(task.job, piece, [holder], watch)
+                await self._services.fetch(step.job, piece, [holder], watch)
                 awaited.discard(holder)
             changed.set()
 
@@ -156,7 +148,7 @@ class SecureAggregation:
             data.note = None
 
 
-def _share_root(task: Task, dealer: OrgId) -> Digest:
-    root = task.job.share_root(task.record.training_round, dealer)
+def _share_root(step: Step, dealer: OrgId) -> Digest:
+    root = step.job.share_root(step.record.training_round, dealer)
     assert root is not None, "the contract accepts no masked update without a commitment to its shares"
     return root

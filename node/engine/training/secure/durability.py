@@ -9,18 +9,18 @@ from collections.abc import Sequence
 
 from node.base.ports import BadChunk, LinkError
 from node.base.types import Digest
-from node.core.averaging import Chunk
+from node.core.averaging.sum import Chunk
 from node.engine.exchange import Piece
 from node.engine.training.files import TrainingFiles, input_name
-from node.engine.training.task import Task
+from node.engine.training.step import Step
 
 
 class StoredChunks:
     """An encrypted file with the leaves [start, stop) of the update or sum with this root. Methods raise `OSError`."""
 
-    def __init__(self, store: TrainingFiles, task: Task, root: Digest, start: int, stop: int) -> None:
+    def __init__(self, store: TrainingFiles, step: Step, root: Digest, start: int, stop: int) -> None:
         self._store = store
-        self._name = input_name(task.job.id, task.record.training_round, f"{root.hex()[:16]}-{start}-{stop}")
+        self._name = input_name(step.job.id, step.record.training_round, f"{root.hex()[:16]}-{start}-{stop}")
 
     async def write(self, chunks: Sequence[Chunk]) -> None:
         """Sync the chunks to disk."""

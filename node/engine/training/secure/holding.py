@@ -6,7 +6,7 @@ from contextlib import suppress
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import BadChunk
 from node.base.types import OrgId
-from node.core.averaging.shares import (
+from node.core.averaging.sum.shares import (
     Dealing,
     DealtShares,
     RevealedShares,

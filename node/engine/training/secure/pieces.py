@@ -10,7 +10,7 @@ from typing import ClassVar, TypeVar
 from node.base.codec import DecodeError, decode
 from node.base.ports import BadChunk, PeerRefused
 from node.base.types import Digest, OrgId
-from node.core.averaging.shares import DealtShares, RevealedShares, SecureRound, SeedRecovery, verify_dealt
+from node.core.averaging.sum.shares import DealtShares, RevealedShares, SecureRound, SeedRecovery, verify_dealt
 from node.engine.training.threads import to_thread_if_large
 
 T = TypeVar("T")

@@ -8,11 +8,23 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.core.averaging import Layout, RuleError, encode_update, flat, reduce_range
-from node.core.averaging.integers import VALUE_MAX, VALUE_MIN, unpack24
-from node.core.averaging.layout import BLOCK_VALUES
+from node.core.averaging.fedavg import flat
+from node.core.averaging.sum import Layout, RuleError, reduce_range
+from node.core.averaging.sum.integers import VALUE_MAX, VALUE_MIN, unpack24
+from node.core.averaging.sum.layout import BLOCK_VALUES
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
-from tests.tools.averaging import SEED, applied, averaged, packed24, reduced, result_of, sums_in, update_of, values_of
+from tests.tools.averaging import (
+    SEED,
+    applied,
+    averaged,
+    encode_update,
+    packed24,
+    reduced,
+    result_of,
+    sums_in,
+    update_of,
+    values_of,
+)
 
 
 def f32(*values):

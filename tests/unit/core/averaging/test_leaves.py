@@ -9,16 +9,10 @@ import pytest
 from node.base.codec import decode, encode
 from node.base.ports import BadChunk
 from node.base.types import Digest
-from node.core.averaging import (
-    Layout,
-    Result,
-    SaltedStatistics,
-    open_result_chunk,
-    open_update_chunk,
-    statistics_digest,
-)
-from node.core.averaging.layout import CHUNK_VALUES
-from node.core.averaging.leaves import ResultChunk, UpdateChunk, salt_of
+from node.core.averaging import SaltedStatistics, statistics_digest
+from node.core.averaging.sum import Layout, Result, open_result_chunk, open_update_chunk
+from node.core.averaging.sum.layout import CHUNK_VALUES
+from node.core.averaging.sum.leaves import ResultChunk, UpdateChunk, salt_of
 from tests.tools.averaging import packed24, result_of, update_of
 
 SEED = bytes(range(32))

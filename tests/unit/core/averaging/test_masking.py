@@ -5,10 +5,10 @@ from itertools import pairwise
 import numpy as np
 import pytest
 
-from node.core.averaging import RuleError
-from node.core.averaging.masking import STEPS_MAX, Unmasker
-from node.core.averaging.moments import Moments
-from node.core.averaging.shares import UnmaskError
+from node.core.averaging.fedavg.moments import Moments
+from node.core.averaging.sum import RuleError
+from node.core.averaging.sum.masks import STEPS_MAX, Unmasker
+from node.core.averaging.sum.shares import UnmaskError
 from node.ml.normalization import STATISTICS_SCALE, NormLayer
 from tests.tools.secure_round import Participants, secret
 
@@ -32,7 +32,7 @@ def masked_sum(group, contributions):
 @pytest.mark.parametrize("contributors", ["abcde", "abce", "bcd", "ace"])
 def test_the_unmasked_sum_equals_the_integer_sum_exactly(contributors):
     group, base = Participants(WEIGHTS), normal(0, 1)
-    contributions = {org: group.masker(org).quantize(base, base + normal(ord(org), 3), 0) for org in contributors}
+    contributions = {org: group.dither(org).quantize(base, base + normal(ord(org), 3), 0) for org in contributors}
 
     total = group.unmasker(contributors).unmask(masked_sum(group, contributions), 0)
 
@@ -41,7 +41,7 @@ def test_the_unmasked_sum_equals_the_integer_sum_exactly(contributors):
 
 def test_the_largest_updates_do_not_overflow():
     group, base = Participants(WEIGHTS), np.zeros(2, np.float32)
-    contributions = {org: group.masker(org).quantize(base, np.float32([1e30, -1e30]), 0) for org in group.orgs}
+    contributions = {org: group.dither(org).quantize(base, np.float32([1e30, -1e30]), 0) for org in group.orgs}
 
     total = group.unmasker(group.orgs).unmask(masked_sum(group, contributions), 0)
 
@@ -49,9 +49,9 @@ def test_the_largest_updates_do_not_overflow():
 
 
 def test_changes_are_clipped_at_max_update():
-    masker = Participants((1, 1, 1)).masker("a", exponent=2, max_update=3.0)
+    dither = Participants((1, 1, 1)).dither("a", exponent=2, max_update=3.0)
 
-    values = masker.quantize(np.zeros(2, np.float32), np.float32([3.5, -100]), 0)
+    values = dither.quantize(np.zeros(2, np.float32), np.float32([3.5, -100]), 0)
 
     assert (values * 2.0**-19).tolist() == [3.0, -3.0]
 
@@ -59,17 +59,17 @@ def test_changes_are_clipped_at_max_update():
 @pytest.mark.parametrize("value", [np.nan, np.inf, -np.inf])
 def test_values_that_are_not_finite_are_rejected(value):
     with pytest.raises(RuleError, match="not finite"):
-        Participants(WEIGHTS).masker("a").quantize(np.zeros(2, np.float32), np.float32([0, value]), 0)
+        Participants(WEIGHTS).dither("a").quantize(np.zeros(2, np.float32), np.float32([0, value]), 0)
 
 
 def test_the_result_does_not_depend_on_block_boundaries_or_order():
     group, base, new = Participants(WEIGHTS), normal(0, 1), normal(1, 1)
-    whole = group.masker("b").quantize(base, new, 0)
+    whole = group.dither("b").quantize(base, new, 0)
     group.masker("b").mask(whole, 0)
-    masker, parts = group.masker("b"), np.empty_like(whole)
+    masker, dither, parts = group.masker("b"), group.dither("b"), np.empty_like(whole)
 
     for start, stop in reversed(list(pairwise([0, 1, 7, 258, 35_001, SIZE]))):
-        parts[start:stop] = masker.quantize(base[start:stop], new[start:stop], start)
+        parts[start:stop] = dither.quantize(base[start:stop], new[start:stop], start)
         masker.mask(parts[start:stop], start)
 
     assert np.array_equal(parts, whole)
@@ -114,7 +114,7 @@ def test_unequal_weights_do_not_reveal_small_values(base_value, exponent, grid):
         return np.mean((np.rint(total).astype(np.int64) * pow(191, -1, 127) + 63) % 127 - 63 == x)
 
     total = sum(
-        group.masker(org, exponent).quantize(base, (base + change * grid).astype(np.float32), 0)
+        group.dither(org, exponent).quantize(base, (base + change * grid).astype(np.float32), 0)
         for org, change in (("a", x), ("b", y))
     )
 
@@ -128,7 +128,7 @@ def test_tiny_updates_match_the_exact_weighted_mean(size, exponent, error_max):
     new = {org: base + normal(ord(org), size) for org in group.orgs}
     exact = sum(group.weights[org] * (new[org] - base).astype(np.float64) for org in group.orgs) / 511
 
-    total = sum(group.masker(org, exponent).quantize(base, new[org], 0) for org in group.orgs)
+    total = sum(group.dither(org, exponent).quantize(base, new[org], 0) for org in group.orgs)
 
     error = total * 2.0 ** (exponent - 21) / 511 - exact
     assert np.linalg.norm(error) < error_max * np.linalg.norm(exact)
@@ -138,7 +138,7 @@ def test_tiny_updates_match_the_exact_weighted_mean(size, exponent, error_max):
 def test_values_that_training_left_unchanged_stay_unchanged():
     base = normal(0, 100)
 
-    assert not Participants(WEIGHTS).masker("a").quantize(base, base, 0).any()
+    assert not Participants(WEIGHTS).dither("a").quantize(base, base, 0).any()
 
 
 def statistics(means, variances):
@@ -152,7 +152,7 @@ def test_batch_norm_statistics_match_plain_pooling_and_ignore_max_update():
     plain, secure = np.zeros((2, 10), np.float32)
     moments.pool(sum(group.weights[org] * moments.encode(model) for org, model in models.items()), 511, plain)
 
-    limbs = {org: group.masker(org, -10, 1e-3).moments(moments, model) for org, model in models.items()}
+    limbs = {org: group.dither(org, -10, 1e-3).moments(moments, model) for org, model in models.items()}
     moments.pool(group.unmasker(group.orgs).unmask(masked_sum(group, limbs), 0), 511, secure)
 
     assert secure * STATISTICS_SCALE == pytest.approx(plain * STATISTICS_SCALE, rel=1e-6, abs=1e-4)
@@ -165,7 +165,7 @@ def test_the_sum_of_batch_norm_limbs_reveals_neither_signs_nor_residues():
     grid = 2.0**-17  # of float32 near 100
 
     limbs = sum(
-        group.masker(org).moments(moments, statistics(means, np.ones(channels)))
+        group.dither(org).moments(moments, statistics(means, np.ones(channels)))
         for org, means in (("a", 100 + x * grid), ("b", -100 + y * grid))
     ).reshape(-1, channels)
 
@@ -173,7 +173,7 @@ def test_the_sum_of_batch_norm_limbs_reveals_neither_signs_nor_residues():
     total = np.rint(first * 2.0**-28 / grid - (191 - 127) * 100 / grid).astype(np.int64)
     assert np.abs(total - (191 * x + 127 * y)).max() <= (191 + 127) / 2
     assert np.mean((total * pow(191, -1, 127) + 63) % 127 - 63 == x) < 0.03
-    assert not group.masker("b").moments(moments, statistics(-np.ones(channels), np.ones(channels)))[4000:6000].any()
+    assert not group.dither("b").moments(moments, statistics(-np.ones(channels), np.ones(channels)))[4000:6000].any()
 
 
 def test_the_sum_of_second_moments_does_not_confirm_a_guess_of_the_means():
@@ -184,7 +184,7 @@ def test_the_sum_of_second_moments_does_not_confirm_a_guess_of_the_means():
 
     for org in "ab":
         model = statistics(normal(ord(org), 100, channels), np.full(channels, 1e8))
-        limbs = group.masker(org).moments(moments, model).astype(object).reshape(-1, channels)
+        limbs = group.dither(org).moments(moments, model).astype(object).reshape(-1, channels)
         first, second = (sum(limb << 21 * at for at, limb in enumerate(part)) for part in (limbs[:3], limbs[3:]))
         remainder += second - first * first // group.weights[org]
 

@@ -5,13 +5,14 @@ import hashlib
 import numpy as np
 import pytest
 
-from node.core.averaging import Layout, RuleError, encode_update
-from node.core.averaging.integers import VALUE_MAX, VALUE_MIN
-from node.core.averaging.layout import BLOCK_VALUES
-from node.core.averaging.moments import added_values
+from node.core.averaging.fedavg import Buffers
+from node.core.averaging.fedavg.moments import added_values
+from node.core.averaging.sum import Layout, RuleError
+from node.core.averaging.sum.integers import VALUE_MAX, VALUE_MIN
+from node.core.averaging.sum.layout import BLOCK_VALUES
 from node.ml.normalization import STATISTICS_SCALE, NormLayer
 from tests.tools import averaging
-from tests.tools.averaging import SEED, applied, result_of
+from tests.tools.averaging import SEED, applied, encode_update, result_of
 
 WEIGHTS = [300, 200, 11]
 
@@ -28,14 +29,16 @@ def statistics(vector):
 
 
 def layout_of(size, layers, width=256):
-    return Layout(size + added_values(layers), width, pooled=tuple(layers))
+    return Layout(size + added_values(layers), width)
 
 
 def averaged(members, exponent=2, width=256):
     channels = len(members[0]) // 2
     layers = [NormLayer(1, 1 + channels, channels)]
     base = model(np.zeros(channels), np.ones(channels))
-    return averaging.averaged(layout_of(base.size, layers, width), base, members, exponent, WEIGHTS)
+    return averaging.averaged(
+        layout_of(base.size, layers, width), base, members, exponent, WEIGHTS, Buffers(pooled=layers)
+    )
 
 
 @pytest.mark.parametrize("exponent", [-30, 2, 20])
@@ -59,7 +62,9 @@ def test_weights_are_averaged_as_before_and_statistics_do_not_move_their_scale()
     members = [model(np.full(channels, 1e6), np.ones(channels), weight=0.25)] * 3
     layers = [NormLayer(1, 1 + channels, channels)]
 
-    encoded = encode_update(layout_of(members[0].size, layers), np.zeros_like(members[0]), members[0], 0, SEED)
+    encoded = encode_update(
+        layout_of(members[0].size, layers), np.zeros_like(members[0]), members[0], 0, SEED, pooled=layers
+    )
 
     assert (encoded.peak_exponent, encoded.clipped) == (-1, 0)
     assert averaged(members)[0] == 0.25
@@ -67,10 +72,10 @@ def test_weights_are_averaged_as_before_and_statistics_do_not_move_their_scale()
 
 @pytest.mark.parametrize("limb", [VALUE_MIN, -1, 0, VALUE_MAX])
 def test_any_sum_from_a_malicious_member_gives_a_finite_mean_and_a_positive_variance(limb):
-    total = np.full(256, limb * sum(WEIGHTS), np.int32)
+    layers, total = [NormLayer(1, 2, 1)], np.full(256, limb * sum(WEIGHTS), np.int32)
 
     means, variances = statistics(
-        applied(layout_of(3, [NormLayer(1, 2, 1)]), model([0], [1]), result_of(total), 2, WEIGHTS)
+        applied(layout_of(3, layers), model([0], [1]), result_of(total), 2, WEIGHTS, buffers=Buffers(pooled=layers))
     )
 
     assert abs(means[0]) < 2**36
@@ -82,7 +87,9 @@ def test_the_same_sums_give_these_bytes_on_every_machine():
     stream = hashlib.shake_256(b"moments").digest(4 * (512 + added_values(layers)))
     total = np.frombuffer(stream, "<i4") >> 2
 
-    new = applied(layout_of(512, layers), np.zeros(512, np.float32), result_of(total), 2, WEIGHTS)
+    new = applied(
+        layout_of(512, layers), np.zeros(512, np.float32), result_of(total), 2, WEIGHTS, buffers=Buffers(pooled=layers)
+    )
 
     assert hashlib.sha256(new.tobytes()).hexdigest()[:16] == "1b2a016097e5f601"
 

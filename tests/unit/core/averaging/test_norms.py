@@ -1,16 +1,20 @@
 """The norm of a stored update is measured from its bytes."""
 
+from functools import partial
+
 import numpy as np
 import pytest
 
 from node.base.types import Digest, OrgId
-from node.core.averaging import Layout, encode_update, limit_norm
-from node.core.averaging.masking import Masker, Unmasker
-from node.core.averaging.moments import added_values
-from node.core.averaging.norms import least_norm
-from node.core.averaging.shares import SecureRound
+from node.core.averaging.fedavg import Buffers, Dither, limit_norm
+from node.core.averaging.fedavg.moments import added_values
+from node.core.averaging.fedavg.norms import least_norm
+from node.core.averaging.sum import Layout, Total
+from node.core.averaging.sum.masks import Masker, Unmasker
+from node.core.averaging.sum.shares import SecureRound
 from node.ledger.contracts.training import Aggregation, Rule
 from node.ml.normalization import NormLayer, Span
+from tests.tools.averaging import encode_update
 
 ORGS = (OrgId("a"), OrgId("b"), OrgId("c"))
 SIZE, WEIGHT = 2_000, 37
@@ -24,17 +28,19 @@ AGGREGATIONS = {
 
 
 def measured(aggregation, base, new):
-    layout = Layout(SIZE + added_values(LAYERS), 200, 256, aggregation, LAYERS, (Span(SIZE - 8, SIZE),))
-    if aggregation.bits == 8:
-        layout = Layout(layout.length, 256, 256, aggregation, LAYERS, layout.buffers)
-    masker = unmasker = None
+    buffers, length = Buffers((Span(SIZE - 8, SIZE),), LAYERS), SIZE + added_values(LAYERS)
+    layout = Layout(length, 256 if aggregation.bits == 8 else 200, 256, aggregation, buffers.wide(length))
+    masker = unmasker = dither = None
     if aggregation.secure:
         seeds = {org: org.encode() * 32 for org in ORGS}
         round_ = SecureRound(Digest(bytes(32)), 1, Digest(bytes(32)), ORGS, 2)
-        masker = Masker(round_, ORGS[1], seeds, bytes(32), weight=WEIGHT, exponent=2, max_update=4.0)
+        masker = Masker(ORGS[1], seeds)
+        dither = Dither(partial(round_.derive, bytes(32)), weight=WEIGHT, exponent=2, max_update=4.0)
         unmasker = Unmasker({ORGS[1]: seeds}, WEIGHT)
-    update = encode_update(layout, base, new, 2, bytes(32), toward_zero=True, masker=masker).update
-    return least_norm(layout, update, base, 2, WEIGHT, unmasker)
+    update = encode_update(
+        layout, base, new, 2, bytes(32), toward_zero=True, masker=masker, dither=dither, pooled=LAYERS
+    ).update
+    return least_norm(base, Total.of_one(layout, update, WEIGHT, unmasker), 2, buffers)
 
 
 def models(magnitude):

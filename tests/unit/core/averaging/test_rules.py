@@ -3,11 +3,12 @@
 import numpy as np
 import pytest
 
-from node.core.averaging import CommittedUpdate, Layout, apply_sums, encode_update, open_update_chunk
-from node.core.averaging.reduction import trimmed_sum
+from node.core.averaging.fedavg import Buffers, apply_sums
+from node.core.averaging.sum import CommittedUpdate, Layout, Total, open_update_chunk
+from node.core.averaging.sum.reduction import trimmed_sum
 from node.ledger.contracts.training import Aggregation, Rule
 from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
-from tests.tools.averaging import SEED, applied, averaged, reduced, values_of
+from tests.tools.averaging import SEED, applied, averaged, encode_update, reduced, values_of
 
 
 def noise(seed, size):
@@ -31,7 +32,7 @@ def test_the_median_ignores_weights(count):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_8_bit_leaves_have_their_own_scales_and_buffers_and_padding_keep_all_bits(seed):
-    layout = Layout(1100, aggregation=Aggregation(bits=8), buffers=(Span(520, 530),))
+    layout = Layout(1100, aggregation=Aggregation(bits=8), wide=((520, 530),))
     scales = np.repeat(np.float32([1, 2**-10, 1, 2**-4, 1]), 256)[:1100]
     base, models = np.zeros(1100, np.float32), [noise(2 * seed + at, 1100) * scales for at in range(2)]
 
@@ -46,15 +47,16 @@ def test_8_bit_leaves_have_their_own_scales_and_buffers_and_padding_keep_all_bit
 @pytest.mark.parametrize("seed", range(3))
 def test_an_attacker_that_commits_to_random_bytes_cannot_leave_the_honest_range(bits, seed):
     terms = Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1, bits=bits)
-    layout = Layout(611, aggregation=terms, pooled=(NormLayer(600, 601, 1),), buffers=(Span(600, 602),))
+    buffers = Buffers((Span(600, 602),), (NormLayer(600, 601, 1),))
+    layout = Layout(611, aggregation=terms, wide=buffers.wide(611))
     base, models = np.zeros(602, np.float32), [noise(at, 602) for at in range(3)]
     for model, mean in zip(models, (100, 101, 102), strict=True):
         model[600:] = np.array([mean, np.log(mean - 99)]) / STATISTICS_SCALE
     attack = CommittedUpdate(layout, np.random.default_rng(seed).bytes(layout.update_bytes(0, 3)), SEED)
     assert open_update_chunk(layout, attack.chunk(0, 3), attack.root, 0, 3).values == attack.packed
-    updates = [attack, *(encode_update(layout, base, model, 0, SEED).update for model in models)]
+    updates = [attack, *(encode_update(layout, base, model, 0, SEED, pooled=buffers.pooled).update for model in models)]
 
-    new = applied(layout, base, reduced(updates, [1] * 4), 0, [1] * 4)
+    new = applied(layout, base, reduced(updates, [1] * 4), 0, [1] * 4, buffers=buffers)
 
     slack = np.where(np.arange(602) < 512, 2**-6 if bits == 8 else 1e-6, 1e-6)
     assert (np.min(models, axis=0) - slack <= new).all()
@@ -62,10 +64,10 @@ def test_an_attacker_that_commits_to_random_bytes_cannot_leave_the_honest_range(
 
 
 def test_momentum_repeats_part_of_the_last_step_except_for_buffers():
-    layout = Layout(3, aggregation=Aggregation(momentum_millionths=500_000), buffers=(Span(2, 3),))
+    layout = Layout(3, aggregation=Aggregation(momentum_millionths=500_000))
     base, new = np.float32([1, 1, 1]), np.float32([0, 3, 0])
     result = reduced([encode_update(layout, base, base + 0.25, 0, SEED).update], [7])
-    apply_sums(layout, base, [result], 0, [7], new, has_previous=True)
+    apply_sums(base, Total(layout, [result], [7]), 0, new, buffers=Buffers((Span(2, 3),)), has_previous=True)
     assert new.tolist() == [1.75, 0.25, 1.25]
 
 

@@ -6,8 +6,8 @@ from itertools import combinations
 import pytest
 
 from node.base.ports import BadChunk
-from node.core.averaging import shamir
-from node.core.averaging.shares import SeedRecovery, UnmaskError, reveal, revealed_seeds, verify_dealt
+from node.core.averaging.sum import shamir
+from node.core.averaging.sum.shares import SeedRecovery, UnmaskError, reveal, revealed_seeds, verify_dealt
 from tests.tools.secure_round import Participants, secret
 
 

@@ -8,9 +8,10 @@ import sys
 import numpy as np
 import pytest
 
-from node.core.averaging import Layout, apply_sums, encode_update
+from node.core.averaging.fedavg import apply_sums
+from node.core.averaging.sum import Layout, Total
 from node.ledger.contracts.training.aggregation import Aggregation, Rule
-from tests.tools.averaging import SEED, reduced
+from tests.tools.averaging import SEED, encode_update, reduced
 
 SIZE = 10_007
 
@@ -25,7 +26,7 @@ def outcome():
         layout, new = Layout(SIZE, aggregation=terms), base - changes[0]
         updates = [encode_update(layout, base, base + change, 0, SEED).update for change in changes]
         total = reduced(updates, weights)
-        apply_sums(layout, base, [total], 0, weights, new, has_previous=terms.momentum_millionths > 0)
+        apply_sums(base, Total(layout, [total], weights), 0, new, has_previous=terms.momentum_millionths > 0)
         parts += [*[update.root for update in updates], total.root, new.tobytes()]
     return hashlib.sha256(b"".join(parts)).hexdigest()
 

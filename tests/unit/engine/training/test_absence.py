@@ -65,7 +65,7 @@ async def test_a_member_that_vanishes_while_the_last_model_is_judged_comes_back_
         back = world.members[world.orgs[3]]
         back.start()
         async with asyncio.timeout(30):
-            while back.engine.result_path(world.job) is None:  # noqa: ASYNC110 files give no event
+            while back.engine.results.result_path(world.job) is None:  # noqa: ASYNC110 files give no event
                 await asyncio.sleep(0.01)
 
 
@@ -179,7 +179,7 @@ async def test_a_participant_that_leaves_the_job_in_any_phase_does_not_stop_the_
         world.approve()
         await world.finished()
         assert world.record(3).candidates == (m0, m1)
-        assert world.members[gone].engine.result_path(world.job) is None
+        assert world.members[gone].engine.results.result_path(world.job) is None
         # It was asked for nothing more that the ledger refuses.
         assert not [one for one in world.rejected if one[0] == gone and one[1] in ("present", "leave")]
 
@@ -192,9 +192,9 @@ async def test_a_member_that_left_keeps_its_models_and_is_told_that_it_gets_no_l
         world.take("m2", "leave", encode(Leave(world.id, "")))
         await world.finished()
 
-        assert await engine.restore_model(world.job, 2, world.record(2).model) == engine.path_of(world.id, 2)
+        assert await engine.results.restore(world.job, 2, world.record(2).model) == engine.results.path_of(world.id, 2)
         with pytest.raises(LearnerError, match="this member left the job before round"):
-            await engine.restore_model(world.job, world.terms.rounds, world.job.model)
+            await engine.results.restore(world.job, world.terms.rounds, world.job.model)
 
 
 async def test_a_member_that_is_silent_from_the_start_is_left_out(tmp_path):

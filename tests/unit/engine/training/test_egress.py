@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from node.core.averaging import RuleError, flat
+from node.core.averaging.fedavg import limit_norm
+from node.core.averaging.sum import RuleError
 from node.engine.training import EgressPolicy
 from node.ledger.contracts.training import Aggregation, JobState
 from node.ml.accounting import cost_of
@@ -18,37 +19,33 @@ def vector(*values):
     return np.array(values, dtype="<f4")
 
 
-def test_a_long_update_is_shortened_in_its_own_direction_and_told_of():
-    told = []
+def test_a_long_update_is_clipped_in_its_own_direction():
     change = np.array([3.0, 0.0, 4.0])
 
-    left = EgressPolicy(norm_max=1.0).apply(BASE.tobytes(), (BASE + vector(*change)).tobytes(), told.append)
+    clipped, norm = limit_norm(BASE, BASE + vector(*change), 1.0)
 
-    moved = np.frombuffer(left, "<f4").astype(float) - BASE
+    moved = clipped.astype(float) - BASE
     assert np.linalg.norm(moved) == pytest.approx(1.0, rel=1e-6)
     assert moved == pytest.approx(change / 5.0, rel=1e-6)
-    assert told == ["egress policy: clipped the update's norm from 5 to 1"]
+    assert norm == 5
 
 
-def test_a_short_update_leaves_as_it_is():
-    told = []
-    new = (BASE + vector(0.3, 0.0, 0.4)).tobytes()
+def test_a_short_update_is_unchanged():
+    new = BASE + vector(0.3, 0.0, 0.4)
 
-    assert EgressPolicy(norm_max=1.0).apply(BASE.tobytes(), new, told.append) == new
-    assert EgressPolicy().apply(BASE.tobytes(), (BASE + 100).tobytes(), told.append) == (BASE + 100).tobytes()
-    assert told == []
+    assert limit_norm(BASE, new, 1.0)[0].tobytes() == new.tobytes()
 
 
 @pytest.mark.parametrize("value", [-np.inf, np.inf, np.nan])
 def test_a_non_finite_norm_is_rejected(value):
     with pytest.raises(RuleError, match="not finite"):
-        EgressPolicy(norm_max=0.01).apply(BASE.tobytes(), vector(9.0, 9.0, value).tobytes(), print)
+        limit_norm(BASE, vector(9.0, 9.0, value), 0.01)
 
 
 def test_a_change_that_overflows_float32_is_clipped():
     base, new = vector(0.0, -3e38), vector(3e38, 3e38)
 
-    left = flat(EgressPolicy(norm_max=1.0).apply(base.tobytes(), new.tobytes(), print))
+    left, _ = limit_norm(base, new, 1.0)
 
     assert 0 < np.linalg.norm(left.astype(float) - base) <= 1.0
 
@@ -57,7 +54,7 @@ def test_rounding_to_float32_does_not_lengthen_a_clipped_update():
     # At this magnitude, float32 has a spacing of 1, and each clipped change is 0.6.
     base = np.full(100, 2.0**23, "<f4")
 
-    left = flat(EgressPolicy(norm_max=6.0).apply(base.tobytes(), (base + 50).tobytes(), print))
+    left, _ = limit_norm(base, base + 50, 6.0)
 
     assert np.linalg.norm(left.astype(float) - base) <= 6.0
 

@@ -7,7 +7,8 @@ import pytest
 
 from node.base.codec import encode
 from node.base.types import Digest, Height, OrgId
-from node.core.averaging import Layout, encode_update, flat
+from node.core.averaging.fedavg import flat
+from node.core.averaging.sum import Layout
 from node.engine.training import EgressPolicy
 from node.ledger.contracts.training import (
     Approve,
@@ -18,15 +19,15 @@ from node.ledger.contracts.training import (
 )
 from node.ledger.contracts.training.types import LEAF_VALUES
 from node.ledger.memory import MemoryState
-from tests.tools.averaging import SEED, reduced, result_of, sums_in
-from tests.tools.training import TrainingWorld
+from tests.tools.averaging import SEED, encode_update, reduced, result_of, sums_in
+from tests.tools.training import TrainingWorld, open_model
 from tests.tools.variants import sample
 
 pytestmark = pytest.mark.virtual_time
 
 
 def parameters_of(world, file):
-    return flat(world.members[OrgId("m0")].learner.open_model(file)[1]).astype(np.float64)
+    return flat(open_model(file)[1]).astype(np.float64)
 
 
 @pytest.mark.parametrize("length", [41, 5_000])
@@ -286,7 +287,9 @@ async def test_every_member_ends_with_the_best_model_and_keeps_its_own_figures(t
         assert (world.job.training_round, best.training_round) == (7, 1)
         async with asyncio.timeout(30):
             for member in world.members.values():
-                while member.engine.result_path(world.job) is None:  # noqa: ASYNC110 files give no event
+                while member.engine.results.result_path(world.job) is None:  # noqa: ASYNC110 files give no event
                     await asyncio.sleep(0.01)
-        assert [judged.auc for judged in world.members[OrgId("m0")].engine.figures(world.id).values()][-1] == 0.76
+        assert [judged.auc for judged in world.members[OrgId("m0")].engine.results.metrics(world.id).values()][
+            -1
+        ] == 0.76
         assert {member.learner.trainings for member in world.members.values()} == {7}

@@ -8,11 +8,14 @@ import pytest
 
 from node.base.types import Digest
 from node.engine.exchange import Served
+from node.engine.training.algorithms.fedavg import FedAvg
+from node.engine.training.algorithms.interface import State
 from node.engine.training.requests import ModelRequest, StatisticsRequest
+from node.engine.training.starts import stage_start
 from node.learning.spec import columns
 from node.learning.spec.approval import require_approved
 from node.learning.spec.job import JobSpec
-from node.learning.spec.modelfile import write_model
+from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import (
     Metric,
@@ -25,7 +28,6 @@ from node.learning.spec.recipe import (
     canonical_json,
 )
 from node.learning.spec.statistics import combine, write_blob
-from node.learning.worker.learner import ProcessLearner
 from node.ledger.contracts.training import Aggregation, JobState, Rule
 from node.ml.ports import LearnerError, PreparedModel, Statistics
 from tests.tools.training import FakeLearner, TrainingWorld
@@ -50,7 +52,8 @@ RECIPE = {
 PROGRAM = {"kind": "program", "source": "# approved", "config": {"width": 1}, "files": {"base.bin": SHA256}}
 FOLDER = PROGRAM | {"sha256": hashlib.sha256(b"# approved").hexdigest()}
 CLASSES = {"kind": "categorical", "name": "ill", "categories": ["no", "yes"]}
-START = {"sha256": SHA256, "values": 15}
+START_FILE = b"initial parameters"
+START = {"sha256": hashlib.sha256(START_FILE).hexdigest(), "values": 15}
 BOUNDED = {"max_update_billionths": 10**9}
 KINDS = {
     "plain": (RECIPE, {}),
@@ -165,6 +168,14 @@ def with_field(preprocessing, name):
     return canonical_json(content)
 
 
+class Colluding(FedAvg):
+    """Accepts any model file."""
+
+    def open(self, file):
+        preprocessing, parameters = open_model(file)
+        return State(parameters, file[: len(file) - len(parameters)], preprocessing)
+
+
 class Learner(FakeLearner):
     """Reads and checks real model files, and proposes `preprocessing` in round 0 after `delay_s`."""
 
@@ -172,13 +183,11 @@ class Learner(FakeLearner):
         super().__init__(org, read_preprocessing(preprocessing).length)
         self._prepared = PreparedModel(preprocessing, self.length, bytes([initial, 0, 0, 0]) * self.length)
         self._delay_s = delay_s
-        real = ProcessLearner(org)
-        self.model_file, self.open_model = real.model_file, real.open_model
-        if org == HONEST:
-            self.require_approved = lambda *documents: real.require_approved(*documents)
+        self.fedavg = FedAvg if org == HONEST else Colluding
 
     async def statistics(self, job, recipe, data):
-        return Statistics(write_blob({}, {}), 10)
+        parsed = JobSpec.parse(recipe).recipe
+        return Statistics(write_blob({}, {} if parsed.privacy else {column.name: {} for column in parsed.discrete}), 10)
 
     async def prepare(self, job, recipe, blobs, start=None):
         await asyncio.sleep(self._delay_s)
@@ -196,6 +205,7 @@ async def run_job(folder, kind, forged, *, derives=False, initial=0):
     Unless it `derives` its own preprocessing first, it has only its approval to compare the model with.
     """
     recipe, terms = KINDS[kind]
+    stage_start(folder / "m0" / "models", START_FILE)
     async with TrainingWorld(folder, rounds=1, minimum=3, recipe=recipe_on_ledger(kind), **terms) as world:
         for org, member in world.members.items():
             await member.stop()
@@ -206,7 +216,10 @@ async def run_job(folder, kind, forged, *, derives=False, initial=0):
             member.start()
         honest, actions = world.members[HONEST], set()
         world.on_served = lambda server, peer, request, chunk: (
-            server == HONEST and not isinstance(request, StatisticsRequest) and actions.add("served")
+            server == HONEST
+            and not isinstance(request, StatisticsRequest)
+            and chunk != START_FILE
+            and actions.add("served")
         )
         world.approve()
         await world.until(lambda job: job.training_round == 1)
@@ -313,4 +326,4 @@ async def test_a_later_model_with_another_header_is_not_restored(tmp_path):
             member.server._served[ModelRequest.TAG] = Served(ModelRequest, lambda *_: None, answer)
 
         with pytest.raises(LearnerError, match="not the one that the job started with"):
-            await world.members[HONEST].engine.restore_model(world.job, 1, digest)
+            await world.members[HONEST].engine.results.restore(world.job, 1, digest)

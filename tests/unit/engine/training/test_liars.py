@@ -7,7 +7,7 @@ import pytest
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.types import Digest
-from node.core.averaging.leaves import UpdateChunk
+from node.core.averaging.sum.leaves import UpdateChunk
 from node.engine.training.requests import LeavesRequest
 from node.ledger.contracts.training import CommitFrom, JobState, Late, Phase, Prepared, Reduced
 from tests.tools.training import TrainingWorld

@@ -5,7 +5,7 @@ import pytest
 
 from node.engine.training.requests import ModelRequest
 from node.ledger.contracts.training import Aggregation, Phase
-from tests.tools.training import TrainingWorld
+from tests.tools.training import TrainingWorld, open_model
 
 pytestmark = pytest.mark.virtual_time
 
@@ -31,7 +31,7 @@ async def test_a_restarted_member_computes_the_same_model(tmp_path, loses_previo
             (path,) = restarted.folder.glob("models/*/round-1.safetensors")
             path.unlink()
         restarted.start()
-        _, parameters = restarted.learner.open_model(await world.finished())
+        _, parameters = open_model(await world.finished())
 
         model = velocity = 0.0
         for number in range(1, ROUNDS + 1):

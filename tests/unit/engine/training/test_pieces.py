@@ -8,9 +8,9 @@ import pytest
 from node.base.codec import decode, encode
 from node.base.ports import LinkError
 from node.base.types import Digest
-from node.core.averaging import Layout
-from node.core.averaging.layout import CHUNK_VALUES
-from node.core.averaging.leaves import ResultChunk
+from node.core.averaging.sum import Layout
+from node.core.averaging.sum.layout import CHUNK_VALUES
+from node.core.averaging.sum.leaves import ResultChunk
 from node.engine.training.pieces import ResultPiece
 from node.engine.training.requests import ResultRequest
 from tests.tools.averaging import result_of, sums_in

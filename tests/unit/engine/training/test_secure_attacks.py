@@ -8,10 +8,10 @@ import pytest
 
 from node.base.codec import decode, encode
 from node.base.ports import BulkRefused
-from node.core.averaging.integers import unpack24
-from node.core.averaging.leaves import UpdateChunk
-from node.core.averaging.masking import Unmasker
-from node.core.averaging.shares import Dealing, DealtShares, SeedRecovery, share_table
+from node.core.averaging.sum.integers import unpack24
+from node.core.averaging.sum.leaves import UpdateChunk
+from node.core.averaging.sum.masks import Unmasker
+from node.core.averaging.sum.shares import Dealing, DealtShares, SeedRecovery, share_table
 from node.engine.exchange.requests import ask_for
 from node.engine.training.requests import LeavesRequest
 from node.engine.training.secure import holding

@@ -22,7 +22,7 @@ from node.ledger.contracts.training import TRAINING, Approve, Commit, Have, JobT
 from node.testing.contract_bench import ContractBench
 from tests.tools.averaging import result_of, update_of
 from tests.tools.proposals import proposal
-from tests.tools.training import FORGED_STATISTICS, FakeLearner, TrainingWorld
+from tests.tools.training import FORGED_STATISTICS, TrainingWorld, VectorFedAvg
 
 ORGS = [OrgId(f"m{at}") for at in range(4)]
 M0, M1, M2, M3 = ORGS
@@ -66,9 +66,10 @@ class Desk:
         self.preparation = RoundData(self.store, self.id, 0, LEAF)
         running = {(self.id, 0): RunningRound(None, self.preparation), (self.id, 1): RunningRound(None, data)}
         self.server = Server(M0, NoTransport(), lambda org: None)
-        check = FakeLearner(M0, LENGTH).check_statistics
         self.server.register(
-            TrainingServer(M0, self.bench.state, self.store, running, lambda recipe: None, None, check).served()
+            TrainingServer(
+                M0, self.bench.state, self.store, running, None, lambda job: VectorFedAvg(job, None)
+            ).served()
         )
 
     def to(self, phase):

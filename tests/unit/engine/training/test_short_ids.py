@@ -61,8 +61,8 @@ async def test_the_models_of_an_unapproved_job_cannot_be_removed_or_restored(tmp
         await world.finished()
 
         with pytest.raises(PermissionError, match="did not approve"):
-            await engine.remove_model(twin, 2)
+            await engine.results.remove(twin, 2)
         with pytest.raises(PermissionError, match="did not approve"):
-            await engine.restore_model(job(world.bench.view, twin), 2, world.record(1).model)
+            await engine.results.restore(job(world.bench.view, twin), 2, world.record(1).model)
 
-        assert engine.result_path(world.job) is not None
+        assert engine.results.result_path(world.job) is not None

@@ -11,7 +11,8 @@ from node.app.folder.settings import Folder
 from node.base.codec import encode
 from node.base.ports import BulkRefused
 from node.base.types import OrgId
-from node.core.averaging import CommittedUpdate, SaltedStatistics
+from node.core.averaging import SaltedStatistics
+from node.core.averaging.sum import CommittedUpdate
 from node.engine.exchange.requests import ask_for
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.files import input_name

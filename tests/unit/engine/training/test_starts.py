@@ -88,7 +88,7 @@ async def test_a_members_own_copy_of_a_result_is_used_only_if_the_proposer_has_i
         world.propose("m0", start=None, participants=("m0", "m1"))
         await approve(world, "m0", "m1")
         await world.until_done()
-        result = world.members["m1"].engine.result_path(world.job).read_bytes()
+        result = world.members["m1"].engine.results.result_path(world.job).read_bytes()
         await world.members["m0"].stop()
 
         world.propose(proposer, start=result)

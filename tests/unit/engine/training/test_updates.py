@@ -6,12 +6,14 @@ import struct
 import numpy as np
 
 from node.base.crypto import merkle_root
-from node.core.averaging import Layout, encode_update
+from node.core.averaging.fedavg import Buffers
+from node.core.averaging.sum import Layout
 from node.edge.storage import FileSealer
 from node.engine.training.files import TrainingFiles, input_name
-from node.engine.training.updates import OwnUpdate
+from node.engine.training.updates import OwnUpdate, _StoredLayout
 from node.ledger.contracts.training import Aggregation
-from tests.tools.averaging import SEED
+from node.ml.normalization import NormLayer, Span
+from tests.tools.averaging import SEED, encode_update
 
 JOB, BASE = b"j" * 32, b"b" * 32
 
@@ -40,6 +42,22 @@ def test_an_update_in_the_released_format_keeps_its_root(tmp_path):
 
     assert (own.base, own.exponent) == (BASE, 2)
     assert own.encoded.update.root == merkle_root([salts[at] + leaves[at].tobytes() for at in range(2)])
+
+
+def test_an_update_that_was_stored_with_its_batchnorm_layers_keeps_its_root(tmp_path, monkeypatch):
+    """Earlier releases stored the layers instead of the positions of their moments."""
+    buffers, terms = Buffers((Span(300, 400),), (NormLayer(300, 350, 50),)), Aggregation(bits=8)
+    length, model = 1000 + buffers.added, np.zeros(1000, np.float32)
+    layout = Layout(length, aggregation=terms, wide=buffers.wide(length))
+    encoded = encode_update(layout, model, model + 1e-3, 0, SEED, pooled=buffers.pooled)
+    released = _StoredLayout(length, 256, 256, terms, buffers.pooled, buffers.spans)
+    monkeypatch.setattr(_StoredLayout, "of", lambda layout: released)
+    files = files_in(tmp_path)
+    files.write_update(JOB, 1, OwnUpdate(BASE, 0, encoded))
+
+    update = files.update(JOB, 1, 256).encoded.update
+
+    assert (update.root, update.layout) == (encoded.update.root, layout)
 
 
 def test_chunks_are_read_back_unless_they_are_truncated_or_reordered(tmp_path):

@@ -8,7 +8,8 @@ import pytest
 import torch
 from opacus.accountants import PRVAccountant
 
-from node.core.averaging import Layout, encode_update, flat
+from node.core.averaging.fedavg import flat
+from node.core.averaging.sum import Layout
 from node.learning.data.examples import read_rows
 from node.learning.data.features import training_data
 from node.learning.data.holdout import split_holdout
@@ -22,7 +23,7 @@ from node.learning.training.model import train
 from node.learning.training.private import gaussian_noise
 from node.ml.accounting import cost_of, epsilon_of, noise_multiplier
 from node.ml.ports import LearnerError
-from tests.tools.averaging import SEED, values_of
+from tests.tools.averaging import SEED, encode_update, values_of
 
 NORM, ROWS = 0.5, 40
 RECIPE = {

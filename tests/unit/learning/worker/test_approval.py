@@ -51,7 +51,7 @@ async def test_a_worker_gets_no_other_program_than_the_approved_one(tmp_path):
     for request in (
         learner.load(JOB, forged, tmp_path),
         learner.train(JOB, forged, tmp_path, 1, bytes(4), print),
-        learner.judge(JOB, forged, tmp_path, bytes(4)),
+        learner.evaluate(JOB, forged, tmp_path, bytes(4)),
     ):
         with pytest.raises(LearnerError, match="differs from the approved one in: model"):
             await request

@@ -151,7 +151,7 @@ def first_rounds(fields, data, attempts=1):
 
     _, (statistics,) = ask("statistics", encoded)
     model = prepared_model(encoded, {"a": statistics}, start)
-    rounds = [ask("train", model.preparation, model.initial) for _ in range(attempts)]
+    rounds = [ask("train", model.preprocessing, model.initial) for _ in range(attempts)]
     return [(np.frombuffer(parts[0], "<f4"), (header["metrics"] or {}).get("metrics")) for header, parts in rounds]
 
 

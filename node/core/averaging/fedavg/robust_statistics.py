@@ -11,8 +11,9 @@ from typing import Final
 
 import numpy as np
 
-from node.core.averaging.integers import VALUE_MAX, Float32s, Int32s
-from node.core.averaging.moments import VALUES_PER_CHANNEL
+from node.core.averaging.fedavg.moments import VALUES_PER_CHANNEL
+from node.core.averaging.fedavg.vectors import Float32s
+from node.core.averaging.sum.integers import VALUE_MAX, Int32s
 from node.ml.normalization import STATISTICS_SCALE, NormLayer
 
 _MEAN_STEPS: Final = [2.0 ** (6 * at - 28) for at in range(VALUES_PER_CHANNEL - 1)]

@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from node.base.crypto import MerkleTree, digest, leaf_hash, shared_secret, verify_range
 from node.base.ports import BadChunk
 from node.base.types import Digest, OrgId
-from node.core.averaging import shamir
-from node.core.averaging.integers import RuleError
+from node.core.averaging.sum import shamir
+from node.core.averaging.sum.integers import RuleError
 
 HASH_ROW = 0
 

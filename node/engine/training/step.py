@@ -1,4 +1,4 @@
-"""A work item, and the parts of a member that all work items use."""
+"""A step, which is one running work item, and the services of a member that all steps use."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -8,6 +8,8 @@ from node.base.ports import Clock, Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging import FetchLeaves, Work
 from node.engine.exchange import CorruptSources, Fetcher, Piece, Search, Watch
+from node.engine.training.algorithms import Registry, algorithm_of
+from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.files import TrainingFiles
 from node.engine.training.heartbeat import Heartbeat
@@ -23,7 +25,7 @@ QUIET_DEADLINES = 2
 
 
 @dataclass(frozen=True, slots=True)
-class Task:
+class Step:
     """A work item, with the job and round as they were on the ledger when it started."""
 
     work: Work
@@ -34,7 +36,7 @@ class Task:
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class Services:
     """This member's identity, ports and policy."""
 
     org: OrgId
@@ -46,6 +48,11 @@ class Member:
     entropy: Entropy
     egress: EgressPolicy
     log: Callable[[str], None]
+    algorithms: Registry
+
+    def algorithm(self, job: JobView) -> Algorithm:
+        """The job's algorithm. Raises `LearnerError` if this release doesn't have it."""
+        return algorithm_of(job, self.learner, self.algorithms)
 
     async def fetch(
         self, job: JobView, piece: Piece, holders: Sequence[OrgId], watch: Watch, refused_ms: int | None = None
@@ -58,19 +65,19 @@ class Member:
         except CorruptSources as error:
             raise LearnerError(str(error)) from error
 
-    def heartbeat(self, line: str, task: Task, must_wait: Callable[[], bool] = lambda: False) -> Heartbeat:
+    def heartbeat(self, line: str, step: Step, must_wait: Callable[[], bool] = lambda: False) -> Heartbeat:
         """Announces progress for as long as the learner uses CPU time."""
-        quiet_ms = QUIET_DEADLINES * task.job.terms.progress_deadline_ms
-        return Heartbeat(line, task.watch, self.clock, partial(self.learner.worked_s, task.job.id), quiet_ms, must_wait)
+        quiet_ms = QUIET_DEADLINES * step.job.terms.progress_deadline_ms
+        return Heartbeat(line, step.watch, self.clock, partial(self.learner.worked_s, step.job.id), quiet_ms, must_wait)
 
     def others(self, orgs: Sequence[OrgId]) -> list[OrgId]:
         """The other members, starting after this one, so that not all members ask the same one first."""
         return [other for other in orgs if other > self.org] + [other for other in orgs if other < self.org]
 
 
-def leaves_request(task: Task, work: FetchLeaves) -> LeavesRequest:
+def leaves_request(step: Step, work: FetchLeaves) -> LeavesRequest:
     """The request for all of the leaves."""
-    return LeavesRequest(task.job.id, task.record.training_round, work.owner, work.start, work.stop, work.start)
+    return LeavesRequest(step.job.id, step.record.training_round, work.owner, work.start, work.stop, work.start)
 
 
 def root_of(record: TrainingRound, owner: OrgId) -> Digest:

@@ -19,63 +19,63 @@ from node.core.averaging import (
     Train,
     WorkOutcome,
 )
-from node.core.averaging.shares import UnmaskError
+from node.core.averaging.sum.shares import UnmaskError
 from node.core.averaging.types import Corrupt, FetchShares, Unmask
 from node.engine.training.all_reduce import AllReduce
-from node.engine.training.preparation import Preparation
+from node.engine.training.preprocessing import Preprocessor
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import SecureAggregation
 from node.engine.training.sitting_out import InputChecker
-from node.engine.training.task import Task
+from node.engine.training.step import Step
 from node.engine.training.trainer import Trainer
 
 
 @dataclass(frozen=True, slots=True)
-class Worker:
+class Dispatcher:
     """Runs one member's work items."""
 
     org: OrgId
     checker: InputChecker
-    preparation: Preparation
+    preprocessor: Preprocessor
     trainer: Trainer
     all_reduce: AllReduce
     secure: SecureAggregation
 
-    async def perform(self, task: Task, previous: RunningRound | None) -> WorkOutcome:
+    async def perform(self, step: Step, previous: RunningRound | None) -> WorkOutcome:
         """Run a work item to completion.
 
         `previous` is the previous round, if it is still running here. Raises `LearnerError`, `RuleError` and `OSError`.
         """
         try:
-            return await self._perform(task, previous)
+            return await self._perform(step, previous)
         except UnmaskError as error:
             return Corrupt(str(error))
 
-    async def _perform(self, task: Task, previous: RunningRound | None) -> WorkOutcome:
-        match task.work:
+    async def _perform(self, step: Step, previous: RunningRound | None) -> WorkOutcome:
+        match step.work:
             case CheckInput():
-                await self.checker.check(task, previous)
+                await self.checker.check(step, previous)
             case Train():
-                return await self.trainer.train(task, previous)
+                return await self.trainer.train(step, previous)
             case FetchStatistics(owner) if owner == self.org:
-                await self.checker.recover_statistics(task)
+                await self.checker.recover_statistics(step)
             case FetchStatistics(owner):
-                await self.preparation.fetch_statistics(task, owner)
+                await self.preprocessor.fetch_statistics(step, owner)
             case Prepare(candidates):
-                return await self.preparation.prepare(task, candidates)
+                return await self.preprocessor.prepare(step, candidates)
             case FetchLeaves():
-                await self.all_reduce.fetch_leaves(task, task.work, previous)
+                await self.all_reduce.fetch_leaves(step, step.work, previous)
             case FetchShares(owner):
-                await self.secure.fetch_shares(task, owner)
+                await self.secure.fetch_shares(step, owner)
             case Reduce():
-                return await self.all_reduce.reduce(task, task.work, previous)
+                return await self.all_reduce.reduce(step, step.work, previous)
             case FetchResult():
-                await self.all_reduce.fetch_result(task, task.work, previous)
+                await self.all_reduce.fetch_result(step, step.work, previous)
             case Unmask():
-                await self.secure.recover_seeds(task)
+                await self.secure.recover_seeds(step)
             case MakeModel():
-                unmasker = self.secure.unmasker(task) if task.job.aggregation.secure else None
-                return await self.all_reduce.make_model(task, previous, unmasker)
+                unmasker = self.secure.unmasker(step) if step.job.aggregation.secure else None
+                return await self.all_reduce.make_model(step, previous, unmasker)
             case _:
-                assert_never(task.work)
+                assert_never(step.work)
         return None

@@ -15,9 +15,9 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.core.averaging.sum.limbs import join, split, split_balanced
 from node.ml.normalization import STATISTICS_SCALE, NormLayer
 
-LIMB_BITS: Final = 21
 MEAN_LIMBS: Final = 3
 SQUARE_LIMBS: Final = 6
 VALUES_PER_CHANNEL: Final = MEAN_LIMBS + SQUARE_LIMBS
@@ -49,7 +49,7 @@ class Moments:
         means, log_variances = self._read(model)
         first = _integers(np.ldexp(means, FRACTION_BITS))
         second = _integers(np.ldexp(np.exp(log_variances), 2 * FRACTION_BITS)) + first * first
-        return np.concatenate([*_split(first, MEAN_LIMBS), *_split(second, SQUARE_LIMBS)]).astype(np.int32)
+        return np.concatenate([*split(first, MEAN_LIMBS), *split(second, SQUARE_LIMBS)]).astype(np.int32)
 
     def encode_weighted(
         self, model: NDArray[np.float32], weight: int, dither: NDArray[np.float64]
@@ -57,7 +57,7 @@ class Moments:
         """The limbs of one member's moments times `weight`, for a sum without weights. They must `fit`.
 
         `dither` is uniform in [-1/2, 1/2), in three rows with one value per channel. The first two blur the float32
-        grid: see `Masker.quantize`. The third fills the bits below the float64 precision of the weighted variance.
+        grid: see `Dither.quantize`. The third fills the bits below the float64 precision of the weighted variance.
         If those were zero, the low bits of the sum would confirm a guess of each member's mean.
         """
         means, log_variances = self._read(model)
@@ -67,13 +67,13 @@ class Moments:
         first = _integers(np.ldexp(means * weight, FRACTION_BITS))
         variances = np.ldexp(np.exp(log_variances) * weight, 2 * FRACTION_BITS)
         second = _integers(variances) + _integers(low_dither * np.spacing(variances)) + first * first // weight
-        limbs = [*_split_balanced(first, MEAN_LIMBS), *_split_balanced(second, SQUARE_LIMBS)]
+        limbs = [*split_balanced(first, MEAN_LIMBS), *split_balanced(second, SQUARE_LIMBS)]
         return np.concatenate(limbs).astype(np.int32)
 
     def pool(self, sums: NDArray[np.int32], weight: int, model: NDArray[np.float32]) -> None:
         """Write the pooled statistics into `model`. They are finite for any `sums`, even malicious ones."""
         limbs = sums.astype(object).reshape(VALUES_PER_CHANNEL, self._means.size)
-        first, second = _join(limbs[:MEAN_LIMBS]), _join(limbs[MEAN_LIMBS:])
+        first, second = join(limbs[:MEAN_LIMBS]), join(limbs[MEAN_LIMBS:])
         scaled_variances = np.maximum(second * weight - first * first, weight**2)
         # Python rounds the quotient of two integers correctly.
         self._write(model, first / (weight << FRACTION_BITS), scaled_variances / (weight**2 << 2 * FRACTION_BITS))
@@ -95,23 +95,6 @@ def added_values(layers: Sequence[NormLayer]) -> int:
 def _integers(values: NDArray[np.float64]) -> NDArray[Any]:
     """Round to arbitrary-precision integers."""
     return np.array([round(value) for value in values.tolist()], dtype=object)
-
-
-def _split(numbers: NDArray[Any], count: int) -> list[NDArray[Any]]:
-    """Limbs, least significant first; the last one has the sign."""
-    low = [(numbers >> LIMB_BITS * at) & ((1 << LIMB_BITS) - 1) for at in range(count - 1)]
-    return [*low, numbers >> LIMB_BITS * (count - 1)]
-
-
-def _split_balanced(numbers: NDArray[Any], count: int) -> list[NDArray[Any]]:
-    """Limbs that each have a sign. With `_split`, the sum of the last limbs would count the negative numbers."""
-    half = 1 << LIMB_BITS - 1
-    *low, top = _split(numbers + sum(half << LIMB_BITS * at for at in range(count - 1)), count)
-    return [*(limb - half for limb in low), top]
-
-
-def _join(limbs: NDArray[Any]) -> Any:
-    return sum(limb << LIMB_BITS * at for at, limb in enumerate(limbs))
 
 
 def _log(values: NDArray[np.float64]) -> NDArray[np.float64]:

@@ -1,7 +1,7 @@
 """Where the values of an update are in its Merkle leaves, and how many bytes each leaf takes.
 
-An update is the change of each model value, followed by the BatchNorm moments. A leaf has `leaf` slots: the first
-`width` hold values, and the rest padding. Leaves are sent in chunks, and processed in blocks that fit in the CPU cache.
+A leaf has `leaf` slots: the first `width` hold values, and the rest padding. Leaves are sent in chunks, and processed
+in blocks that fit in the CPU cache.
 
 | job        | slot of an update | slot of a sum |
 |------------|-------------------|---------------|
@@ -10,7 +10,7 @@ An update is the change of each model value, followed by the BatchNorm moments. 
 | secure     | 4 bytes           | 4 bytes       |
 | 32 bits    | 3 bytes, hashed as 4 | 4 bytes    |
 
-In 8-bit jobs, each *narrow* leaf begins with a byte for its scale. Leaves with padding, buffers or moments are not
+In 8-bit jobs, each *narrow* leaf begins with a byte for its scale. Leaves with padding or `wide` values are not
 narrow, and are encoded as in 24-bit jobs.
 """
 
@@ -20,11 +20,9 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import accumulate
 
-from node.core.averaging.moments import added_values
 from node.ledger.contracts.training import JobView
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.types import LEAF_VALUES
-from node.ml.normalization import NormLayer, Span
 
 BLOCK_VALUES = 1 << 16
 """Slots processed at a time. Their float64 copies fit in the CPU cache, which halves the run time."""
@@ -49,28 +47,22 @@ class Layout:
     """The format of one job's updates and sums."""
 
     length: int
-    """The number of values in an update, including the moments."""
+    """The number of values in an update."""
     width: int = LEAF_VALUES
     leaf: int = LEAF_VALUES
     aggregation: Aggregation = field(default_factory=Aggregation)
-    pooled: tuple[NormLayer, ...] = ()
-    """The layers whose statistics are sent as moments."""
-    buffers: tuple[Span, ...] = ()
+    wide: tuple[tuple[int, int], ...] = ()
+    """The values [start, stop) that keep all their bits in an 8-bit job."""
 
     @classmethod
-    def of(cls, job: JobView, pooled: Sequence[NormLayer] = (), buffers: Sequence[Span] = ()) -> "Layout":
-        """The layout of a prepared job. Fetching and reducing need `pooled` and `buffers` only in 8-bit jobs."""
-        return cls(job.length, job.leaf_width, job.leaf_values, job.aggregation, tuple(pooled), tuple(buffers))
+    def of(cls, job: JobView, wide: Sequence[tuple[int, int]] = ()) -> "Layout":
+        """The layout of a prepared job."""
+        return cls(job.length, job.leaf_width, job.leaf_values, job.aggregation, tuple(wide))
 
     @property
     def count(self) -> int:
         """The number of leaves."""
         return -(-self.length // self.width)
-
-    @cached_property
-    def model_length(self) -> int:
-        """The number of values in the model."""
-        return self.length - added_values(self.pooled)
 
     @property
     def is_hashed_as_int32(self) -> bool:
@@ -117,9 +109,9 @@ class Layout:
         """Whether each leaf is narrow; empty if none can be."""
         if self.aggregation.bits != 8 or self.width < self.leaf:
             return []
-        is_narrow = [at < self.model_length // self.leaf for at in range(self.count)]
-        for span in self.buffers:
-            for at in range(span.start // self.leaf, -(-span.stop // self.leaf)):
+        is_narrow = [at < self.length // self.leaf for at in range(self.count)]
+        for start, stop in self.wide:
+            for at in range(start // self.leaf, -(-stop // self.leaf)):
                 is_narrow[at] = False
         return is_narrow
 

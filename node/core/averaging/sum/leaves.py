@@ -16,11 +16,11 @@ from itertools import accumulate, pairwise
 
 import numpy as np
 
-from node.base.crypto import MerkleTree, digest, verify_range
+from node.base.crypto import MerkleTree, verify_range
 from node.base.ports import BadChunk
 from node.base.types import Digest
-from node.core.averaging.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, Buffer, allocate, unpack24
-from node.core.averaging.layout import Layout
+from node.core.averaging.sum.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, Buffer, allocate, unpack24
+from node.core.averaging.sum.layout import Layout
 
 SALT_BYTES = 16
 SEED_BYTES = 32
@@ -61,19 +61,6 @@ class Chunk:
     """As it is sent."""
     values: memoryview
     """The leaves within `message`."""
-
-
-@dataclass(frozen=True, slots=True)
-class SaltedStatistics:
-    """A member's data statistics for round 0. The salt prevents brute-forcing them from the digest."""
-
-    salt: bytes
-    blob: bytes
-
-
-def statistics_digest(statistics: SaltedStatistics) -> Digest:
-    """The digest by which a member commits to its statistics on the ledger."""
-    return Digest(digest("lepton/statistics", statistics.salt, statistics.blob))
 
 
 def salt_of(seed: bytes, leaf: int) -> bytes:

@@ -1,0 +1,18 @@
+"""The arithmetic of FedAvg: from a trained model to integers, and from their sum to the next model.
+
+- `quantization` and `dither`: a model's change as fixed-point integers.
+- `application`: the new model, with server momentum.
+- `buffers`, `moments` and `robust_statistics`: pooling of BatchNorm statistics.
+- `vectors` and `norms`: flat float32 models, and the norms of their updates.
+
+McMahan et al., "Communication-Efficient Learning of Deep Networks from Decentralized Data", AISTATS 2017.
+"""
+
+from node.core.averaging.fedavg.application import apply_sums
+from node.core.averaging.fedavg.buffers import Buffers
+from node.core.averaging.fedavg.dither import Dither
+from node.core.averaging.fedavg.norms import least_norm
+from node.core.averaging.fedavg.quantization import Quantizer
+from node.core.averaging.fedavg.vectors import flat, limit_norm
+
+__all__ = ["Buffers", "Dither", "Quantizer", "apply_sums", "flat", "least_norm", "limit_norm"]

@@ -1,0 +1,54 @@
+"""Applies a round's sum to the model, with elementwise IEEE 754 arithmetic that is the same on every machine."""
+
+import math
+
+import numpy as np
+
+from node.core.averaging.fedavg.buffers import NO_BUFFERS, Buffers
+from node.core.averaging.fedavg.moments import Moments
+from node.core.averaging.fedavg.robust_statistics import RobustStatistics
+from node.core.averaging.fedavg.vectors import Float32s
+from node.core.averaging.sum.integers import VALUE_BITS, RuleError
+from node.core.averaging.sum.reduction import Total
+
+
+def apply_sums(
+    base: Float32s,
+    total: Total,
+    exponent: int,
+    out: Float32s,
+    *,
+    buffers: Buffers = NO_BUFFERS,
+    has_previous: bool = False,
+) -> None:
+    """Write the new model to `out`: base + float32(float64(sum) * 2^(exponent - 21) / total.weight).
+
+    With `has_previous`, `out` initially holds the previous round's base, and FedAvgM (Hsu et al., 2019) adds
+    momentum * (base - previous) to all values except buffers. Raises `RuleError` if the sizes do not match or the
+    result is not finite.
+    """
+    aggregation, divisor = total.layout.aggregation, total.weight
+    if not base.size == out.size == total.layout.length - buffers.added:
+        raise RuleError(f"size mismatch: the sums do not cover the model's {base.size} values")
+    step = math.ldexp(1.0, exponent - VALUE_BITS + 1)
+    if has_previous:
+        for span in buffers.spans:
+            out[span.start : span.stop] = base[span.start : span.stop]
+    moments = []
+    for start, sums in total.blocks():
+        at = slice(start, start + sums.size)
+        size = base[at].size
+        if size < sums.size:
+            moments.append(sums[size:].copy())
+        # The step is a power of two, so one division rounds exactly like the formula.
+        mean = sums[:size].astype(np.float64)
+        mean /= divisor / step
+        change = mean.astype(np.float32)
+        if has_previous:
+            change += (base[at] - out[at]) * np.float32(aggregation.momentum_millionths / 1e6)
+        if not np.isfinite(np.add(base[at], change, out=out[at])).all():
+            raise RuleError("the new model has values that are not finite")
+    if buffers.pooled and aggregation.is_robust:
+        RobustStatistics(buffers.pooled).pool(np.concatenate(moments), divisor, base, out)
+    elif buffers.pooled:
+        Moments(buffers.pooled).pool(np.concatenate(moments), divisor, out)

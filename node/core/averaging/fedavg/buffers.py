@@ -1,0 +1,33 @@
+"""The values of a model that gradient descent does not train, and what they add to an update.
+
+An update is the change of each model value, followed by the moments of the pooled BatchNorm layers.
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+from node.core.averaging.fedavg.moments import added_values
+from node.ml.normalization import NormLayer, Span
+
+
+@dataclass(frozen=True, slots=True)
+class Buffers:
+    """Where the buffers are in a model's flat vector."""
+
+    spans: tuple[Span, ...] = ()
+    """All buffers. They get no momentum, and keep all their bits in an 8-bit job."""
+    pooled: tuple[NormLayer, ...] = ()
+    """The layers whose statistics are sent as moments."""
+
+    @property
+    def added(self) -> int:
+        """How many more values an update has than the model."""
+        return added_values(self.pooled)
+
+    def wide(self, length: int) -> tuple[tuple[int, int], ...]:
+        """`Layout.wide` for updates with `length` values."""
+        moments = [(length - self.added, length)] if self.pooled else []
+        return (*((span.start, span.stop) for span in self.spans), *moments)
+
+
+NO_BUFFERS: Final = Buffers()

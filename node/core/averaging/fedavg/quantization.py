@@ -1,0 +1,108 @@
+"""Quantizes the change of a trained model to fixed point, one block at a time."""
+
+import math
+from collections.abc import Sequence
+
+import numpy as np
+
+from node.core.averaging.fedavg.dither import Dither
+from node.core.averaging.fedavg.moments import MAGNITUDE_MAX, Moments
+from node.core.averaging.fedavg.robust_statistics import RobustStatistics
+from node.core.averaging.fedavg.vectors import NOT_FINITE, Float32s
+from node.core.averaging.sum.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, Int32s, RuleError
+from node.core.averaging.sum.layout import Layout
+from node.core.averaging.sum.packing import Contribution
+from node.ledger.contracts.training.types import EXPONENT_MAX, EXPONENT_MIN
+from node.ml.normalization import NormLayer
+
+
+class Quantizer(Contribution):
+    """`new - base` in multiples of 2^(exponent - 21), rounded half to even."""
+
+    def __init__(
+        self,
+        layout: Layout,
+        base: Float32s,
+        new: Float32s,
+        exponent: int,
+        *,
+        pooled: Sequence[NormLayer] = (),
+        toward_zero: bool = False,
+        dither: Dither | None = None,
+    ) -> None:
+        """The statistics of `pooled` layers are appended as moments, and their own positions are zero.
+
+        `toward_zero` truncates instead of rounding, so that the norm cannot grow: with a coarse scale, rounding could
+        double it. Secure jobs need a `dither`. Raises `RuleError` if the vectors differ in length.
+        """
+        assert layout.aggregation.secure == (dither is not None), "only secure jobs are dithered, and they always are"
+        moments = Moments(pooled)
+        size = layout.length - moments.length
+        if base.shape != new.shape or base.shape != (size,):
+            raise RuleError(f"size mismatch: the update has {new.size} values, the model has {size}")
+        self.length, self.toward_zero = layout.length, toward_zero
+        self._peak = 0.0
+        self._base, self._new, self._dither = base, new, dither
+        self._round = np.trunc if toward_zero else np.rint
+        # Multiplying by a power of two is exact here, and much faster than ldexp.
+        self._scale = math.ldexp(1.0, VALUE_BITS - 1 - exponent)
+        # float32 is twice as fast. Its error is far below an 8-bit step, but could make a limited norm grow.
+        self._float = np.float32 if layout.aggregation.bits == 8 and not toward_zero else np.float64
+        self._low, self._high = VALUE_MIN, VALUE_MAX
+        if billionths := layout.aggregation.max_update_billionths:
+            self._high = min(VALUE_MAX, math.floor(billionths / 1e9 * self._scale))
+            self._low = -self._high
+        self._positions = moments.positions
+        self._moments = self._encode_moments(layout, pooled, moments) if pooled else np.zeros(0, np.int32)
+
+    @property
+    def peak_exponent(self) -> int:
+        if self._peak == 0.0:
+            return EXPONENT_MIN
+        # frexp gives 0.5 <= m < 1 with peak = m 2^p, so peak < 2^p and not below 2^(p - 1).
+        return min(max(math.frexp(self._peak)[1], EXPONENT_MIN), EXPONENT_MAX)
+
+    def values(self, start: int, stop: int) -> Int32s:
+        size = self._base.size
+        if stop <= size:
+            return self._changes(start, stop)
+        moments = self._moments[max(0, start - size) : stop - size]
+        return np.concatenate([self._changes(start, size), moments]) if start < size else moments.copy()
+
+    def _changes(self, start: int, stop: int) -> Int32s:
+        base, new = self._base[start:stop], self._new[start:stop]
+        low, high = self._positions.searchsorted((start, stop))
+        statistics = self._positions[low:high] - start
+        if self._dither is not None:
+            if statistics.size:
+                # Statistics are exempt from `max_update`, so they must not count as clipped.
+                new = new.copy()
+                new[statistics] = base[statistics]
+            values = self._dither.quantize(base, new, start)
+            values[statistics] = 0
+            return values
+        with np.errstate(over="ignore", invalid="ignore"):
+            steps = np.subtract(new, base, dtype=self._float)
+        steps[statistics] = 0.0
+        # NaN propagates to both the minimum and the maximum.
+        lowest, highest = float(steps.min()), float(steps.max())
+        if not math.isfinite(highest - lowest):
+            raise RuleError(NOT_FINITE)
+        self._peak = max(self._peak, -lowest, highest)
+        with np.errstate(over="ignore"):
+            steps *= self._scale
+        self._round(steps, out=steps)
+        if lowest * self._scale < self._low or highest * self._scale > self._high:
+            self.clipped += int(np.count_nonzero((steps < self._low) | (steps > self._high)))
+            np.clip(steps, self._low, self._high, out=steps)
+        return steps.astype(np.int32)
+
+    def _encode_moments(self, layout: Layout, pooled: Sequence[NormLayer], moments: Moments) -> Int32s:
+        if not moments.fit(self._new):
+            raise RuleError(
+                f"a BatchNorm mean or standard deviation exceeds {MAGNITUDE_MAX:.1e}: "
+                "scale the inputs or lower the learning rate"
+            )
+        if layout.aggregation.is_robust:
+            return RobustStatistics(pooled).encode(self._base, self._new)
+        return moments.encode(self._new) if self._dither is None else self._dither.moments(moments, self._new)

@@ -1,0 +1,33 @@
+"""The all-reduce's arithmetic: vectors of int32 in, their exact sum out. It knows nothing about models.
+
+- `packing`: from a member's integers to a committed update.
+- `layout` and `integers`: the format of updates and sums.
+- `leaves`: Merkle commitments and verifiable chunks.
+- `masks`, `shares` and `shamir`: secure aggregation.
+- `reduction`: the sum of a range, and the total of all ranges.
+- `limbs`: integers that are wider than one value.
+"""
+
+from node.core.averaging.sum.integers import Buffer, Int32s, RuleError
+from node.core.averaging.sum.layout import Layout
+from node.core.averaging.sum.leaves import Chunk, CommittedUpdate, Result, open_result_chunk, open_update_chunk
+from node.core.averaging.sum.packing import Contribution, Encoded, Integers, pack_update
+from node.core.averaging.sum.reduction import Total, reduce_range
+
+__all__ = [
+    "Buffer",
+    "Chunk",
+    "CommittedUpdate",
+    "Contribution",
+    "Encoded",
+    "Int32s",
+    "Integers",
+    "Layout",
+    "Result",
+    "RuleError",
+    "Total",
+    "open_result_chunk",
+    "open_update_chunk",
+    "pack_update",
+    "reduce_range",
+]

@@ -1,0 +1,112 @@
+"""Turns a member's integers into an update: pads, masks and packs them one block at a time, and commits to them."""
+
+import hashlib
+from abc import ABC, abstractmethod
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import ArrayLike
+
+from node.core.averaging.sum.integers import (
+    VALUE_BITS,
+    VALUE_MAX,
+    VALUE_MIN,
+    Int32s,
+    RuleError,
+    allocate,
+    pack8,
+    pack24,
+)
+from node.core.averaging.sum.layout import Block, Layout
+from node.core.averaging.sum.leaves import CommittedUpdate
+from node.core.averaging.sum.masks import Masker
+from node.ledger.contracts.training.types import EXPONENT_MIN
+
+
+class Contribution(ABC):
+    """The 22-bit integers that a member adds to a round's sum. They are read in blocks, so no whole copy is needed.
+
+    Reducers cannot weight masked values, so in a secure job these are already multiplied by the member's weight.
+    """
+
+    length: int
+    toward_zero = False
+    """Whether an 8-bit job truncates the values instead of rounding them."""
+    clipped = 0
+    """See `Encoded`. Like `peak_exponent`, it is read after the last block."""
+
+    @property
+    def peak_exponent(self) -> int:
+        """See `Encoded`. The ledger derives the next round's scale from it."""
+        return EXPONENT_MIN
+
+    @abstractmethod
+    def values(self, start: int, stop: int) -> Int32s:
+        """A new array with the values [start, stop), as far as there are any. Raises `RuleError`."""
+
+
+class Integers(Contribution):
+    """A contribution that is already in memory."""
+
+    def __init__(self, values: ArrayLike) -> None:
+        """Raises `RuleError` unless `values` are integers of at most 22 bits. `limbs` splits wider ones."""
+        array = np.asarray(values).reshape(-1)
+        is_integer = array.dtype.kind in "iub" or all(isinstance(value, int) for value in array.tolist())
+        if not is_integer or ((array < VALUE_MIN) | (array > VALUE_MAX)).any():
+            raise RuleError(f"a contribution must consist of integers of at most {VALUE_BITS} bits")
+        self._values = array.astype(np.int32)
+        self.length = array.size
+
+    def values(self, start: int, stop: int) -> Int32s:
+        return self._values[start:stop].copy()
+
+
+@dataclass(frozen=True, slots=True)
+class Encoded:
+    """An update, and how it fitted the round's fixed-point scale."""
+
+    update: CommittedUpdate
+    peak_exponent: int
+    """The smallest p with every |value| < 2^p before clipping, within the contract's bounds."""
+    clipped: int
+    """The number of values outside [-2^e, 2^e), or beyond the job's `max_update`."""
+
+
+def pack_update(layout: Layout, contribution: Contribution, seed: bytes, masker: Masker | None = None) -> Encoded:
+    """Encode a contribution as leaves, and commit to them. Secure jobs need a `masker`. Raises `RuleError`.
+
+    `seed` is 32 secret bytes for the salts and the padding, used for this update only.
+    """
+    assert layout.aggregation.secure == (masker is not None), "only secure jobs are masked, and they always are"
+    if contribution.length != layout.length:
+        raise RuleError(f"size mismatch: the update has {contribution.length} values, the job sums {layout.length}")
+    packed = allocate(layout.update_bytes(0, layout.count))
+    for block in layout.blocks(0, layout.count):
+        values = contribution.values(block.start * layout.width, block.stop * layout.width)
+        if values.size < (block.stop - block.start) * layout.leaf:
+            values = _padded(layout, block, values, seed)
+        out = packed[layout.update_bytes(0, block.start) : layout.update_bytes(0, block.stop)]
+        if masker is not None:
+            masker.mask(values, block.start * layout.leaf)
+            np.frombuffer(out, "<i4")[:] = values
+        elif block.is_narrow:
+            pack8(values, layout.leaf, VALUE_BITS, out, toward_zero=contribution.toward_zero)
+        else:
+            pack24(values, out)
+    return Encoded(CommittedUpdate(layout, packed, seed), contribution.peak_exponent, contribution.clipped)
+
+
+def _padded(layout: Layout, block: Block, values: Int32s, seed: bytes) -> Int32s:
+    """Lay `values` out in the block's leaves, and fill the unused slots with secret random 22-bit values.
+
+    A sum's root is on the ledger before the contributors are final. If one is then dropped, the next sum differs only
+    by its update. Without padding, that difference could be brute-forced in a leaf of one or two values.
+    """
+    leaves = np.empty((block.stop - block.start, layout.leaf), np.int32)
+    for row, slots in enumerate(leaves):
+        used = values[row * layout.width : (row + 1) * layout.width]
+        if used.size < layout.leaf:
+            stream = hashlib.shake_256(b"lepton/filling" + seed + (block.start + row).to_bytes(8, "big"))
+            slots[:] = np.frombuffer(stream.digest(4 * layout.leaf), dtype="<i4") >> 32 - VALUE_BITS
+        slots[: used.size] = used
+    return leaves.reshape(-1)

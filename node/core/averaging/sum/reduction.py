@@ -1,0 +1,147 @@
+"""Reduces one range of all updates to a sum, and reads the total from the sums of all ranges.
+
+All arithmetic is on integers, so the results are the same on every machine.
+"""
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from node.core.averaging.sum.integers import (
+    SUM_BITS,
+    VALUE_BITS,
+    Buffer,
+    Int32s,
+    RuleError,
+    allocate,
+    pack8,
+    unpack8,
+    unpack24,
+)
+from node.core.averaging.sum.layout import Block, Layout
+from node.core.averaging.sum.leaves import CommittedUpdate, Result
+from node.core.averaging.sum.masks import Unmasker
+from node.ledger.contracts.training.aggregation import Aggregation, Rule
+from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
+
+
+class Total:
+    """A round's sum over all ranges, without masks and padding."""
+
+    def __init__(
+        self, layout: Layout, results: Sequence[Result], weights: Sequence[int], unmasker: Unmasker | None = None
+    ) -> None:
+        """`weights` are the contributors'. Raises `RuleError` unless `results` cover all leaves, in order."""
+        aggregation = layout.aggregation
+        assert aggregation.secure == (unmasker is not None), "only secure jobs are masked, and they always are"
+        bounds = [0, *(bound for result in results for bound in (result.start, result.stop)), layout.count]
+        if bounds[::2] != bounds[1::2]:
+            raise RuleError(f"size mismatch: the sums do not cover the job's {layout.length} values")
+        self.layout = layout
+        kept = len(weights) - 2 * trimmed_count(aggregation, len(weights))
+        self.weight = kept if aggregation.is_robust else sum(weights)
+        """The divisor of the mean: the contributors' weights, or the number of values that a robust rule keeps."""
+        self._results = results
+        self._unmasker = unmasker
+
+    @classmethod
+    def of_one(cls, layout: Layout, update: CommittedUpdate, weight: int, unmasker: Unmasker | None) -> "Total":
+        """Decode one update. A masked one needs its owner's `weight`, and an `unmasker` with all its owner's seeds."""
+        leaves = [update.leaves(start, stop) for start, stop in layout.chunks(0, layout.count)]
+        weights = [1 if unmasker is None else weight]
+        return cls(layout, [reduce_range(layout, 0, layout.count, [leaves], weights)], weights, unmasker)
+
+    def blocks(self) -> Iterator[tuple[int, Int32s]]:
+        """Each block's position and values. Raises `UnmaskError` if honest updates cannot have this sum."""
+        layout = self.layout
+        for result in self._results:
+            for (low, high), chunk in zip(layout.chunks(result.start, result.stop), result.chunks, strict=True):
+                for block in layout.blocks(low, high):
+                    packed = chunk.values[layout.sum_bytes(low, block.start) : layout.sum_bytes(low, block.stop)]
+                    sums = unpack8(packed, layout.leaf, SUM_BITS) if block.is_narrow else np.frombuffer(packed, "<i4")
+                    if self._unmasker is not None:
+                        sums = self._unmasker.unmask(sums, block.start * layout.leaf)
+                    start = block.start * layout.width
+                    yield start, sums.reshape(-1, layout.leaf)[:, : layout.width].reshape(-1)[: layout.length - start]
+
+    def values(self) -> Int32s:
+        """The whole vector. Raises `UnmaskError`."""
+        return np.concatenate([values for _, values in self.blocks()])
+
+
+def trimmed_count(aggregation: Aggregation, contributors: int) -> int:
+    """How many values the rule drops at each end. It always keeps one."""
+    most = (contributors - 1) // 2
+    return most if aggregation.rule is Rule.MEDIAN else min(aggregation.max_byzantine, most)
+
+
+def reduce_range(
+    layout: Layout, start: int, stop: int, inputs: Sequence[Sequence[Buffer]], weights: Sequence[int]
+) -> Result:
+    """Sum the leaves [start, stop). `inputs` has each contributor's leaves, in the chunks of `Layout.chunks`.
+
+    The values are weighted, and int32 cannot overflow: they have 22 bits, and the weights sum to less than 2^9.
+    Masked values are weighted already, and their sum wraps. Robust rules sum the values that remain after trimming,
+    without weights. Raises `RuleError` if the weights are out of bounds.
+    """
+    if len(inputs) != len(weights) or not inputs:
+        raise RuleError(f"expected one weight per input and at least one input, got {len(weights)} for {len(inputs)}")
+    if min(weights) < 1 or sum(weights) > WEIGHT_SUM_MAX:
+        raise RuleError(f"weights must be at least 1 and sum to at most {WEIGHT_SUM_MAX}, got {list(weights)}")
+    return Result.of(layout, start, stop, _chunk_sums(layout, start, stop, inputs, weights))
+
+
+def _chunk_sums(
+    layout: Layout, start: int, stop: int, inputs: Sequence[Sequence[Buffer]], weights: Sequence[int]
+) -> Iterator[memoryview]:
+    for (low, high), *parts in zip(layout.chunks(start, stop), *inputs, strict=True):
+        chunk = allocate(layout.sum_bytes(low, high))
+        for block in layout.blocks(low, high):
+            read = slice(layout.update_bytes(low, block.start), layout.update_bytes(low, block.stop))
+            total = _combine(layout.aggregation, (_update_values(layout, block, part[read]) for part in parts), weights)
+            out = chunk[layout.sum_bytes(low, block.start) : layout.sum_bytes(low, block.stop)]
+            if block.is_narrow:
+                pack8(total, layout.leaf, SUM_BITS, out)
+            else:
+                np.frombuffer(out, "<i4")[:] = total
+        yield chunk
+
+
+def _update_values(layout: Layout, block: Block, packed: Buffer) -> Int32s:
+    if layout.aggregation.secure:
+        return np.frombuffer(packed, "<i4")
+    return unpack8(packed, layout.leaf, VALUE_BITS) if block.is_narrow else unpack24(packed)
+
+
+def _combine(aggregation: Aggregation, inputs: Iterator[Int32s], weights: Sequence[int]) -> Int32s:
+    if aggregation.is_robust:
+        return trimmed_sum(list(inputs), trimmed_count(aggregation, len(weights)))
+    if aggregation.secure:
+        total = next(inputs).copy()
+        for values in inputs:
+            total += values
+        return total
+    total = next(inputs)
+    total *= weights[0]
+    for values, weight in zip(inputs, weights[1:], strict=True):
+        values *= weight
+        total += values
+    return total
+
+
+def trimmed_sum(inputs: list[Int32s], trim: int) -> Int32s:
+    """The sum of each coordinate without its `trim` highest and lowest values (Yin et al., 2018). Overwrites `inputs`.
+
+    Each pass of a bubble sort finds the next extremes with vectorized comparisons, which is much faster than `np.sort`
+    on a short axis.
+    """
+    spare = np.empty_like(inputs[0])
+    for keep, carry in [(np.minimum, np.maximum), (np.maximum, np.minimum)] * trim:
+        extreme = inputs.pop()
+        for at, values in enumerate(inputs):
+            inputs[at], spare = keep(values, extreme, out=spare), values
+            carry(values, extreme, out=extreme)
+    total = inputs[0]
+    for values in inputs[1:]:
+        total += values
+    return total

@@ -1,0 +1,129 @@
+"""FedAvg: the state is a model file, and a contribution is the model's quantized change after local training."""
+
+import asyncio
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from typing import cast
+
+from node.base.types import OrgId
+from node.core.averaging.fedavg import Buffers, Dither, Quantizer, apply_sums, flat, least_norm, limit_norm
+from node.core.averaging.fedavg.vectors import Float32s
+from node.core.averaging.sum import Contribution, Layout, Total
+from node.core.averaging.sum.integers import allocate
+from node.engine.training.algorithms.interface import STATE_OVERHEAD_BYTES_MAX, Algorithm, Initial, Site, State
+from node.learning.spec import modelfile
+from node.learning.spec.approval import require_approved
+from node.learning.spec.preprocessing import pooled_layers, read_preprocessing
+from node.learning.worker.output_checks import check_statistics
+from node.ledger.contracts.training import TrainingRound
+from node.ledger.contracts.training.aggregation import BILLION
+from node.ml.metrics import Evaluation
+from node.ml.ports import LearnerError, Statistics
+from node.ml.precision import precision_notes, precision_report
+
+
+def model_bytes_max(values: int) -> int:
+    """The maximum size of a file with this many parameters."""
+    return 4 * values + STATE_OVERHEAD_BYTES_MAX
+
+
+class FedAvg(Algorithm):
+    """Federated averaging (McMahan et al., 2017), with the job's rule, precision and server momentum."""
+
+    async def statistics(self, data: Path) -> Statistics:
+        return await self.learner.statistics(self.job.id, self.job.terms.recipe, data)
+
+    def check_statistics(self, blob: bytes) -> None:
+        check_statistics(self.job.terms.recipe, blob)
+
+    async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
+        model = await self.learner.prepare(self.job.id, self.job.terms.recipe, statistics, start)
+        header = await asyncio.to_thread(self._header, model.preprocessing, model.initial)
+        length = model.length + self._buffers(model.preprocessing).added
+        return Initial(State(model.initial, header, model.preprocessing), length, model.notes)
+
+    def open(self, file: bytes) -> State:
+        preprocessing, parameters = modelfile.open_model(file)
+        require_approved(self.job.terms.recipe, preprocessing)
+        return State(parameters, file[: len(file) - len(parameters)], preprocessing)
+
+    async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
+        job, base = self.job.id, cast("bytes", state.body)
+        data, _ = await site.load(partial(self.learner.load, job, state.preprocessing))
+        async with site.heartbeat("training") as beat:
+            trained = await self.learner.train(job, state.preprocessing, data, record.training_round, base, beat.line)
+        await site.record_loss(trained.loss)
+        if trained.evaluation is not None:
+            await site.record_metrics(trained.evaluation)
+        quantizer, notes = await asyncio.to_thread(self._quantize, state, flat(trained.parameters), record, site)
+        site.warn(notes)
+        return quantizer
+
+    def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
+        parameters = allocate(len(state.body))
+        if previous is not None:
+            with previous.open("rb") as file:
+                file.seek(len(state.header))
+                if file.readinto(parameters) != len(parameters):
+                    raise OSError(f"{previous} is truncated")
+        base, new, buffers = flat(state.body), flat(parameters), self._buffers(state.preprocessing)
+        apply_sums(base, total, record.exponent, new, buffers=buffers, has_previous=previous is not None)
+        return State(parameters, state.header, state.preprocessing)
+
+    def layout(self, state: State) -> Layout:
+        buffers = self._buffers(state.preprocessing)
+        if (length := len(state.body) // 4 + buffers.added) != self.job.length:
+            raise LearnerError(f"the model has {length} values, but the ledger says {self.job.length}")
+        return Layout.of(self.job, buffers.wide(length))
+
+    def weight(self, org: OrgId) -> int:
+        return self.job.weight(org)
+
+    @property
+    def state_bytes_max(self) -> int:
+        return model_bytes_max(self.job.length)
+
+    @property
+    def uses_previous_state(self) -> bool:
+        return bool(self.job.aggregation.momentum_millionths)
+
+    async def evaluate(self, state: State, site: Site) -> Evaluation | None:
+        data, _ = await site.load(partial(self.learner.load, self.job.id, state.preprocessing))
+        async with site.heartbeat("evaluating the final model"):
+            return await self.learner.evaluate(self.job.id, state.preprocessing, data, cast("bytes", state.body))
+
+    def least_norm(self, state: State, record: TrainingRound, own: Total) -> float:
+        return least_norm(flat(state.body), own, record.exponent, self._buffers(state.preprocessing))
+
+    def _quantize(
+        self, state: State, new: Float32s, record: TrainingRound, site: Site
+    ) -> tuple[Quantizer, tuple[str, ...]]:
+        """Clip the change to the egress policy's limit. Also returns warnings if it doesn't fit `max_update`."""
+        base, pooled, terms = flat(state.body), self._buffers(state.preprocessing).pooled, self.job.aggregation
+        limited, max_update, dither = new, terms.max_update_billionths / BILLION, None
+        if site.norm_max is not None:
+            # This happens outside the worker, so a training program cannot bypass it.
+            limited, norm = limit_norm(base, new, site.norm_max)
+            if norm > site.norm_max:
+                site.log(f"egress policy: clipped the update's norm from {norm:.4g} to {site.norm_max:g}")
+        if terms.secure:
+            dither = Dither(site.secret, weight=self.weight(site.org), exponent=record.exponent, max_update=max_update)
+        is_clipped = site.norm_max is not None
+        quantizer = Quantizer(
+            self.layout(state), base, limited, record.exponent, pooled=pooled, toward_zero=is_clipped, dither=dither
+        )
+        if not max_update:
+            return quantizer, ()
+        report = precision_report(base, new, self._tensors(state.preprocessing), max_update, pooled)
+        return quantizer, precision_notes(report, max_update)
+
+    def _header(self, preprocessing: bytes, parameters: bytes) -> bytes:
+        file = modelfile.write_model(preprocessing, parameters)
+        return file[: len(file) - len(parameters)]
+
+    def _buffers(self, preprocessing: bytes) -> Buffers:
+        return Buffers(modelfile.buffer_spans(preprocessing), pooled_layers(preprocessing))
+
+    def _tensors(self, preprocessing: bytes) -> list[tuple[str, int]]:
+        return [(tensor.name, tensor.length) for tensor in read_preprocessing(preprocessing).layout]

@@ -1,0 +1,153 @@
+"""`Algorithm`: what a job computes, between its recipe and the all-reduce.
+
+A job has a state, which is public among its participants. In each round, every member *contributes* a vector of
+integers that it computes from the state and its private data. The all-reduce sums the vectors, masked in a secure job,
+and every member *advances* the state by that sum. The engine does everything else: commitments, masks, transfers,
+dropouts, restarts and access rules. It never looks inside a state, whose size is independent of the vector's.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol, TypeVar
+
+from node.base.types import OrgId
+from node.core.averaging.sum import Buffer, Contribution, Layout, Total
+from node.engine.training.heartbeat import Heartbeat
+from node.ledger.contracts.training import JobView, TrainingRound
+from node.ml.metrics import Evaluation
+from node.ml.ports import Learner, Statistics
+
+T = TypeVar("T")
+
+STATE_OVERHEAD_BYTES_MAX = 4 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """A round's result. Its file is `header + body`, and the ledger records that file's SHA-256 as the model."""
+
+    body: Buffer
+    header: bytes = b""
+    preprocessing: bytes = b""
+    """What round 0 fixed for the whole job. The ledger records its SHA-256, and a state with another is rejected."""
+
+
+@dataclass(frozen=True, slots=True)
+class Initial:
+    """The result of round 0."""
+
+    state: State
+    length: int
+    """The number of integers in every contribution to this job."""
+    notes: tuple[str, ...] = ()
+    """Warnings for the operator."""
+
+
+class Site(Protocol):
+    """What an algorithm may use at this member during a round. Nothing that it records leaves the member."""
+
+    @property
+    def org(self) -> OrgId:
+        """This member."""
+        ...
+
+    @property
+    def norm_max(self) -> float | None:
+        """The egress policy's limit on the L2 norm of a change to a model."""
+        ...
+
+    async def load(self, read: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
+        """Return the approved data's path and `read(path)`, which outlives the round. Raises `LearnerError`."""
+        ...
+
+    def heartbeat(self, line: str) -> Heartbeat:
+        """Tell the other participants that this member is still working. They can read `line`."""
+        ...
+
+    def secret(self, purpose: str) -> bytes:
+        """32 secret bytes, for this contribution and this purpose only."""
+        ...
+
+    async def record_loss(self, loss: float) -> None:
+        """Record this round's training loss."""
+        ...
+
+    async def record_metrics(self, evaluation: Evaluation) -> None:
+        """Store the metrics of the state that the round started from. The job's own metric is published, coarsely."""
+        ...
+
+    def log(self, line: str) -> None:
+        """Write to the operator's log."""
+        ...
+
+    def warn(self, notes: Sequence[str]) -> None:
+        """Show warnings about this round in the member's status."""
+        ...
+
+
+class Algorithm(ABC):
+    """One job's computation. An instance lives for one step, so all that lasts must be in the state.
+
+    Methods raise `LearnerError` or `RuleError` for input that they cannot use. Those that aren't coroutines run on a
+    worker thread, except `layout`, `weight` and the properties. `initial` and `advance` must give the same bytes on
+    every machine.
+    """
+
+    def __init__(self, job: JobView, learner: Learner) -> None:
+        self.job = job
+        self.learner = learner
+
+    @abstractmethod
+    async def statistics(self, data: Path) -> Statistics:
+        """Validate the recipe and this member's data, at approval and in round 0. The others get the result's blob."""
+
+    @abstractmethod
+    def check_statistics(self, blob: bytes) -> None:
+        """Reject stored statistics that this member may not share."""
+
+    @abstractmethod
+    async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
+        """Derive the first state from all members' blobs, which are untrusted, and the recipe's start file, if any."""
+
+    @abstractmethod
+    def open(self, file: bytes) -> State:
+        """Parse a state's file. Other members may have chosen it, so reject one that the recipe doesn't allow."""
+
+    @abstractmethod
+    async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
+        """Compute this member's integers for the round."""
+
+    @abstractmethod
+    def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
+        """Compute the next state from the sum of the contributions of `record.candidates`.
+
+        `previous` is the file of the state before `state`, if `uses_previous_state` and there is one.
+        """
+
+    def layout(self, state: State) -> Layout:
+        """The format of the contributions. The ledger's `job.length` comes from a quorum, so check it here."""
+        return Layout.of(self.job)
+
+    def weight(self, org: OrgId) -> int:
+        """The factor of a member's contribution. All participants' weights must sum to less than 512."""
+        return 1
+
+    @property
+    def state_bytes_max(self) -> int:
+        """The largest state file that this member downloads."""
+        return STATE_OVERHEAD_BYTES_MAX
+
+    @property
+    def uses_previous_state(self) -> bool:
+        """Whether `advance` needs the last two states."""
+        return False
+
+    async def evaluate(self, state: State, site: Site) -> Evaluation | None:
+        """The final state's metrics, if the job has an evaluation round."""
+        return None
+
+    def least_norm(self, state: State, record: TrainingRound, own: Total) -> float:
+        """A lower bound on the norm of this member's stored contribution; 0 if `norm_max` has no meaning for it."""
+        return 0.0

@@ -1,0 +1,55 @@
+"""Round 0, once the statistics are committed: fetches them, and derives the preprocessing and the initial model."""
+
+import asyncio
+import hashlib
+from collections.abc import Callable, Sequence
+
+from node.base.types import Digest, OrgId
+from node.core.averaging import PrepareOutcome
+from node.engine.training.files import Derived
+from node.engine.training.models import Models
+from node.engine.training.pieces import StatisticsPiece
+from node.engine.training.starts import StartFiles
+from node.engine.training.step import Services, Step, root_of
+from node.ml.ports import LearnerError
+
+
+class Preprocessor:
+    """Runs `FetchStatistics` and `Prepare`. All methods may raise `LearnerError` and `OSError`."""
+
+    def __init__(
+        self, services: Services, models: Models, starts: StartFiles, on_notes: Callable[[Sequence[str]], None]
+    ) -> None:
+        """`on_notes` receives warnings derived from all members' statistics."""
+        self._services = services
+        self._models = models
+        self._starts = starts
+        self._on_notes = on_notes
+
+    async def fetch_statistics(self, step: Step, owner: OrgId) -> None:
+        """Fetch a candidate's statistics and verify them against its commitment."""
+        piece = StatisticsPiece(step.job.id, owner, root_of(step.record, owner))
+        # Any member may relay statistics. Otherwise an owner that served only some peers, by crashing or on purpose,
+        # could leave too few to drop it and too few to finish preparing.
+        await self._services.fetch(step.job, piece, [owner, *self._services.others(step.record.cohort)], step.watch)
+        assert piece.statistics is not None
+        step.running.data.statistics[owner] = piece.statistics
+
+    async def prepare(self, step: Step, candidates: tuple[OrgId, ...]) -> PrepareOutcome:
+        """Combine the candidates' statistics, and store the initial model."""
+        job, statistics = step.job, step.running.data.statistics
+        own = await asyncio.to_thread(self._services.store.statistics, job.id)
+        if own is not None:
+            statistics[self._services.org] = own
+        blobs = {org: statistics[org].blob for org in candidates if org in statistics}
+        if len(blobs) < len(candidates):
+            raise LearnerError("this member's statistics are missing from its disk")
+        start = await self._starts.wait_for(job, step.watch)
+        async with self._services.heartbeat("preparing", step):
+            initial = await self._services.algorithm(job).initial(blobs, start)
+        self._on_notes(initial.notes)
+        model = self._models.latest = await asyncio.to_thread(self._models.write, job.id, 0, initial.state)
+        preprocessing = Digest(hashlib.sha256(initial.state.preprocessing).digest())
+        derived = Derived(candidates, preprocessing, model.digest)
+        await asyncio.to_thread(self._services.store.write_derived, job.id, derived)
+        return PrepareOutcome(preprocessing, model.digest, initial.length)

@@ -1,0 +1,118 @@
+"""An algorithm's access to this member's data, secrets and reports during one step."""
+
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Protocol, TypeVar
+
+from node.base.types import Digest, OrgId
+from node.core.scheduling import retry_after_ms
+from node.engine.training.heartbeat import Heartbeat
+from node.engine.training.loading import Loader
+from node.engine.training.report import Report
+from node.engine.training.secure.holding import secure_round
+from node.engine.training.step import Services, Step
+from node.ledger.contracts.training import JobView
+from node.ml.metrics import Evaluation
+from node.ml.ports import LearnerError
+
+T = TypeVar("T")
+
+POLL_S = 0.1
+DATA_WAIT_MS_MAX = 1_800_000
+"""How long a round that would fail without this member waits for this member's data."""
+
+
+class Rows(Protocol):
+    """The training data that the operator chose for each job when approving it."""
+
+    def why_not(self, job: JobView) -> str | None:
+        """Why the data may not be used now; None if it may."""
+        ...
+
+    async def path(self, job: Digest) -> Path:
+        """The file for the learner. Raises `LearnerError`, `OSError`."""
+        ...
+
+    async def release(self, job: Digest) -> None:
+        """The data is no longer needed."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class LocalSite:
+    """Implements `Site`."""
+
+    services: Services
+    rows: Rows
+    loader: Loader
+    report: Report
+    step: Step
+    seed: bytes
+    """The secret of the input that this step makes."""
+
+    @property
+    def org(self) -> OrgId:
+        return self.services.org
+
+    @property
+    def norm_max(self) -> float | None:
+        return self.services.egress.norm_max
+
+    async def load(self, read: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
+        step, clock = self.step, self.services.clock
+        until_ms = clock.now().mono_ms + DATA_WAIT_MS_MAX
+
+        def must_wait() -> bool:
+            """Whether too few others have committed, so that dropping this member could fail the job."""
+            record = step.record if step.running.view is None else step.running.view.round
+            is_needed = len(record.commitments) < step.job.terms.minimum and not step.job.is_evaluating
+            return is_needed and clock.now().mono_ms < until_ms
+
+        async with self.services.heartbeat("loading its data", step, must_wait):
+            data = await self._data_file(must_wait)
+            return data, await self.loader.run(step.job.id, partial(read, data))
+
+    def heartbeat(self, line: str) -> Heartbeat:
+        return self.services.heartbeat(line, self.step)
+
+    def secret(self, purpose: str) -> bytes:
+        return secure_round(self.step.job, self.step.record).derive(self.seed, purpose)
+
+    async def record_loss(self, loss: float) -> None:
+        number = self.step.record.training_round
+        self.report.on_trained(number, loss)
+        await asyncio.to_thread(self.services.store.append_loss, self.step.job.id, number, loss)
+
+    async def record_metrics(self, evaluation: Evaluation) -> None:
+        number = self.step.record.training_round - 1
+        await asyncio.to_thread(self.services.store.write_metrics, self.step.job.id, number, evaluation)
+
+    def log(self, line: str) -> None:
+        self.services.log(line)
+
+    def warn(self, notes: Sequence[str]) -> None:
+        if notes:
+            number = self.step.record.training_round
+            self.report.on_warnings(self.step.job.id, [f"Round {number}: {note}" for note in notes])
+
+    async def _data_file(self, must_wait: Callable[[], bool]) -> Path:
+        """The job's data file, retried with a back-off while the round must wait for it. Raises `LearnerError`."""
+        failures, clock = 0, self.services.clock
+        while True:
+            try:
+                data = await self.rows.path(self.step.job.id)
+            except LearnerError as error:
+                failures += 1
+                self.report.on_data_error(str(error))
+                retry_ms = clock.now().mono_ms + retry_after_ms(failures)
+                while must_wait() and clock.now().mono_ms < retry_ms:  # noqa: ASYNC110 no event marks a commit
+                    await asyncio.sleep(POLL_S)
+                if not must_wait():
+                    raise
+            else:
+                if failures:
+                    self.report.on_data_error("")
+                return data

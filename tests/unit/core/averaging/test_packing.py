@@ -1,0 +1,29 @@
+"""Integers from any algorithm pass through the all-reduce unchanged, or are rejected."""
+
+import numpy as np
+import pytest
+
+from node.core.averaging.sum import Integers, Layout, RuleError, Total, pack_update
+from node.core.averaging.sum.integers import VALUE_MAX, VALUE_MIN
+from tests.tools.averaging import SEED, reduced
+
+
+@pytest.mark.parametrize(("length", "width"), [(1, 1), (700, 256), (700, 100), (70_000, 256)])
+def test_the_total_is_the_weighted_sum(length, width):
+    rows = np.random.default_rng(length).integers(VALUE_MIN, VALUE_MAX, (3, length), endpoint=True)
+    layout, weights = Layout(length, width), [300, 200, 11]
+
+    updates = [pack_update(layout, Integers(row), SEED).update for row in rows]
+
+    assert np.array_equal(Total(layout, [reduced(updates, weights)], weights).values(), weights @ rows)
+
+
+@pytest.mark.parametrize("value", [VALUE_MAX + 1, VALUE_MIN - 1, 1 << 70, 0.5, float("nan")])
+def test_a_value_that_does_not_fit_is_rejected(value):
+    with pytest.raises(RuleError, match="integers of at most 22 bits"):
+        Integers([0, value])
+
+
+def test_a_contribution_of_another_length_is_rejected():
+    with pytest.raises(RuleError, match="has 2 values, the job sums 3"):
+        pack_update(Layout(3), Integers([1, 2]), SEED)
