@@ -89,4 +89,4 @@ async def test_a_member_reads_no_data_for_an_algorithm_that_it_lacks(tmp_path):
         await asyncio.sleep(10)
 
         assert "this release has no algorithm 'exact-sum'" in member.engine.status()["trouble"]
-        assert member.rows.readings == 0
+        assert member.rows.reads == 0
