@@ -88,7 +88,7 @@ class NewerFormat(FileError, StoreError):
 def cannot_write(path: Path, error: OSError) -> StoreError:
     """Build the error for a failed write, with its cause and fix."""
     advice = _FREE_SPACE if error.errno in _FULL else _CHECK_DISK
-    return StoreError(f"cannot write {path} ({error.strerror}): {advice}")
+    return _with_errno(StoreError(f"cannot write {path} ({error.strerror}): {advice}"), error.errno)
 
 
 def database_error(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> StoreError:
@@ -98,4 +98,11 @@ def database_error(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> Sto
         advice = "stop the member and run `lepton chain repair`, or restore it from a backup"
         return StoreForeign(f"{path} is damaged or not a Lepton database ({error}): {advice}")
     advice = _FREE_SPACE if code == sqlite3.SQLITE_FULL else _CHECK_DISK
-    return StoreError(f"cannot write {path} ({error}): {advice}")
+    number = {sqlite3.SQLITE_FULL: errno.ENOSPC, sqlite3.SQLITE_IOERR: errno.EIO}.get(code)
+    return _with_errno(StoreError(f"cannot write {path} ({error}): {advice}"), number)
+
+
+def _with_errno(error: StoreError, number: int | None) -> StoreError:
+    """The number decides whether the daemon stops. Passing it to the constructor would change the message."""
+    error.errno = number
+    return error

@@ -170,6 +170,8 @@ class SnapshotSync(Capability):
 
     async def run(self) -> None:
         """Fetch snapshots when needed, until cancelled. Raises `OSError` if the disk fails."""
+        # The supervisor calls this again after an error.
+        self._ending = False
         begun = await asyncio.to_thread(self._partial_download)
         self._machine = sync.SnapshotFetch(behind_max=self._terms.behind_max, begun=begun)
         try:
@@ -180,6 +182,12 @@ class SnapshotSync(Capability):
                         for effect in self._machine.step(self._inputs.popleft(), now=self._clock.now()):
                             await self._perform(effect, group)
                     await self._wait()
+        except Exception:
+            # Until the next attempt, catch up by blocks.
+            self._head = self._opening = None
+            self._inputs.clear()
+            self._engine.hold_blocks(False)
+            raise
         finally:
             self._ending = True
             if self._making is not None:

@@ -3,12 +3,14 @@
 import asyncio
 import errno
 import socket
+from pathlib import Path
 
 import pytest
 from structlog.testing import capture_logs
 
 from node.app.daemon.metrics import Metrics
 from node.base.types import Digest
+from node.edge.storage.errors import cannot_write
 from node.engine.capability import Capability
 from node.engine.containment import FatalError, contain_errors
 from node.engine.supervisor import Supervisor
@@ -25,6 +27,7 @@ BOUNDARIES = {
 }
 FATAL = [
     *(OSError(number, "disk") for number in (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS)),
+    cannot_write(Path("votes.log"), OSError(errno.ENOSPC, "disk")),
     ExceptionGroup("outer", [KeyError(), ExceptionGroup("inner", [OSError(errno.ENOSPC, "disk")])]),
     FatalError("cannot listen"),
     asyncio.CancelledError(),

@@ -5,6 +5,8 @@ import threading
 import time
 from types import SimpleNamespace
 
+import pytest
+
 from node.base.codec import decode, encode
 from node.base.ports import LinkError
 from node.base.types import CertifiedHeader, Height, Instant, OrgId, Tip
@@ -183,3 +185,50 @@ async def test_a_snapshot_that_is_given_up_while_its_head_is_written_keeps_no_ow
         sync.on_block(Height(9), None)
         work.cancel()
     assert made == [9]
+
+
+async def test_a_restart_after_an_error_releases_the_blocks_and_makes_snapshots_again(tmp_path):
+    chain = MemoryChain(Founding())
+    chain.extend(chain.founding.transaction("ada", 1, "sharing", "register", Register("d1", chain.founding.chain)))
+    head, chunks = snapshot_of(chain, CHUNK_BYTES)
+    peer, engine = Peer(), Behind(Tip(Height(9), chain.founding.chain, Height(9)))
+    holds, cancelled = [], []
+    engine.hold_blocks = holds.append
+
+    class Unwritable(SnapshotFiles):
+        def add_incoming(self, index, chunk):
+            raise PermissionError("not allowed")
+
+    def make(is_cancelled):
+        cancelled.append(is_cancelled())
+        return lambda: None
+
+    async def serve():
+        while True:
+            match await peer.asked.get():
+                case _, answer if answer.done():
+                    pass
+                case SnapshotsRequest(), answer:
+                    answer.set_result(offers_of(head))
+                case SnapshotHeadRequest(), answer:
+                    answer.set_result(encode(head))
+                case SnapshotChunkRequest(_, index), answer:
+                    answer.set_result(chunks[index])
+
+    sync = sync_of(chain, engine, peer, Unwritable(tmp_path), every=1, make=make)
+    tasks = [asyncio.create_task(serve())]
+    try:
+        with pytest.raises(ExceptionGroup):
+            await sync.run()
+        assert holds == [True, False]
+
+        engine.replica.height = Height(9)
+        tasks.append(asyncio.create_task(sync.run()))
+        await asyncio.sleep(0)
+        sync.on_block(Height(9), None)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+    assert cancelled == [False]
