@@ -39,8 +39,8 @@ class ExactSum(Algorithm):
         return State(file)
 
     def layout(self, state: State) -> Layout:
-        if self.job.length != LIMBS * self._count or not self.job.aggregation.secure:
-            raise LearnerError("An exact sum needs secure aggregation, and the length that its recipe states.")
+        if self.job.length != LIMBS * self._count:
+            raise LearnerError("The ledger's length is not the one that the recipe states.")
         return Layout.of(self.job)
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
@@ -48,7 +48,7 @@ class ExactSum(Algorithm):
         return Integers(limbs.split_balanced(np.array(numbers, dtype=object), LIMBS))
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
-        totals = limbs.join(total.values().astype(object).reshape(LIMBS, -1))
+        totals = limbs.join(total.values().reshape(LIMBS, -1))
         return State(bytes(state.body) + json.dumps(totals.tolist()).encode() + b"\n")
 
     @property

@@ -107,6 +107,7 @@ class AllReduce:
 
     def _advance(self, step: Step, base: Model, total: Total, earlier: Path | None) -> Model:
         state = self._services.algorithm(step.job).advance(base.state, step.record, total, earlier)
+        assert state.preprocessing == base.state.preprocessing, "`advance` must keep the state's preprocessing"
         return self._models.write(step.job.id, step.record.training_round, state)
 
     def _weights(self, step: Step, contributors: Sequence[OrgId]) -> list[int]:

@@ -14,7 +14,7 @@ from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.engine.exchange import Served
 from node.engine.training.requests import ModelRequest
-from node.learning.spec.job import JobSpec
+from node.learning.spec.job import FEDAVG, JobSpec
 from node.learning.spec.open_categories import has_open_columns
 from node.learning.spec.preprocessing import declared_length
 from node.ledger.contracts import training
@@ -49,6 +49,8 @@ class EgressPolicy:
         violations = []
         if self.values_max is not None and (values := _update_values(job)) > self.values_max:
             violations.append(f"egress.values_max is {self.values_max:,}, but the job's updates have {values:,} values")
+        if self.norm_max is not None and JobSpec.lenient(job.terms.recipe).algorithm != FEDAVG:
+            violations.append("egress.norm_max is set, but the job's algorithm does not clip its updates")
         if self.require_secure and not job.aggregation.secure:
             violations.append("egress.require_secure is set, but the job does not use secure aggregation")
         if self.epsilon_max is not None:
@@ -100,7 +102,7 @@ class EgressPolicy:
                 return NOT_SERVED
             return handler.why_not(peer, request)
 
-        if replace(self, norm_max=None) == NO_LIMITS:
+        if self == NO_LIMITS:
             return list(served)
         return [replace(handler, why_not=partial(why_not, handler)) for handler in served]
 

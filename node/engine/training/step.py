@@ -51,7 +51,7 @@ class Services:
     algorithms: Registry
 
     def algorithm(self, job: JobView) -> Algorithm:
-        """The job's algorithm. Raises `LearnerError` if this release doesn't have it."""
+        """The job's algorithm. Raises `LearnerError` if it is unknown, or rejects the job's terms."""
         return algorithm_of(job, self.learner, self.algorithms)
 
     async def fetch(

@@ -85,7 +85,8 @@ class Trainer:
         """Mask, encode and store the update. Blocking."""
         record = step.record
         masker = self._secure.masker(step, seed) if step.job.aggregation.secure else None
-        own = OwnUpdate(record.base, record.exponent, pack_update(layout, contribution, seed, masker))
+        weight = self._services.algorithm(step.job).weight(self._services.org)
+        own = OwnUpdate(record.base, record.exponent, pack_update(layout, contribution, seed, masker, weight))
         self._services.store.write_update(step.job.id, record.training_round, own)
         return own
 

@@ -41,6 +41,7 @@ class Quantizer(Contribution):
         if base.shape != new.shape or base.shape != (size,):
             raise RuleError(f"size mismatch: the update has {new.size} values, the model has {size}")
         self.length, self.toward_zero = layout.length, toward_zero
+        self.is_weighted = dither is not None
         self._peak = 0.0
         self._base, self._new, self._dither = base, new, dither
         self._round = np.trunc if toward_zero else np.rint

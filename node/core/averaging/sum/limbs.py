@@ -1,6 +1,6 @@
 """Splits wide integers into limbs, which are summed like any other value of an update and then joined again.
 
-Numbers are arrays of Python integers (dtype `object`). Limbs are summed without carries, so the result is exact.
+Results are arrays of Python integers, which cannot overflow. Limbs are summed without carries, so sums are exact.
 """
 
 from typing import Any, Final
@@ -12,6 +12,7 @@ LIMB_BITS: Final = 21
 
 def split(numbers: NDArray[Any], count: int) -> list[NDArray[Any]]:
     """Limbs, least significant first; the last one has the sign."""
+    numbers = numbers.astype(object)
     low = [(numbers >> LIMB_BITS * at) & ((1 << LIMB_BITS) - 1) for at in range(count - 1)]
     return [*low, numbers >> LIMB_BITS * (count - 1)]
 
@@ -19,10 +20,10 @@ def split(numbers: NDArray[Any], count: int) -> list[NDArray[Any]]:
 def split_balanced(numbers: NDArray[Any], count: int) -> list[NDArray[Any]]:
     """Limbs that each have a sign. With `split`, the sum of the last limbs would count the negative numbers."""
     half = 1 << LIMB_BITS - 1
-    *low, top = split(numbers + sum(half << LIMB_BITS * at for at in range(count - 1)), count)
+    *low, top = split(numbers.astype(object) + sum(half << LIMB_BITS * at for at in range(count - 1)), count)
     return [*(limb - half for limb in low), top]
 
 
 def join(limbs: NDArray[Any]) -> Any:
-    """The numbers that these limbs, or sums of limbs, stand for. Pass an array of dtype `object` to avoid overflow."""
-    return sum(limb << LIMB_BITS * at for at, limb in enumerate(limbs))
+    """The numbers that these limbs, or sums of limbs, stand for."""
+    return sum(limb << LIMB_BITS * at for at, limb in enumerate(limbs.astype(object)))

@@ -24,12 +24,11 @@ from node.ledger.contracts.training.types import EXPONENT_MIN
 
 
 class Contribution(ABC):
-    """The 22-bit integers that a member adds to a round's sum. They are read in blocks, so no whole copy is needed.
-
-    Reducers cannot weight masked values, so in a secure job these are already multiplied by the member's weight.
-    """
+    """The 22-bit integers that a member adds to a round's sum. They are read in blocks, so no whole copy is needed."""
 
     length: int
+    is_weighted = False
+    """Whether the values for a secure job are already multiplied by the member's weight."""
     toward_zero = False
     """Whether an 8-bit job truncates the values instead of rounding them."""
     clipped = 0
@@ -72,10 +71,13 @@ class Encoded:
     """The number of values outside [-2^e, 2^e), or beyond the job's `max_update`."""
 
 
-def pack_update(layout: Layout, contribution: Contribution, seed: bytes, masker: Masker | None = None) -> Encoded:
+def pack_update(
+    layout: Layout, contribution: Contribution, seed: bytes, masker: Masker | None = None, weight: int = 1
+) -> Encoded:
     """Encode a contribution as leaves, and commit to them. Secure jobs need a `masker`. Raises `RuleError`.
 
-    `seed` is 32 secret bytes for the salts and the padding, used for this update only.
+    `seed` is 32 secret bytes for the salts and the padding, used for this update only. Reducers cannot weight masked
+    values, so these are multiplied by the member's `weight` here.
     """
     assert layout.aggregation.secure == (masker is not None), "only secure jobs are masked, and they always are"
     if contribution.length != layout.length:
@@ -83,6 +85,8 @@ def pack_update(layout: Layout, contribution: Contribution, seed: bytes, masker:
     packed = allocate(layout.update_bytes(0, layout.count))
     for block in layout.blocks(0, layout.count):
         values = contribution.values(block.start * layout.width, block.stop * layout.width)
+        if masker is not None and not contribution.is_weighted:
+            values *= weight
         if values.size < (block.stop - block.start) * layout.leaf:
             values = _padded(layout, block, values, seed)
         out = packed[layout.update_bytes(0, block.start) : layout.update_bytes(0, block.stop)]

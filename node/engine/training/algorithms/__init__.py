@@ -15,8 +15,10 @@ ALGORITHMS: Final[dict[str, type[Algorithm]]] = {FEDAVG: FedAvg}
 
 
 def algorithm_of(job: JobView, learner: Learner, registry: Registry = ALGORITHMS) -> Algorithm:
-    """The algorithm that the job's recipe selects. Raises `LearnerError` if this release doesn't have it."""
+    """The algorithm that the recipe selects. Raises `LearnerError` if it is unknown, or rejects the job's terms."""
     name = JobSpec.lenient(job.terms.recipe).algorithm
     if name not in registry:
         raise LearnerError(f"Invalid recipe: this release has no algorithm {name[:64]!a}. A newer one may have it.")
-    return registry[name](job, learner)
+    algorithm = registry[name](job, learner)
+    algorithm.check_terms()
+    return algorithm

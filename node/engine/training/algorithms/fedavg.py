@@ -71,6 +71,9 @@ class FedAvg(Algorithm):
         apply_sums(base, total, record.exponent, new, buffers=buffers, has_previous=previous is not None)
         return State(parameters, state.header, state.preprocessing)
 
+    def check_terms(self) -> None:
+        """Every term that the ledger accepts applies to FedAvg."""
+
     def layout(self, state: State) -> Layout:
         buffers = self._buffers(state.preprocessing)
         if (length := len(state.body) // 4 + buffers.added) != self.job.length:

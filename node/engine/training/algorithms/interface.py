@@ -6,6 +6,7 @@ and every member *advances* the state by that sum. The engine does everything el
 dropouts, restarts and access rules. It never looks inside a state, whose size is independent of the vector's.
 """
 
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
@@ -17,7 +18,7 @@ from node.core.averaging.sum import Buffer, Contribution, Layout, Total
 from node.engine.training.heartbeat import Heartbeat
 from node.ledger.contracts.training import JobView, TrainingRound
 from node.ml.metrics import Evaluation
-from node.ml.ports import Learner, Statistics
+from node.ml.ports import Learner, LearnerError, Statistics
 
 T = TypeVar("T")
 
@@ -31,7 +32,7 @@ class State:
     body: Buffer
     header: bytes = b""
     preprocessing: bytes = b""
-    """What round 0 fixed for the whole job. The ledger records its SHA-256, and a state with another is rejected."""
+    """What round 0 fixed for the whole job. The ledger records its SHA-256, so `open` and `advance` must keep it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,9 +91,9 @@ class Site(Protocol):
 class Algorithm(ABC):
     """One job's computation. An instance lives for one step, so all that lasts must be in the state.
 
-    Methods raise `LearnerError` or `RuleError` for input that they cannot use. Those that aren't coroutines run on a
-    worker thread, except `layout`, `weight` and the properties. `initial` and `advance` must give the same bytes on
-    every machine.
+    Methods raise `LearnerError` for input that they cannot use. `open`, `advance`, `check_statistics` and `least_norm`
+    run on a worker thread. The others run on the daemon's event loop, so they must move heavy work off it. `initial`
+    and `advance` must give the same bytes on every machine.
     """
 
     def __init__(self, job: JobView, learner: Learner) -> None:
@@ -126,6 +127,12 @@ class Algorithm(ABC):
         `previous` is the file of the state before `state`, if `uses_previous_state` and there is one.
         """
 
+    def check_terms(self) -> None:
+        """Reject terms of the job that this algorithm cannot honour. By default, the sum must be exact."""
+        terms = self.job.aggregation
+        if terms.bits == 8 or terms.is_robust or terms.momentum_millionths:
+            raise LearnerError("This algorithm needs exact sums: propose it without 8 bits, a robust rule or momentum.")
+
     def layout(self, state: State) -> Layout:
         """The format of the contributions. The ledger's `job.length` comes from a quorum, so check it here."""
         return Layout.of(self.job)
@@ -149,5 +156,5 @@ class Algorithm(ABC):
         return None
 
     def least_norm(self, state: State, record: TrainingRound, own: Total) -> float:
-        """A lower bound on the norm of this member's stored contribution; 0 if `norm_max` has no meaning for it."""
-        return 0.0
+        """A lower bound on the norm of this member's stored contribution, for the egress policy's `norm_max`."""
+        return math.inf

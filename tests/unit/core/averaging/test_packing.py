@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from node.core.averaging.sum import Integers, Layout, RuleError, Total, pack_update
+from node.core.averaging.sum import Integers, Layout, RuleError, Total, limbs, pack_update
 from node.core.averaging.sum.integers import VALUE_MAX, VALUE_MIN
 from tests.tools.averaging import SEED, reduced
 
@@ -27,3 +27,10 @@ def test_a_value_that_does_not_fit_is_rejected(value):
 def test_a_contribution_of_another_length_is_rejected():
     with pytest.raises(RuleError, match="has 2 values, the job sums 3"):
         pack_update(Layout(3), Integers([1, 2]), SEED)
+
+
+@pytest.mark.parametrize("split", [limbs.split, limbs.split_balanced])
+def test_limbs_of_fixed_width_integers_do_not_overflow(split):
+    numbers = np.array([10**12, -(10**12), 2**63 - 1, -(2**63)], np.int64)
+
+    assert limbs.join(Integers(split(numbers, 4)).values(0, 16).reshape(4, -1)).tolist() == numbers.tolist()

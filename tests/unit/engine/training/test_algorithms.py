@@ -6,11 +6,13 @@ import random
 
 import pytest
 
+from node.engine.training import EgressPolicy
 from node.engine.training.algorithms import ALGORITHMS
 from node.engine.training.requests import LeavesRequest
-from node.ledger.contracts.training import Phase
+from node.ledger.contracts.training import Aggregation, Phase, Rule
 from tests.tools.exact_sum import MAGNITUDE_MAX, NAME, ExactSum
 from tests.tools.secure_world import ROWS, secure_world
+from tests.tools.training import TrainingWorld
 
 pytestmark = pytest.mark.virtual_time
 
@@ -90,3 +92,46 @@ async def test_a_member_reads_no_data_for_an_algorithm_that_it_lacks(tmp_path):
 
         assert "this release has no algorithm 'exact-sum'" in member.engine.status()["trouble"]
         assert member.rows.reads == 0
+
+
+@pytest.mark.parametrize("aggregation", [Aggregation(), Aggregation(secure=True, max_update_billionths=10**9)])
+async def test_a_weight_applies_once_with_and_without_masks(tmp_path, monkeypatch, aggregation):
+    class WeightedSum(ExactSum):
+        def weight(self, org):
+            return self.job.weight(org)
+
+    monkeypatch.setitem(ALGORITHMS, NAME, WeightedSum)
+    async with TrainingWorld(tmp_path, aggregation=aggregation, rounds=1, minimum=4, recipe=RECIPE) as world:
+        numbers = write_numbers(world)
+        world.approve(ROWS)
+
+        result = json.loads(await world.finished())
+
+        weighted = {org: [world.job.weight(org) * number for number in numbers[org]] for org in numbers}
+        assert result == totals(weighted, world.orgs)
+
+
+@pytest.mark.parametrize(
+    "aggregation",
+    [Aggregation(bits=8), Aggregation(rule=Rule.MEDIAN, max_byzantine=1), Aggregation(momentum_millionths=500_000)],
+)
+async def test_terms_that_would_change_the_sum_are_rejected(tmp_path, registered, aggregation):
+    async with TrainingWorld(tmp_path, aggregation=aggregation, minimum=4, recipe=RECIPE) as world:
+        write_numbers(world)
+        world.approve(ROWS)
+
+        await asyncio.sleep(10)
+
+        assert "needs exact sums" in world.members["m0"].engine.status()["trouble"]
+        assert not world.record(0).commitments
+
+
+async def test_a_member_with_a_norm_limit_stays_out_of_a_job_that_would_not_clip(tmp_path, registered):
+    world = secure_world(tmp_path, recipe=RECIPE)
+    world.members["m3"].egress = EgressPolicy(norm_max=1.0)
+    async with world:
+        numbers = write_numbers(world)
+        world.approve(ROWS)
+
+        assert json.loads(await world.finished()) == totals(numbers, ["m0", "m1", "m2"])
+        assert any("does not clip its updates" in line for line in world.members["m3"].log)
