@@ -42,7 +42,7 @@ class AggregationTable(StrictModel):
     Needs 3f + 1 participants and a `minimum` of 2f + 1.
     """
     bits: Literal[8] | None = None
-    """8 sends one byte per value. Default: full precision."""
+    """8 sends one byte per value, except for buffers and very small models. Default: full precision."""
     max_update: float | None = Field(default=None, ge=1e-6, le=1e6)
     """In secure and private jobs, the largest change of one value in a round. Default: 4.
 

@@ -13,6 +13,7 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of
 from node.learning.spec.recipe import Program, Recipe, Start, canonical_json
 from node.ledger.contracts.training import JobTerms
+from node.ledger.contracts.training.types import ROUNDS_MAX
 
 
 class ContinuationError(ExplainedError):
@@ -24,6 +25,8 @@ def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> Job
 
     The other participants fetch the model from this member. Raises `ContinuationError`, `LearnerError`, `OSError`.
     """
+    if rounds is not None and not 1 <= rounds <= ROUNDS_MAX:
+        raise ContinuationError(f"rounds must be from 1 to {ROUNDS_MAX:,}, not {rounds}")
     if job["model"] is None:
         raise ContinuationError("the job has no model yet")
     if job["model_path"] is None:

@@ -156,9 +156,9 @@ class Training(StrictModel):
     optimiser: Literal["sgd", "adam"]
     """`adam` is AdamW, so a job file may also spell it `adamw`; the recipe on the ledger says `adam`."""
     learning_rate: float = Field(gt=0, le=100)
-    """The initial learning rate."""
+    """The learning rate before decay."""
     learning_rate_decay: float = Field(default=1.0, gt=0, le=1)
-    """Round r uses `learning_rate * learning_rate_decay ** r`.
+    """Round r = 1, 2, ... uses `learning_rate * learning_rate_decay ** r`.
 
     After `lepton job continue`, r continues from the round of the starting model.
     """

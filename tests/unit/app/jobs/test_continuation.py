@@ -55,6 +55,11 @@ def terms_after(model, model_round, data, **fields):
     return continued(job | fields, Folder(data.parent), None)
 
 
+def test_zero_rounds_are_rejected_instead_of_meaning_the_default(tmp_path):
+    with pytest.raises(ContinuationError, match="rounds must be from 1"):
+        continued({"rounds": 10}, Folder(tmp_path), 0)
+
+
 def test_a_continued_private_job_spreads_the_same_epsilon_over_its_own_rounds(data):
     private = json.loads(recipe({"kind": "logistic"})) | {"privacy": {"epsilon": 4.0, "rounds": 3}}
     private["columns"][0]["range"] = [0, 100]
