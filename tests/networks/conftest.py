@@ -11,7 +11,7 @@ from node.api import Member
 from node.base.types import Digest
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import job
-from tests.cluster.conftest import _stop_fork_server, tools  # noqa: F401
+from tests.cluster.conftest import tools  # noqa: F401
 from tests.unit.edge.transport.conftest import parties  # noqa: F401
 
 

@@ -106,7 +106,9 @@ class AllReduce:
         return model.digest
 
     def _advance(self, step: Step, base: Model, total: Total, earlier: Path | None) -> Model:
-        state = self._services.algorithm(step.job).advance(base.state, step.record, total, earlier)
+        algorithm = self._services.algorithm(step.job)
+        state = algorithm.advance(base.state, step.record, total, earlier)
+        assert len(state.body) <= algorithm.state_bytes_max, "the other members could not download this state"
         assert state.preprocessing == base.state.preprocessing, "`advance` must keep the state's preprocessing"
         return self._models.write(step.job.id, step.record.training_round, state)
 

@@ -16,6 +16,7 @@ from node.engine.training.step import Services, Step, leaves_request
 from node.engine.training.updates import OwnUpdate
 from node.ledger.contracts.training import plan_ranges
 from node.ledger.contracts.training.types import EXPONENT_MIN
+from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
 from node.ml.ports import LearnerError
 from node.ml.selection import published_steps
 
@@ -77,8 +78,11 @@ class Trainer:
 
     async def _contribute(self, step: Step, previous: RunningRound | None) -> OwnUpdate:
         base, layout = await self._models.base(step, previous)
-        site = self._site(step)
-        contribution = await self._services.algorithm(step.job).contribute(base.state, step.record, site)
+        site, algorithm = self._site(step), self._services.algorithm(step.job)
+        weights = [algorithm.weight(org) for org in step.record.cohort]
+        if any(type(weight) is not int or weight < 1 for weight in weights) or sum(weights) > WEIGHT_SUM_MAX:
+            raise LearnerError(f"weights must be positive integers that sum to at most {WEIGHT_SUM_MAX}, got {weights}")
+        contribution = await algorithm.contribute(base.state, step.record, site)
         return await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed)
 
     def _store_update(self, step: Step, layout: Layout, contribution: Contribution, seed: bytes) -> OwnUpdate:

@@ -80,13 +80,18 @@ def pack_update(
     values, so these are multiplied by the member's `weight` here.
     """
     assert layout.aggregation.secure == (masker is not None), "only secure jobs are masked, and they always are"
+    if contribution.is_weighted and masker is None:
+        raise RuleError("only a masked contribution may be weighted, because reducers weight all others")
     if contribution.length != layout.length:
         raise RuleError(f"size mismatch: the update has {contribution.length} values, the job sums {layout.length}")
     packed = allocate(layout.update_bytes(0, layout.count))
     for block in layout.blocks(0, layout.count):
         values = contribution.values(block.start * layout.width, block.stop * layout.width)
-        if masker is not None and not contribution.is_weighted:
-            values *= weight
+        if not contribution.is_weighted:
+            if values.dtype != np.int32 or values.min() < VALUE_MIN or values.max() > VALUE_MAX:
+                raise RuleError(f"a contribution must consist of int32 values of at most {VALUE_BITS} bits")
+            if masker is not None:
+                values = values * weight
         if values.size < (block.stop - block.start) * layout.leaf:
             values = _padded(layout, block, values, seed)
         out = packed[layout.update_bytes(0, block.start) : layout.update_bytes(0, block.stop)]

@@ -89,7 +89,7 @@ class Site(Protocol):
 
 
 class Algorithm(ABC):
-    """One job's computation. An instance lives for one step, so all that lasts must be in the state.
+    """One job's computation. Each call may get a new instance, so all that lasts must be in the state.
 
     Methods raise `LearnerError` for input that they cannot use. `open`, `advance`, `check_statistics` and `least_norm`
     run on a worker thread. The others run on the daemon's event loop, so they must move heavy work off it. `initial`

@@ -3,9 +3,11 @@
 import numpy as np
 import pytest
 
-from node.core.averaging.sum import Integers, Layout, RuleError, Total, limbs, pack_update
+from node.core.averaging.sum import Contribution, Integers, Layout, RuleError, Total, limbs, pack_update
 from node.core.averaging.sum.integers import VALUE_MAX, VALUE_MIN
+from node.ledger.contracts.training import Aggregation
 from tests.tools.averaging import SEED, reduced
+from tests.tools.secure_round import Participants
 
 
 @pytest.mark.parametrize(("length", "width"), [(1, 1), (700, 256), (700, 100), (70_000, 256)])
@@ -34,3 +36,30 @@ def test_limbs_of_fixed_width_integers_do_not_overflow(split):
     numbers = np.array([10**12, -(10**12), 2**63 - 1, -(2**63)], np.int64)
 
     assert limbs.join(Integers(split(numbers, 4)).values(0, 16).reshape(4, -1)).tolist() == numbers.tolist()
+
+
+class Unchecked(Contribution):
+    def __init__(self, array, is_weighted=False):
+        self._array, self.length, self.is_weighted = array, array.size, is_weighted
+
+    def values(self, start, stop):
+        return self._array[start:stop]
+
+
+@pytest.mark.parametrize("array", [np.int32([3_000_000]), np.int16([1000]), np.float32([0.9])])
+def test_any_contribution_is_checked(array):
+    with pytest.raises(RuleError, match="int32 values of at most 22 bits"):
+        pack_update(Layout(1), Unchecked(array), SEED)
+
+
+def test_an_unmasked_contribution_is_not_weighted_twice():
+    with pytest.raises(RuleError, match="only a masked contribution"):
+        pack_update(Layout(1), Unchecked(np.int32([3]), is_weighted=True), SEED)
+
+
+def test_weighting_and_masking_leave_the_contribution_unchanged():
+    array, layout = np.ones(256, np.int32), Layout(256, aggregation=Aggregation(secure=True))
+
+    pack_update(layout, Unchecked(array), SEED, Participants((3, 1, 1)).masker("a"), weight=3)
+
+    assert (array == 1).all()

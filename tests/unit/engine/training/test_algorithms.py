@@ -135,3 +135,16 @@ async def test_a_member_with_a_norm_limit_stays_out_of_a_job_that_would_not_clip
 
         assert json.loads(await world.finished()) == totals(numbers, ["m0", "m1", "m2"])
         assert any("does not clip its updates" in line for line in world.members["m3"].log)
+
+
+async def test_no_member_contributes_if_the_weights_could_overflow(tmp_path, monkeypatch):
+    monkeypatch.setattr(ExactSum, "weight", lambda self, org: 128)
+    monkeypatch.setitem(ALGORITHMS, NAME, ExactSum)
+    async with secure_world(tmp_path, recipe=RECIPE) as world:
+        write_numbers(world)
+        world.approve(ROWS)
+
+        await asyncio.sleep(10)
+
+        assert "sum to at most 511" in world.members["m0"].engine.status()["trouble"]
+        assert not world.record(1).commitments
