@@ -26,7 +26,7 @@ from node.local.processes import ProcessCluster
 from node.local.run import settle
 from node.ml.ports import LearnerError
 from node.programs.sandbox import why_not
-from tests.tools.bench.training import read_records, train_together
+from tests.tools.bench.training import read_records, train_federated
 from tests.tools.dask_cluster import dask_cluster
 
 pytestmark = pytest.mark.timeout(280)
@@ -184,7 +184,7 @@ async def test_a_job_of_two_daemons_loses_at_most_one_round_to_a_killed_worker(c
     try:
         await daemons.start()
         killing = asyncio.create_task(kill_in_round_two())
-        job = await train_together(daemons, write_job(scenario, root, seed=0)[1], shares, 8)
+        job = await train_federated(daemons, write_job(scenario, root, seed=0)[1], shares, 8)
         await killing
         await settle(daemons, job)
         children = psutil.Process(daemons.pid(remote)).children(recursive=True)
