@@ -105,7 +105,7 @@ def main() -> None:
 
 def _describe(error: Exception) -> str:
     """Format an error. For an `OSError`, omit the errno and add advice where there is some."""
-    if not isinstance(error, OSError) or error.errno is None:
+    if not isinstance(error, OSError) or error.errno is None or error.strerror is None:
         return str(error)
     where = "" if error.filename is None else f": {os.fsdecode(error.filename)}"
     if error.errno == errno.ENOENT and where and not (folder := Path(os.fsdecode(error.filename)).parent).exists():
