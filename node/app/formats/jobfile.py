@@ -91,7 +91,8 @@ class JobFile(StrictModel):
     patience: int | None = Field(default=None, ge=1, le=ROUNDS_MAX)
     """Early stopping: end the job after this many consecutive rounds without a better model. Off by default.
 
-    Requires members that report metrics, so it needs `held_out` and excludes `[privacy]`. `--patience` overrides it.
+    It uses the metrics that members report, so it has no effect without `held_out`, and excludes `[privacy]`.
+    `--patience` overrides it.
     """
     # Not a `Recipe`: the ledger gets the fields as they were written, without the defaults.
     recipe: dict[str, Any]

@@ -11,6 +11,7 @@ from node.core.averaging.sum import RuleError
 from node.engine.training import EgressPolicy
 from node.ledger.contracts.training import Aggregation, JobState
 from node.ml.accounting import cost_of
+from tests.tools.training import TrainingWorld
 
 BASE = np.array([1.0, -2.0, 0.5], dtype="<f4")
 
@@ -134,3 +135,16 @@ def test_open_columns_can_be_forbidden(is_open, is_allowed):
 
     assert [text.split()[0] for text in violations] == ["egress.allow_open_columns"] * (is_open and not is_allowed)
     assert (len(EgressPolicy(values_max=9).warnings(job)), EgressPolicy().warnings(job)) == (is_open, ())
+
+
+@pytest.mark.virtual_time
+async def test_only_a_member_that_clips_its_update_logs_it(tmp_path):
+    world = TrainingWorld(tmp_path, 3, length=100, rounds=1, minimum=3)
+    world.members["m0"].egress, world.members["m1"].egress = EgressPolicy(norm_max=1.0), EgressPolicy(norm_max=100.0)
+    async with world:
+        world.approve()
+        await world.finished()
+
+    norm = np.linalg.norm(world.members["m0"].learner.update(1))
+    logged = {org: [line for line in member.log if "egress" in line] for org, member in world.members.items()}
+    assert logged == {"m0": [f"egress policy: clipped the update's norm from {norm:.4g} to 1"], "m1": [], "m2": []}
