@@ -20,8 +20,11 @@ settings.load_profile("lepton")
 if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
+DEVICES = ("cuda", "mps")
+
 
 def pytest_addoption(parser):
+    parser.addoption("--device", choices=DEVICES, help="run the tests on a simulated GPU, except those marked cpu_only")
     parser.addoption("--long", action="store_true", help="run the tests marked long, instead of the others")
 
 
@@ -43,3 +46,24 @@ def pytest_runtest_setup(item):
 
 def pytest_sessionfinish():
     LAUNCHER.stop()
+
+
+@pytest.fixture(params=DEVICES)
+def simulated_device(request):
+    """Runs the test on each kind of simulated GPU, and gives the kind."""
+    # Imported here, because torch takes seconds to import.
+    from tests.tools.simulated_device import simulated
+
+    with simulated(request.param):
+        yield request.param
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item):
+    kind = item.config.getoption("device")
+    if kind is None or item.get_closest_marker("cpu_only") or "simulated_device" in item.fixturenames:
+        return (yield)
+    from tests.tools.simulated_device import simulated
+
+    with simulated(kind):
+        return (yield)

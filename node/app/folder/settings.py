@@ -168,10 +168,10 @@ class Learning(_Strict):
     """The combined memory limit of each job's processes; their libraries take about 300 MB. See
     docs/programs.md#memory-limits."""
     device: Literal["auto", "cpu", "cuda", "mps"] = "auto"
-    """The device for models with over 100,000 parameters. `auto` selects a GPU if PyTorch can use one, and otherwise
-    the CPU."""
+    """The device to train on. `auto` selects a GPU for models with over 100,000 parameters if PyTorch can use one,
+    and otherwise the CPU. Any other value applies to every model, and is an error if the device is missing."""
     threads: Annotated[int, Field(ge=1)] | None = None
-    """CPU threads for such models, at a lower priority than the daemon. Default: `OMP_NUM_THREADS`, or all cores."""
+    """CPU threads for large models, at a lower priority than the daemon. Default: `OMP_NUM_THREADS`, or all cores."""
     files: str | None = None
     """The folder with programs' extra files, such as pretrained weights."""
     unconfined: bool = False

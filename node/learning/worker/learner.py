@@ -124,7 +124,7 @@ class ProcessLearner:
             recipe_of: Returns a job's approved recipe, the only one that its worker gets. None if the operator supplies
                 the recipes, as in commands.
             output: Receives the lines that a job's program prints, in another thread.
-            device: The device for large models.
+            device: auto, cpu, cuda or mps.
             threads: The number of CPU threads for large models.
             workers: The number of ranks that train with DistributedDataParallel. They share the threads.
             remote: Creates a job's worker on another machine.
