@@ -15,7 +15,7 @@ _PREFIXES: Final = (
     # Threads and memory.
     *("OMP_", "GOMP_", "KMP_", "MKL_", "OPENBLAS_", "MALLOC_"),
     # PyTorch, and the GPUs of NVIDIA and AMD.
-    *("TORCH_", "PYTORCH_", "CUDA_", "CUDNN_", "CUBLAS_", "NVIDIA_", "HIP_", "ROCR_", "HSA_"),
+    *("TORCH_", "PYTORCH_", "CUDA_", "CUDNN_", "CUBLAS_", "NCCL_", "NVIDIA_", "HIP_", "ROCR_", "HSA_"),
 )
 
 

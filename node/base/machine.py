@@ -29,11 +29,6 @@ def usable_cores(proc: Path = cgroups.SELF) -> int:
     return cores if quota is None else min(cores, math.ceil(quota.cores))
 
 
-def gpu_devices() -> list[Path]:
-    """The device files of this machine's NVIDIA GPUs, in the order of their numbers."""
-    return sorted(Path("/dev").glob("nvidia[0-9]*"), key=lambda path: (len(path.name), path.name))
-
-
 def sync_file(descriptor: int) -> None:
     """Write the file or folder to the disk, so that it survives a power loss. Raises `OSError`."""
     if sys.platform == "darwin":

@@ -40,7 +40,10 @@ _SYSTEM: Final = (
     "/etc/alternatives",
     "/etc/fonts",
 )
-_GPU_DRIVER: Final = ("/dev/nvidiactl", "/dev/nvidia-uvm", "/sys/module/nvidia", "/sys/module/nvidia_uvm")
+_GPU_DRIVER: Final = (
+    *("/dev/nvidiactl", "/dev/nvidia-uvm", "/dev/nvidia-uvm-tools"),
+    *("/sys/module/nvidia", "/sys/module/nvidia_uvm"),
+)
 _TRIAL_S: Final = 20
 
 

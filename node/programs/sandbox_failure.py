@@ -28,6 +28,10 @@ TOO_OLD: Final = SandboxFailure("bubblewrap is too old", f"install bubblewrap 0.
 MASKED_PROC: Final = SandboxFailure(
     "a container or systemd unit masks parts of /proc", f"unmask /proc for the daemon ({_MANUAL})"
 )
+NVIDIA_PROC: Final = SandboxFailure(
+    "NVIDIA's container runtime mounts over a part of /proc",
+    f"start the container with --volume /proc:/root/proc ({_MANUAL})",
+)
 APPARMOR_RESTRICTION: Final = SandboxFailure(
     "AppArmor restricts user namespaces", f"install the AppArmor profile deploy/bwrap.apparmor ({_MANUAL})"
 )
@@ -44,7 +48,9 @@ def diagnose(stderr: str, exit_code: int, proc: Path = Path("/proc")) -> Sandbox
     if "Unknown option" in message:
         return TOO_OLD
     if _NO_PROC.search(message):
-        return MASKED_PROC
+        # Linux mounts a new /proc only if the mount namespace has one that is fully visible, at any path.
+        is_nvidia = "Can't mount proc" in message and " /proc/driver/nvidia" in _read(proc / "self/mountinfo")
+        return NVIDIA_PROC if is_nvidia else MASKED_PROC
     if no_namespace:
         for name in _USER_NAMESPACE_SWITCHES:
             if _sysctl(proc, name) == "0":

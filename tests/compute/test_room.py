@@ -25,8 +25,8 @@ async def test_ranges_that_are_cancelled_together_leave_their_places_free():
     await asyncio.wait((holder, waiter))
 
     assert (holder.cancelled(), waiter.cancelled()) == (True, True)
-    async with room.place(WORK) as gpus:
-        assert gpus == (0,)
+    async with asyncio.timeout(0), room.place(WORK):
+        pass
 
 
 async def test_an_urgent_range_gets_the_next_free_place():

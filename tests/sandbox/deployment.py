@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 from node.app.admin.doctor import Severity, examine, gather
 from node.cli.main import lepton
 from node.operator.socket import socket_path
-from node.programs.sandbox_failure import MASKED_PROC
+from node.programs.sandbox_failure import MASKED_PROC, NVIDIA_PROC
 
 UNIT = Path(__file__).resolve().parents[2] / "deploy" / "lepton.service"
 PROBE = "import json; from node.programs.sandbox import why_not; print(json.dumps(why_not()))"
@@ -61,6 +61,17 @@ def test_the_sandbox_works_under_the_units_mounts():
 @pytest.mark.parametrize("setting", ["ProtectHostname=yes", "ProtectKernelLogs=yes", "ProtectKernelTunables=yes"])
 def test_a_masked_proc_is_diagnosed(setting):
     assert why_not_after(MOUNTS[setting]) == MASKED_PROC.reason
+
+
+def test_an_nvidia_container_is_diagnosed_and_the_remedy_works(tmp_path):
+    # This machine may have no /proc/driver/nvidia to mount over.
+    nvidia = "mount -t tmpfs tmpfs /proc/driver; mkdir /proc/driver/nvidia; hide_folder /proc/driver/nvidia"
+    # As in the image's /root, the daemon cannot reach the volume.
+    volume = f"mount -t tmpfs tmpfs {tmp_path}; mkdir {tmp_path}/proc; mount --rbind /proc {tmp_path}/proc"
+    private = f"chmod 0 {tmp_path}"
+
+    assert why_not_after(nvidia) == NVIDIA_PROC.reason
+    assert why_not_after(volume, private, nvidia) is None
 
 
 def test_a_limit_of_no_user_namespaces_is_diagnosed():

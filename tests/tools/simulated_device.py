@@ -42,7 +42,7 @@ def simulated(kind: str) -> Iterator[None]:
     with (
         mock.patch.dict(os.environ, {DEVICE_VARIABLE: kind}),
         mock.patch.object(devices, "why_unavailable", lambda asked: None if asked in (kind, "cpu") else "it is absent"),
-        mock.patch.object(torch.backends.cudnn, "is_acceptable", lambda _tensor: False),
+        mock.patch.object(torch.backends.cudnn, "is_acceptable", return_value=False),
         _Placement(kind),
     ):
         try:

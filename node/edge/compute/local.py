@@ -3,11 +3,14 @@
 import asyncio
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any, Final
 
+from node.base.gpus import Gpu, visible_gpus
 from node.base.work import ItemResult, Resources, WorkProgram, WorkRange
+from node.edge.compute.gpu_locks import LockedGpus, lock_gpus
 from node.edge.compute.slots import PendingItems, Room, fits
 from node.edge.compute.usage import whole_machine
 from node.edge.compute.worker import Worker
@@ -16,6 +19,8 @@ from node.programs.sandbox import uses_sandbox
 
 IDLE_S: Final = 30.0
 """How long an idle process is kept."""
+GPU_IDLE_S: Final = 3.0
+"""The same for a process with GPUs, which another Dask worker or daemon may be waiting for."""
 WATCH_S: Final = 0.5
 PROCESSES_MAX: Final = 200
 """The maximum number of processes that one item may start."""
@@ -29,6 +34,8 @@ class _WarmProcess:
     worker: Worker
     needs: Resources
     pool: str
+    gpus: LockedGpus
+    """Held as long as the process lives, because it keeps its GPU memory between items."""
     idle_since: float | None = None
 
 
@@ -41,13 +48,16 @@ class LocalEngine:
         *,
         needs_sandbox: Callable[[WorkProgram], bool] = lambda _program: True,
         unconfined: bool = False,
+        gpus: Sequence[Gpu] | None = None,
     ) -> None:
         """`total` limits the resources to use; the default is the whole machine.
 
         `needs_sandbox` selects the programs to sandbox. `unconfined` lets them run where no sandbox is available.
+        `gpus` replaces the visible GPUs.
         """
         self._unconfined = unconfined
         self._slots = Room(total or whole_machine())
+        self._gpus = (visible_gpus() if gpus is None else gpus)[: self._slots.total.gpu]
         self._needs_sandbox = needs_sandbox
         self._warm: list[_WarmProcess] = []
         self._starting: list[Resources] = []
@@ -65,9 +75,7 @@ class LocalEngine:
     ) -> None:
         """Like `run`, with the caller's sandbox policy: several members may share a Dask worker."""
         is_sandboxed = needs_sandbox and (not unconfined or await asyncio.to_thread(uses_sandbox, unconfined=True))
-        await self._slots.fill(
-            work, lambda pending, gpus: self._run_sequentially(work, pending, gpus, is_sandboxed, on_result)
-        )
+        await self._slots.fill(work, lambda pending: self._run_sequentially(work, pending, is_sandboxed, on_result))
 
     def processes(self) -> list[tuple[str, int]]:
         return [(warm.pool, warm.worker.pid) for warm in self._warm]
@@ -80,19 +88,18 @@ class LocalEngine:
         if self._watching is not None:
             self._watching.cancel()
         while self._warm:
-            await self._warm.pop().worker.close()
+            await self._end(self._warm[-1])
 
     async def _run_sequentially(
         self,
         work: WorkRange,
         pending: PendingItems,
-        gpus: tuple[int, ...],
         is_sandboxed: bool,
         on_result: Callable[[ItemResult], None],
     ) -> None:
         """Run items sequentially in one slot until none are left."""
         while pending:
-            warm = await self._process_for(work, gpus, is_sandboxed)
+            warm = await self._process_for(work, is_sandboxed)
             try:
                 while pending and warm.worker.lives:
                     on_result(await warm.worker.run(*pending.popleft(), work))
@@ -101,9 +108,9 @@ class LocalEngine:
                 if not warm.worker.lives:
                     await self._end(warm)
 
-    async def _process_for(self, work: WorkRange, gpus: tuple[int, ...], is_sandboxed: bool) -> _WarmProcess:
+    async def _process_for(self, work: WorkRange, is_sandboxed: bool) -> _WarmProcess:
         """A process with the range's program: an idle one, or a new one."""
-        key = (*_key(work, gpus), is_sandboxed)
+        key = (*_key(work), is_sandboxed)
         for warm in self._idle():
             if warm.key == key and warm.worker.lives:
                 warm.idle_since = None
@@ -113,10 +120,14 @@ class LocalEngine:
             # Recompute the list each time: while one process exits, other ranges may take or stop idle ones.
             while (idle := self._idle()) and not self._all_fit():
                 await self._end(idle[0])
-            worker = await Worker.start(work, gpus, is_sandboxed=is_sandboxed)
+            gpus = await lock_gpus(self._gpus, work.needs.gpu)
+            with ExitStack() as on_error:
+                on_error.callback(gpus.release)
+                worker = await Worker.start(work, gpus.gpus, is_sandboxed=is_sandboxed)
+                on_error.pop_all()
         finally:
             self._starting.remove(work.needs)
-        warm = _WarmProcess(key, worker, work.needs, work.pool)
+        warm = _WarmProcess(key, worker, work.needs, work.pool, gpus)
         self._warm.append(warm)
         if self._watching is None or self._watching.done():
             self._watching = asyncio.create_task(self._watch())
@@ -131,25 +142,29 @@ class LocalEngine:
     async def _end(self, warm: _WarmProcess) -> None:
         if warm in self._warm:
             self._warm.remove(warm)
-            await warm.worker.close()
+            try:
+                await warm.worker.close()
+            finally:
+                warm.gpus.release()
 
     async def _watch(self) -> None:
         """Stop processes that are idle or start too many children. Each worker enforces its own memory limit."""
         while self._warm:
             await asyncio.sleep(WATCH_S)
             for warm in tuple(self._warm):
-                if warm.idle_since is not None and warm.idle_since < time.monotonic() - IDLE_S:
+                idle_s = GPU_IDLE_S if warm.needs.gpu else IDLE_S
+                if warm.idle_since is not None and warm.idle_since < time.monotonic() - idle_s:
                     await self._end(warm)
                 elif len(await asyncio.to_thread(process_tree, warm.worker.pid)) > PROCESSES_MAX:
                     warm.worker.stop(f"The item started more than {PROCESSES_MAX} processes.")
 
 
-def _key(work: WorkRange, gpus: tuple[int, ...]) -> tuple[Any, ...]:
+def _key(work: WorkRange) -> tuple[Any, ...]:
     """Ranges with the same key can share a process."""
     inputs = [path.stat() for path in (work.data, *work.files.values()) if path is not None]
     return (
         *(work.program.source, work.function, json.dumps(dict(work.config), sort_keys=True), work.data),
-        *(sorted(work.files.items()), work.needs, work.pool, gpus),
+        *(sorted(work.files.items()), work.needs, work.pool),
         object() if work.is_repeat else None,
         *((stat.st_ino, stat.st_size, stat.st_mtime_ns) for stat in inputs),
     )

@@ -1,7 +1,7 @@
 """Measures the resource usage of this machine and of each pool."""
 
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from importlib import import_module
 from typing import Any
@@ -102,8 +102,20 @@ def _gpus() -> tuple[tuple[float, int], ...]:
     except Exception:
         # The library creates its exception classes at import time.
         return ()
-    handles = [nvml.nvmlDeviceGetHandleByIndex(number) for number in range(nvml.nvmlDeviceGetCount())]
-    return tuple(
-        (nvml.nvmlDeviceGetUtilizationRates(handle).gpu / 100, nvml.nvmlDeviceGetMemoryInfo(handle).used)
-        for handle in handles
-    )
+    return tuple(_gpu_load(nvml, index) for index in range(_query(nvml, nvml.nvmlDeviceGetCount)))
+
+
+def _gpu_load(nvml: Any, index: int) -> tuple[float, int]:
+    def handle() -> Any:
+        return nvml.nvmlDeviceGetHandleByIndex(index)
+
+    percent = _query(nvml, lambda: nvml.nvmlDeviceGetUtilizationRates(handle()).gpu)
+    return percent / 100, _query(nvml, lambda: nvml.nvmlDeviceGetMemoryInfo(handle()).used)
+
+
+def _query(nvml: Any, query: Callable[[], int]) -> int:
+    """The value, or 0 if NVML has none: in MIG mode, a GPU has no utilization, and only root may read its memory."""
+    try:
+        return query()
+    except nvml.NVMLError:
+        return 0

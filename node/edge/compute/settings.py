@@ -22,7 +22,7 @@ class Compute(BaseModel):
     memory_mb: Annotated[int, Field(ge=100)] | None = None
     """The memory that tasks may use. Default: all. `cluster` requires it, as the cluster's total."""
     gpu: Annotated[int, Field(ge=0)] | None = None
-    """The GPUs that tasks may use. Default: all."""
+    """How many GPUs tasks may use. Default: all in `CUDA_VISIBLE_DEVICES`, or all of the machine."""
     scheduler: str | None = None
     """The address of a running Dask scheduler, such as `tls://host:8786`."""
     ca_file: str | None = None

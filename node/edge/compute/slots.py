@@ -32,8 +32,7 @@ class _Slot:
     needs: Resources
     pool: str
     pool_size: Resources
-    gpus: "asyncio.Future[tuple[int, ...]]" = field(default_factory=asyncio.Future)
-    """Resolves when the slot is granted."""
+    granted: "asyncio.Future[None]" = field(default_factory=asyncio.Future)
 
 
 class Room:
@@ -41,33 +40,31 @@ class Room:
 
     def __init__(self, total: Resources) -> None:
         self.total = total
-        self._gpus = set(range(total.gpu))
         self._taken: list[_Slot] = []
         self._waiting: list[_Slot] = []
 
     def resize(self, total: Resources) -> None:
         """Change the total, as a cluster gains or loses workers. Granted slots stay."""
-        self._gpus |= set(range(self.total.gpu, total.gpu))
         self.total = Resources(total.cpu, total.memory_bytes, total.gpu)
         self._grant()
 
     @asynccontextmanager
-    async def place(self, work: WorkRange) -> AsyncIterator[tuple[int, ...]]:
-        """Acquire a slot for one item. Yields the indexes of its GPUs. Raises `WorkError` if it can no longer fit."""
+    async def place(self, work: WorkRange) -> AsyncIterator[None]:
+        """Acquire a slot for one item. Raises `WorkError` if it can no longer fit."""
         slot = _Slot(work.needs, work.pool, work.pool_size or self.total)
         self._waiting.insert(0 if work.is_urgent else len(self._waiting), slot)
         self._grant()
         try:
-            yield await slot.gpus
+            await slot.granted
+            yield
         finally:
             if slot in self._taken:
                 self._taken.remove(slot)
-                self._gpus.update(slot.gpus.result())
             else:
                 self._waiting.remove(slot)
             self._grant()
 
-    async def fill(self, work: WorkRange, run: "Callable[[PendingItems, tuple[int, ...]], Awaitable[None]]") -> None:
+    async def fill(self, work: WorkRange, run: Callable[[PendingItems], Awaitable[None]]) -> None:
         """Call `run` in as many slots as the range can use, until no item is left. Raises `WorkError`."""
         size = work.pool_size or self.total
         if not (fitting := places(work.needs, size)):
@@ -77,8 +74,8 @@ class Room:
         pending = deque(enumerate(work.items))
 
         async def in_one_slot() -> None:
-            async with self.place(work) as gpus:
-                await run(pending, gpus)
+            async with self.place(work):
+                await run(pending)
 
         try:
             async with asyncio.TaskGroup() as group:
@@ -90,20 +87,20 @@ class Room:
     def _grant(self) -> None:
         for slot in self._waiting:
             # After the cluster has shrunk, such an item would block the queue forever.
-            if not slot.gpus.done() and not fits([slot.needs], self.total):
+            if not slot.granted.done() and not fits([slot.needs], self.total):
                 reason = f"An item needs {_describe(slot.needs)}, but the cluster now has {_describe(self.total)}."
-                slot.gpus.set_exception(WorkError(reason))
+                slot.granted.set_exception(WorkError(reason))
         for slot in tuple(self._waiting):
             in_pool = [other.needs for other in self._taken if other.pool == slot.pool]
             # A cancelled or failed slot leaves the queue only when its task resumes.
-            if slot.gpus.done() or not fits([slot.needs, *in_pool], slot.pool_size):
+            if slot.granted.done() or not fits([slot.needs, *in_pool], slot.pool_size):
                 continue
             if not fits([slot.needs, *(other.needs for other in self._taken)], self.total):
                 # Later requests wait too, or small items would starve a large one.
                 return
             self._waiting.remove(slot)
             self._taken.append(slot)
-            slot.gpus.set_result(tuple(self._gpus.pop() for _ in range(slot.needs.gpu)))
+            slot.granted.set_result(None)
 
 
 def _describe(amount: Resources) -> str:

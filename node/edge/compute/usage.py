@@ -8,7 +8,8 @@ from pathlib import Path
 import psutil
 
 from node.base import cgroups
-from node.base.machine import gpu_devices, usable_cores
+from node.base.gpus import visible_gpus
+from node.base.machine import usable_cores
 from node.base.work import Resources
 from node.programs.memory import memory_used, process_tree
 
@@ -27,7 +28,7 @@ class ProcessUsage:
 
 def whole_machine(proc: Path = cgroups.SELF) -> Resources:
     """The resources of this machine, or of the container that this process runs in."""
-    return Resources(usable_cores(proc), machine_memory(proc).limit_bytes, len(gpu_devices()))
+    return Resources(usable_cores(proc), machine_memory(proc).limit_bytes, len(visible_gpus()))
 
 
 def machine_memory(proc: Path = cgroups.SELF) -> cgroups.MemoryLimit:

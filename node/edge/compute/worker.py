@@ -17,7 +17,7 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, FailFast, Validation
 from node.base.documents import read_json
 from node.base.environment import child_environment
 from node.base.errors import describe_errors
-from node.base.machine import gpu_devices
+from node.base.gpus import VISIBLE_VARIABLE, Gpu, gpu_files
 from node.base.work import (
     FILES_BYTES_MAX,
     FILES_MAX,
@@ -63,12 +63,12 @@ class Worker:
         """Why the engine killed the process during an item."""
 
     @classmethod
-    async def start(cls, work: WorkRange, gpus: Sequence[int], *, is_sandboxed: bool) -> "Worker":
+    async def start(cls, work: WorkRange, gpus: Sequence[Gpu], *, is_sandboxed: bool) -> "Worker":
         """Start the process and let it import the program. Raises `WorkError`."""
         environment = {
             **child_environment(),
             "OMP_NUM_THREADS": str(work.needs.cpu),
-            "CUDA_VISIBLE_DEVICES": ",".join(map(str, gpus)),
+            VISIBLE_VARIABLE: ",".join(gpu.name for gpu in gpus),
             # Arrow's own pool reserves a gigabyte at once, which a limit on memory would count.
             "ARROW_DEFAULT_MEMORY_POOL": "system",
             # The order of a set of strings must be the same wherever an item runs.
@@ -79,9 +79,12 @@ class Worker:
         data = None if work.data is None else str(work.data.absolute())
         try:
             if is_sandboxed:
-                devices = [path for number, path in enumerate(gpu_devices()) if number in gpus]
-                # The sandbox contains only the allocated GPUs, numbered from zero.
-                del environment["CUDA_VISIBLE_DEVICES"]
+                devices = [gpu.file for gpu in gpus if gpu.file is not None]
+                if len(devices) == len(gpus):
+                    # The sandbox contains only the allocated GPUs, numbered from zero.
+                    del environment[VISIBLE_VARIABLE]
+                else:
+                    devices = gpu_files()
                 launch = await asyncio.to_thread(confine, launch.command, work.data, work.files, devices)
                 data = launch.data or None
             else:

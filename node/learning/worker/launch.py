@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from node.base.environment import child_environment
-from node.base.machine import gpu_devices
+from node.base.gpus import gpu_files
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
@@ -132,7 +132,7 @@ class StartedWorker:
         if data is not None and data.is_dir():
             data, linked = self._present_folder(data, scratch / "data", as_archive)
         if launch.is_sandboxed:
-            gpus = [] if launch.hardware[DEVICE_VARIABLE] == "cpu" else gpu_devices()
+            gpus = [] if launch.hardware[DEVICE_VARIABLE] == "cpu" else gpu_files()
             shared_bytes = (launch.memory_mb or SHARED_MEMORY_MB) << 20
             sandbox = confine(launch.command, data, launch.files, gpus, linked=linked, shared_memory_bytes=shared_bytes)
             self.data_inside, environment[FILES_VARIABLE] = sandbox.data, FILES

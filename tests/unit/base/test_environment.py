@@ -9,6 +9,7 @@ NEEDED = {
     "LC_ALL": "C.UTF-8",
     "OMP_NUM_THREADS": "4",
     "CUDA_VISIBLE_DEVICES": "1",
+    "NCCL_P2P_DISABLE": "1",
     "TMPDIR": "/scratch",
 }
 SECRET = ["AWS_SECRET_ACCESS_KEY", "HF_TOKEN", "LEPTON_PASSPHRASE", "CREDENTIALS_DIRECTORY", "https_proxy", "SLURM_JWT"]

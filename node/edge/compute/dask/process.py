@@ -134,7 +134,7 @@ class Process:
         await self._ensure_connected()
         self._ranges.add(range_.name)
         try:
-            await self._slots.fill(range_.work, lambda pending, _gpus: self._run_sequentially(id_, range_, pending))
+            await self._slots.fill(range_.work, lambda pending: self._run_sequentially(id_, range_, pending))
         finally:
             self._ranges.discard(range_.name)
             await self._send_heartbeat()

@@ -1,0 +1,80 @@
+"""Reading `CUDA_VISIBLE_DEVICES` against a mock of the driver's files."""
+
+import pytest
+
+from node.base.gpus import Gpu, gpu_files, has_nvidia_gpu, missing_device_files, visible_gpus
+
+MINORS = (2, 3, 0, 1)
+"""In PCI order."""
+
+
+@pytest.fixture
+def root(tmp_path):
+    (tmp_path / "dev").mkdir()
+    for index, minor in enumerate(MINORS):
+        (tmp_path / f"dev/nvidia{minor}").touch()
+        describe(tmp_path, index)
+    return tmp_path
+
+
+def describe(root, index, model="NVIDIA A100", uuid=None):
+    folder = root / f"proc/driver/nvidia/gpus/0000:0{index}:00.0"
+    folder.mkdir(parents=True, exist_ok=True)
+    uuid = uuid or f"GPU-a{index}00-ff"
+    (folder / "information").write_text(f"Model: \t\t {model}\nGPU UUID: \t {uuid}\nDevice Minor: \t {MINORS[index]}\n")
+
+
+def visible(root, listed, **others):
+    gpus = visible_gpus({"CUDA_VISIBLE_DEVICES": listed, **others}, root)
+    return [(gpu.name, gpu.file and gpu.file.name) for gpu in gpus]
+
+
+@pytest.mark.parametrize(
+    ("listed", "expected"),
+    [
+        ("3, 0", [("3", "nvidia1"), ("0", "nvidia2")]),
+        ("GPU-a1,GPU-a200-ff", [("GPU-a100-ff", "nvidia3"), ("GPU-a200-ff", "nvidia0")]),
+        ("1,1,GPU-a1", [("1", "nvidia3")]),
+        ("MIG-1,MIG-GPU-a000-ff/1/0,MIG-1", [("MIG-1", None), ("MIG-GPU-a000-ff/1/0", None)]),
+        ("0,-1,1", [("0", "nvidia2")]),
+        *((invalid, []) for invalid in ("", "4,0", "GPU-a", "GPU-b", "NoDevFiles", "²")),
+    ],
+)
+def test_the_list_selects_gpus_as_cuda_does(root, listed, expected):
+    assert visible(root, listed) == expected
+
+
+def test_without_the_variable_all_gpus_with_a_device_file_are_visible(root):
+    (root / "dev/nvidia3").unlink()
+    describe(root, 2, uuid="GPU-????????-????")
+
+    assert visible_gpus({}, root) == [
+        Gpu("GPU-a000-ff", root / "dev/nvidia2"),
+        Gpu("1", root / "dev/nvidia0"),
+        Gpu("GPU-a300-ff", root / "dev/nvidia1"),
+    ]
+
+
+def test_an_index_among_different_models_has_a_known_file_only_in_pci_order(root):
+    describe(root, 3, model="NVIDIA H100")
+
+    assert visible(root, "0") == [("0", None)]
+    assert visible(root, "0", CUDA_DEVICE_ORDER="PCI_BUS_ID") == [("0", "nvidia2")]
+
+
+def test_mig_instances_are_included_but_not_their_administration(root):
+    (root / "dev/nvidia-caps").mkdir()
+    for minor in (1, 2, 21):
+        (root / f"dev/nvidia-caps/nvidia-cap{minor}").touch()
+
+    assert [path.name for path in gpu_files(root)] == ["nvidia0", "nvidia1", "nvidia2", "nvidia3", "nvidia-cap21"]
+
+
+def test_a_gpu_is_noticed_without_its_device_files(tmp_path):
+    assert not has_nvidia_gpu(tmp_path)
+    assert visible(tmp_path, "MIG-1") == []
+
+    describe(tmp_path, 0)
+
+    assert has_nvidia_gpu(tmp_path)
+    assert missing_device_files(tmp_path) == ["/dev/nvidia0", "/dev/nvidiactl", "/dev/nvidia-uvm"]
