@@ -226,10 +226,14 @@ class Jobs:
             session.say("Only members with Lepton 0.4.0 or later can approve a job with `reproducible = true`.")
         if JobSpec.lenient(terms.recipe).program is not None:
             # Imported lazily: loads torch.
-            from node.app.jobs.proposal import ready_to_propose
+            from node.app.jobs.proposal import OLDER_TRAINING_NOTE, ready_to_propose
 
-            parsed_terms = terms
-            terms = await run_in_thread(lambda: ready_to_propose(parsed_terms, Folder(session.folder), file.parent))
+            folder = Folder(session.folder)
+            terms = await run_in_thread(
+                lambda: ready_to_propose(proposal.terms, folder, file.parent, protocol=protocol)
+            )
+            if not JobSpec.parse(terms.recipe).recipe.follows_pytorch:
+                session.say(OLDER_TRAINING_NOTE)
         outcome = await session.send("training", *replace(proposal, terms=terms).call(protocol))
         return replace(outcome, notes=(*proposal.notes, *outcome.notes))
 

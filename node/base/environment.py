@@ -28,4 +28,6 @@ def child_environment(environment: Mapping[str, str] = os.environ) -> dict[str, 
     passed = {name: value for name, value in environment.items() if name in _NAMES or name.startswith(_PREFIXES)}
     root = str(Path(node.__file__).parent.parent)
     passed["PYTHONPATH"] = os.pathsep.join(filter(None, (root, environment.get("PYTHONPATH"))))
+    # A program may number the elements of a set, whose order depends on the hash of strings.
+    passed["PYTHONHASHSEED"] = "0"
     return passed

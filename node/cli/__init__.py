@@ -1,6 +1,8 @@
 """The `lepton` command line. `main` is the entry point, and each command group has its own module."""
 
+import os
 import signal
+import sys
 
 from node.base.collector import permanent_imports
 
@@ -9,6 +11,10 @@ __all__ = ["main"]
 
 def main() -> None:
     """Import and run the command line."""
+    if "spawn" in sys.argv[1:] and sys.flags.hash_randomization:
+        # `lepton spawn` runs a program in this process too, so it must hash strings as the members' workers do.
+        command = [sys.executable, "-P", "-m", "node.cli", *sys.argv[1:]]
+        os.execve(sys.executable, command, {**os.environ, "PYTHONHASHSEED": "0"})
     # The import takes a second. During it, Ctrl-C should exit without a traceback, unless SIGINT is ignored.
     is_default = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if is_default:

@@ -55,7 +55,8 @@ async def propose_and_approve(
         # The user runs every member and supplied the program, so it needs no review.
         for org in cluster.orgs:
             Programs(Folder(cluster.folder(org))).allow(program)
-        terms = await asyncio.to_thread(ready_to_propose, terms, Folder(cluster.folder(shares[0].org)))
+        proposer = Folder(cluster.folder(shares[0].org))
+        terms = await asyncio.to_thread(ready_to_propose, terms, proposer, protocol=protocol)
     async with cluster.client(shares[0].org) as client:
         proposed = await client.submit("training", *replace(proposal, terms=terms).call(protocol))
     _require(proposed, f"{shares[0].org} could not propose the job")

@@ -35,9 +35,9 @@ def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> Job
         )
     require_job_model(job, Path(job["model_path"]))
     file = Path(job["model_path"]).read_bytes()
-    start = start_of(file)
-    stage_start(folder.models, file)
     recipe = JobSpec.from_json(job["recipe"]).recipe
+    start = start_of(file, recipe.next_version)
+    stage_start(folder.models, file)
     start = _start_after(recipe, start, job["model_round"])
     rounds = rounds or job["rounds"]
     # The new job has the same guarantee, spread over its own rounds.

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from pathlib import Path
+from typing import Final
 
 from node.app.folder.program_files import extra_files_of, make_shared_folder
 from node.app.folder.settings import Folder, read_settings
@@ -9,25 +10,37 @@ from node.app.tasks.allowlist import Programs, local_learner
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.engine.training.starts import stage_start
 from node.learning.spec.job import JobSpec
-from node.learning.spec.modelfile import start_of
-from node.learning.spec.recipe import Program, canonical_json
+from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Program, canonical_json
+from node.learning.training.start_model import with_start
 from node.learning.worker import one_shot
 from node.ledger.contracts.training import JobTerms
+from node.ledger.protocol import LATEST
 from node.programs.extra_files import STAGED
 
+PLAIN_PYTORCH_SINCE: Final = 3
+"""The first protocol version in which every member's daemon supports `PLAIN_PYTORCH_VERSION`."""
+OLDER_TRAINING_NOTE: Final = (
+    "This network has not adopted protocol version 3, so the job trains as earlier releases did, unlike `lepton job "
+    "check`: numeric targets are standardized, a module whose own parameters are frozen stays in evaluation mode with "
+    "its children, small 16-bit steps are lost, and most DataLoader settings don't apply. To train as plain PyTorch "
+    "does, run `lepton network upgrade` and propose the job again."
+)
 
-def ready_to_propose(terms: JobTerms, folder: Folder, extra_files_dir: Path | None = None) -> JobTerms:
+
+def ready_to_propose(
+    terms: JobTerms, folder: Folder, extra_files_dir: Path | None = None, *, protocol: int = LATEST
+) -> JobTerms:
     """Return the terms with the program's initial model, which is generated here, and allowlist the program.
 
     A source that is kept off the ledger is removed from the terms. `extra_files_dir` is the folder with the program's
-    other files. Blocking. Raises `ExplainedError`, `OSError`.
+    other files, and `protocol` is the network's version. Blocking. Raises `ExplainedError`, `OSError`.
     """
     program = JobSpec.lenient(terms.recipe).program
     if program is None:
         return terms
     if program.source and not Programs(folder).is_allowed(program):
         Programs(folder).allow(program)
-    terms = _with_start(terms, folder, extra_files_dir)
+    terms = _with_start(terms, folder, extra_files_dir, protocol)
     _store_shared(program, folder, extra_files_dir)
     return replace(terms, recipe=JobSpec.parse(terms.recipe).for_ledger())
 
@@ -43,11 +56,11 @@ def _store_shared(program: Program, folder: Folder, extra_files_dir: Path | None
         files.stage(name, program.files[name])
 
 
-def _with_start(terms: JobTerms, folder: Folder, extra_files_dir: Path | None) -> JobTerms:
+def _with_start(terms: JobTerms, folder: Folder, extra_files_dir: Path | None, protocol: int) -> JobTerms:
     recipe = JobSpec.parse(terms.recipe).recipe
     if recipe.start is not None:
         return terms
     file = one_shot.build_start_file(local_learner(folder.root, extra_files_dir), terms.recipe)
-    start = start_of(file)
+    recipe = with_start(recipe, file, PLAIN_PYTORCH_VERSION if protocol >= PLAIN_PYTORCH_SINCE else 2)
     stage_start(folder.models, file)
-    return replace(terms, recipe=canonical_json(recipe.model_copy(update={"start": start}).model_dump()))
+    return replace(terms, recipe=canonical_json(recipe.model_dump()))

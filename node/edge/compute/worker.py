@@ -71,8 +71,6 @@ class Worker:
             VISIBLE_VARIABLE: ",".join(gpu.name for gpu in gpus),
             # Arrow's own pool reserves a gigabyte at once, which a limit on memory would count.
             "ARROW_DEFAULT_MEMORY_POOL": "system",
-            # The order of a set of strings must be the same wherever an item runs.
-            "PYTHONHASHSEED": "0",
         }
         launch, scratch = SandboxCommand(list(command("node.edge.compute.child"))), None
         files = {name: f"{FILES}/{name}" for name in work.files}

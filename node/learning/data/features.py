@@ -92,7 +92,7 @@ def features_of(preprocessing: Preprocessing, rows: Rows) -> Matrix | Examples:
     if rows.examples is not None:
         if not isinstance(label := preprocessing.recipe.label, Numeric):
             return rows.examples
-        target, limit = preprocessing.numeric[label.name], preprocessing.recipe.clip
+        target, limit = preprocessing.numeric[label.name], _target_limit(preprocessing.recipe)
         return replace(rows.examples, scaling=TargetScaling(target.mean, target.scale, -limit, limit))
     return _encode(preprocessing, rows)
 
@@ -139,12 +139,16 @@ def lazy_features_of(preprocessing: Preprocessing, rows: Rows) -> Features:
 
 
 def labels_of(preprocessing: Preprocessing, rows: Rows) -> Floats | None:
-    """Return the training targets. Numeric labels are standardized and clipped like numeric inputs."""
+    """Return the training targets. Unless they are raw, numeric ones are standardized and clipped like inputs."""
     label = preprocessing.recipe.label
     if rows.labels is None or not isinstance(label, Numeric):
         return rows.labels
-    scaling, clip = preprocessing.numeric[label.name], preprocessing.recipe.clip
-    return np.clip((rows.labels - scaling.mean) / scaling.scale, -clip, clip)
+    scaling, limit = preprocessing.numeric[label.name], _target_limit(preprocessing.recipe)
+    return np.clip((rows.labels - scaling.mean) / scaling.scale, -limit, limit)
+
+
+def _target_limit(recipe: Recipe) -> float:
+    return np.inf if recipe.has_raw_targets else recipe.clip
 
 
 def weights_of(recipe: Recipe, rows: Rows) -> Floats | None:

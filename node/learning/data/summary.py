@@ -1,7 +1,8 @@
 """Summarizes a member's data: statistics for the other participants, and warnings for its owner."""
 
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 
@@ -12,10 +13,13 @@ from node.learning.data.holdout import split_holdout
 from node.learning.data.ranges import outside_recipe
 from node.learning.data.survival import notes_on_events
 from node.learning.data.table import Floats, Rows
-from node.learning.spec.columns import Survival
+from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Recipe
+from node.learning.spec.recipe import Program, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, waived_protections
+
+_SCALE_MAX: Final = 10
+"""Usual initializations and learning rates suit targets within this factor of 1."""
 
 
 def summarize(
@@ -44,6 +48,8 @@ def summarize(
         notes += notes_on_events(recipe.label, rows.labels)
     elif recipe.is_classification:
         notes += _notes_on_classes(recipe, rows.labels)
+    elif isinstance(recipe.model, Program):
+        notes += _notes_on_units(recipe, rows.labels)
     if not recipe.uses_load_data and _are_identical(rows):
         notes.append(
             f"all {rows.count} examples have identical inputs, so the model cannot learn to tell them apart: check "
@@ -70,6 +76,24 @@ def _are_identical(rows: Rows) -> bool:
         for index in range(1, rows.count)
         for values in columns
     )
+
+
+def _notes_on_units(recipe: Recipe, labels: Floats) -> Iterator[str]:
+    """Say in which units a program gets a numeric label, where that may surprise its author."""
+    assert isinstance(recipe.label, Numeric)
+    name, mean, spread = recipe.label_name, labels.mean(), labels.std()
+    if recipe.uses_load_data and recipe.label.transform != "none":
+        yield (
+            f"column {name}: `transform` is undone for predictions and metrics, but not applied to the targets from "
+            "load_data: apply it there, or remove it from the job"
+        )
+    if not recipe.follows_pytorch:
+        yield f"column {name}: the program's targets and outputs are standardized, and so are its own metrics"
+    elif recipe.has_raw_targets and (max(abs(mean), spread) > _SCALE_MAX or 0 < spread < 1 / _SCALE_MAX):
+        yield (
+            f"column {name}: the program's targets are not standardized (mean {mean:.3g}, standard deviation "
+            f"{spread:.3g}); if it learns slowly or diverges, set standardize_targets = true in [recipe]"
+        )
 
 
 def _notes_on_classes(recipe: Recipe, labels: Floats) -> list[str]:

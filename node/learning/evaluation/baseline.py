@@ -65,5 +65,6 @@ def train_rounds(
             progress=lambda _line: None,
             add_noise=add_noise,
             secret=round_secret(preprocessing.recipe) if secret_seeds else None,
+            is_alone=True,
         )
         yield parameters

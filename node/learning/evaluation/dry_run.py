@@ -106,15 +106,21 @@ def try_job(
     features, labels, weights = training_data(preprocessing, train_rows)
     pooled = pooled_layers(write_preprocessing(preprocessing))
     reports: list[TensorPrecision] = []
-    parameters, norm, started_s = initial, 0.0, time.monotonic()
+    # A job evaluates the base model before each round, which can change a program's state.
+    if evaluates := isinstance(recipe.model, Program) and bool(recipe.held_out):
+        evaluate_rows(preprocessing, initial, test_rows)
+    parameters, norm, round_s, started_s = initial, 0.0, 0.0, time.monotonic()
     for number, trained in enumerate(train_rounds(preprocessing, parameters, features, labels, rounds, weights), 1):
         base, new = np.frombuffer(parameters, "<f4"), np.frombuffer(trained, "<f4")
         if max_update is not None:
             sizes = [(tensor.name, tensor.length) for tensor in preprocessing.layout]
             reports += precision_report(base, new, sizes, max_update, pooled)
         norm, parameters = max(norm, float(np.linalg.norm(new - base))), trained
+        round_s += (time.monotonic() - started_s) / rounds
+        if evaluates and number < rounds:
+            evaluate_rows(preprocessing, parameters, test_rows)
         progress(number)
-    round_s = (time.monotonic() - started_s) / rounds
+        started_s = time.monotonic()
     worst = {report.name: report for report in sorted(reports, key=lambda report: (report.clipped, report.underflowed))}
     precision = tuple(worst.values())
     without_noise = None

@@ -67,7 +67,7 @@ def finetune(
     untrained = None
     try:
         # This reloads the program, so it must precede `load_data`, which may set its globals.
-        untrained = with_start_file(_local_recipe(recipe).model_copy(update={"start": None}))
+        untrained = with_start_file(_local_recipe(recipe).model_copy(update={"start": None}), recipe.next_version)
     except LearnerError as error:
         notes.append(f"could not build a local-only model: {error}")
     rows = read_rows(recipe, data, labelled=True)

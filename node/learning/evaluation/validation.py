@@ -23,13 +23,14 @@ from node.learning.program.loader import (
     program_function,
     wrap_program_errors,
 )
+from node.learning.program.modes import set_mode
 from node.learning.program.seeding import seed_everything, seed_secretly
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.forward import scores_of
 from node.learning.training.losses import class_indices, loss_function
-from node.learning.training.model import chunk_rows, load, predictions_from
+from node.learning.training.model import chunk_rows, load_for_evaluation, predictions_from
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX
 from node.ml.selection import LOSS, METRIC_NAME
 
@@ -68,7 +69,7 @@ def evaluate_with_outputs(
 ) -> tuple[Evaluation, LabelledOutputs | None]:
     """Like `evaluate_rows`, but also return the model's outputs if the job has a label."""
     recipe = preprocessing.recipe
-    network = load(preprocessing, parameters).eval()
+    network = load_for_evaluation(preprocessing, parameters)
     if isinstance(recipe.model, Program):
         # Any randomness is the same for every model, so that it does not decide which one is best.
         seed_everything(recipe.seed)
@@ -84,7 +85,7 @@ def evaluate_with_outputs(
             evaluation = replace(evaluation, positives=rows.count, negatives=None)
         metrics = {**evaluation.metrics, **_program_metrics(recipe, network, batches, secret_seeds)}
         if selected == LOSS and LOSS not in metrics:
-            metrics[LOSS] = _mean_loss(recipe, network.eval(), batches)
+            metrics[LOSS] = _mean_loss(recipe, set_mode(network, training=False), batches)
     built_in = (C_INDEX,) if isinstance(recipe.label, Survival) else BUILT_IN_METRICS
     available = [*metrics, *(() if recipe.label is None else built_in)]
     if selected is not None and selected not in available:

@@ -13,6 +13,7 @@ from torch import nn
 
 from node.learning.program.devices import place
 from node.learning.program.loader import ProgramError, build, format_names, require_layout, unload_program, variables_of
+from node.learning.program.modes import overrides_modes, set_mode
 from node.learning.program.snapshot import Snapshot, constants
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
@@ -25,14 +26,44 @@ class Instance:
         """Raises `ProgramError`."""
         recipe = preprocessing.recipe
         self.preprocessing = preprocessing
-        self.module = build(recipe)
-        require_layout(preprocessing, self.module)
-        place(self.module)
         self._is_strict = recipe.start is not None and recipe.start.version > 1
-        self._variables = variables_of(recipe)
-        self._built = Snapshot(self.module, self._variables)
-        self._digests = self._built.digests()
+        self._is_training = False
         self._trained: Snapshot | None = None
+        self._build(())
+        if merged := self._overwritten_by_eval():
+            del self.module, self._built, self._trainable
+            self._build(merged)
+
+    def _build(self, merged: Sequence[str]) -> None:
+        """Build the module. `merged` names the frozen tensors to keep copies of."""
+        self.module = build(self.preprocessing.recipe)
+        require_layout(self.preprocessing, self.module)
+        self._trainable = [value for value in self.module.parameters() if value.requires_grad]
+        # Parameters are loaded in training mode, in which no adapter is merged.
+        set_mode(place(self.module), training=True)
+        self._unfreeze()
+        self._variables = variables_of(self.preprocessing.recipe)
+        self._built = Snapshot(self.module, self._variables, merged)
+        self._digests = self._built.digests()
+
+    def _overwritten_by_eval(self) -> list[str]:
+        """Name the frozen tensors that `eval()` merges an adapter into. `train()` undoes that only up to rounding."""
+        if not overrides_modes(self.module):
+            return []
+        with torch.no_grad():
+            # A new adapter is zero. `load` overwrites these parameters.
+            for value in self._trainable:
+                value.add_(1)
+        set_mode(self.module, training=False)
+        names = _changed_names(self._digests, self._built.digests())
+        self.reset()
+        return names
+
+    def ready_to_load(self) -> nn.Module:
+        """Return the module. Outside of a round, first undo whatever evaluating the previous parameters changed."""
+        if not self._is_training:
+            self.reset()
+        return self.module
 
     @contextmanager
     def training(self) -> Iterator[None]:
@@ -41,14 +72,22 @@ class Instance:
         if self._trained is not None:
             self._trained.restore()
             self._trained = None
+        self._is_training = True
         with ExitStack() as on_error:
             on_error.callback(release_instance)
             yield
             on_error.pop_all()
+        self._is_training = False
 
     def reset(self) -> None:
         """Restore the unsaved state that `build_model` left."""
         self._built.restore()
+        self._unfreeze()
+
+    def _unfreeze(self) -> None:
+        """A model's own `train` or `eval` may freeze layers, but `build_model` decides which ones are saved."""
+        for value in self._trainable:
+            value.requires_grad_()
 
     def stash_unsaved(self, probe: Callable[[], torch.Tensor]) -> None:
         """Stash what training changed outside the saved tensors. Raises `ProgramError` if predictions depend on it.

@@ -6,7 +6,7 @@ This executes untrusted code. A process that runs another member's program must 
 import hashlib
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
@@ -130,7 +130,8 @@ def _initialize_lazy_layers(recipe: Recipe, module: nn.Module) -> None:
 
     if lazy_names() and not recipe.uses_load_data:
         with wrap_program_errors("the model"), torch.no_grad():
-            module.eval()(torch.zeros(2, width_of(recipe)))
+            module.eval()
+            module(torch.zeros(2, width_of(recipe)))
         module.train()
     if names := lazy_names():
         raise ProgramError(
@@ -163,39 +164,16 @@ def _buffers(module: nn.Module, *, frozen: bool) -> Iterator[tuple[str, torch.Te
     """Yield the persistent floating-point buffers of either the frozen layers or all the others."""
     persistent = module.state_dict().keys()
     for prefix, layer in module.named_modules():
-        if _is_frozen(layer) == frozen:
+        if is_frozen(layer) == frozen:
             for name, value in layer.named_buffers(prefix, recurse=False):
                 if value.is_floating_point() and name in persistent:
                     yield name, value
 
 
-def _is_frozen(layer: nn.Module) -> bool:
+def is_frozen(layer: nn.Module) -> bool:
+    """Whether the layer has parameters of its own, and none of them is trainable."""
     parameters = list(layer.parameters(recurse=False))
     return bool(parameters) and not any(value.requires_grad for value in parameters)
-
-
-@contextmanager
-def training_mode(module: nn.Module) -> Iterator[None]:
-    """Put the module in training mode. Frozen layers keep their running statistics, even after `model.train()`.
-
-    `requires_grad` flags are restored on exit, because `build_model` determines which parameters are saved.
-    """
-    module.train()
-    trainable = [(value, value.requires_grad) for value in module.parameters()]
-    frozen = [layer for layer in module.modules() if _is_frozen(layer)]
-    for layer in frozen:
-        layer.eval()
-    with ExitStack() as hooks:
-        for layer in frozen:
-            if getattr(layer, "track_running_stats", False) and not isinstance(layer, torch.jit.ScriptModule):
-                hooks.enter_context(layer.register_forward_pre_hook(_keep_statistics))
-        yield
-    for value, flag in trainable:
-        value.requires_grad_(flag)
-
-
-def _keep_statistics(layer: nn.Module, _inputs: Any) -> None:
-    layer.training = False
 
 
 def load_tensors(module: nn.Module, tensors: Mapping[str, torch.Tensor]) -> None:

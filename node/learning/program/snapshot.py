@@ -5,7 +5,7 @@ globals through modules, built-in containers and instances of the program's own 
 """
 
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from types import SimpleNamespace
 from typing import Any, Final
 
@@ -29,7 +29,7 @@ _ABSENT: Final = object()
 class Snapshot:
     """A program's unsaved state at one moment."""
 
-    def __init__(self, module: nn.Module, variables: dict[str, Any]) -> None:
+    def __init__(self, module: nn.Module, variables: dict[str, Any], always_copied: Collection[str] = ()) -> None:
         self._containers: list[tuple[str, Any, Any]] = []
         self._copied: list[tuple[str, torch.Tensor, torch.Tensor]] = []
         self._uncopied: list[tuple[str, torch.Tensor]] = []
@@ -37,6 +37,8 @@ class Snapshot:
         for name, value in _reachable(module, variables):
             if not isinstance(value, torch.Tensor):
                 self._containers.append((name, value, value.copy()))
+            elif name in always_copied:
+                self._copied.append((name, value, value.detach().clone()))
             elif isinstance(value, nn.Parameter) or value.nbytes > budget:
                 self._uncopied.append((name, value))
             else:

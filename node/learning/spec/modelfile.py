@@ -24,7 +24,7 @@ from node.learning.spec.preprocessing import (
     read_preprocessing,
     write_preprocessing,
 )
-from node.learning.spec.recipe import PARAMETERS_MAX, Start
+from node.learning.spec.recipe import PARAMETERS_MAX, PLAIN_PYTORCH_VERSION, Start, StartVersion
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
 from node.ml.ports import LearnerError
 
@@ -83,12 +83,12 @@ def write_start(tensors: Mapping[str, Floats32], frozen: str | None) -> bytes:
     return safetensors.numpy.save(dict(tensors), None if frozen is None else {FROZEN_KEY: frozen})
 
 
-def start_of(file: bytes) -> Start:
+def start_of(file: bytes, version: StartVersion = PLAIN_PYTORCH_VERSION) -> Start:
     """Return the `Start` by which a new recipe refers to this start file. Raises `LearnerError` if it is invalid."""
     data_offset, header = _read_header(file)
     frozen = header.get("__metadata__", {}).get(FROZEN_KEY)
     return Start(
-        sha256=hashlib.sha256(file).hexdigest(), values=(len(file) - data_offset) // 4, frozen=frozen, version=2
+        sha256=hashlib.sha256(file).hexdigest(), values=(len(file) - data_offset) // 4, frozen=frozen, version=version
     )
 
 

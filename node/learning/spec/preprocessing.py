@@ -170,6 +170,8 @@ def prepare(recipe: Recipe, scaling: Scaling, tensors: Shapes | None = None) -> 
     model is too large.
     """
     numeric = {name: Standardization(mean=mean, scale=scale) for name, (mean, scale) in scaling.numeric.items()}
+    if recipe.has_raw_targets:
+        numeric[recipe.label_name] = Standardization(mean=0.0, scale=1.0)
     categories = dict(scaling.categories)
     if tensors is not None:
         # The proposer built the model before any statistics existed, so every declared category has a feature.

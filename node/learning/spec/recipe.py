@@ -41,6 +41,9 @@ EXTRA_FILES_MAX: Final = 64
 SHARED_FILE_BYTES_MAX: Final = 64 << 30
 PARAMETERS_MAX: Final = 2**26
 """Limit on a model's float32 values (256 MiB)."""
+StartVersion = Literal[1, 2, 3]
+PLAIN_PYTORCH_VERSION: Final = 3
+"""The `Start` version from which programs train as in plain PyTorch."""
 WITHOUT_LABEL: Final = "remove `label` from the job and define loss(model, batch)"
 """The advice for a program whose examples or outputs do not fit the job's label."""
 SURVIVAL_NOT_PRIVATE: Final = (
@@ -130,12 +133,12 @@ class Start(StrictModel):
     """Number of float32 values in the file."""
     frozen: Sha256 | None = None
     """Digest of the frozen tensors, which must be identical at every participant."""
-    version: Literal[1, 2] = 1
-    """How a program's state is handled.
+    version: StartVersion = 1
+    """How a program is trained. Members that don't support the version cannot approve the job.
 
     Version 1 averages BatchNorm statistics, discards unsaved state and reads all examples into memory. Version 2 pools
-    the statistics, rejects programs that depend on unsaved state, and reads examples lazily. Members that don't support
-    version 2 cannot approve such a job.
+    the statistics, rejects programs that depend on unsaved state, and reads examples lazily. Version 3 needs protocol
+    version 3, and follows plain PyTorch in training mode, units, 16-bit parameters and `DataLoader` settings.
     """
     rounds: int = Field(default=0, ge=0, lt=2**31)
     """Rounds completed in earlier jobs. Learning rate schedules resume from this round."""
@@ -246,7 +249,7 @@ class Metric(StrictModel):
 class Recipe(StrictModel):
     """A job's data schema, model and training settings."""
 
-    added = ("held_out", "start", "weight", "privacy", "label", "metric", "reproducible")
+    added = ("held_out", "start", "weight", "privacy", "label", "metric", "reproducible", "standardize_targets")
 
     label: Text | Label | None = None
     """The target: the name of a 0/1 column, a categorical or numeric column, or a time and an event column.
@@ -271,6 +274,11 @@ class Recipe(StrictModel):
 
     Any noise that the program adds then gives no differential privacy. No effect with `[privacy]`. Participants need
     Lepton 0.4.0 or later.
+    """
+    standardize_targets: bool = False
+    """Whether a custom program gets a numeric label standardized and clipped, and must output such values.
+
+    By default, its targets and outputs are in the label's units. Built-in models and programs always standardize.
     """
     start: Start | None = None
     """The initial parameters. Written by `lepton job propose` for a program, and by `lepton job continue`.
@@ -311,6 +319,8 @@ class Recipe(StrictModel):
             raise ValueError(f"training: class_weights lists {unknown[0]}, which is not a class of the label")
         if self.classes and len(self.classes) < CLASSES_MIN:
             raise ValueError(f"label: needs at least {CLASSES_MIN} classes; for a 0/1 label, give only the column name")
+        if self.standardize_targets and not isinstance(self.label, Numeric):
+            raise ValueError("standardize_targets: requires a numeric label")
         if not isinstance(self.label, str) and self.training.positive_weight != 1:
             raise ValueError("training: positive_weight requires a 0/1 label")
         return self
@@ -394,6 +404,21 @@ class Recipe(StrictModel):
     def is_version_1(self) -> bool:
         """Whether the job began with `Start` version 1, whose handling of programs it keeps."""
         return self.start is not None and self.start.version == 1
+
+    @property
+    def follows_pytorch(self) -> bool:
+        """Whether the model is a program with `Start` version 3. One that isn't proposed yet counts as the latest."""
+        return isinstance(self.model, Program) and (self.start is None or self.start.version >= PLAIN_PYTORCH_VERSION)
+
+    @property
+    def next_version(self) -> StartVersion:
+        """The `Start` version for further training of this job's model, which depends on its units and modes."""
+        return PLAIN_PYTORCH_VERSION if self.follows_pytorch else 2
+
+    @property
+    def has_raw_targets(self) -> bool:
+        """Whether the label is numeric, and the model's targets and outputs are in its units."""
+        return isinstance(self.label, Numeric) and self.follows_pytorch and not self.standardize_targets
 
     @property
     def pools_statistics(self) -> bool:

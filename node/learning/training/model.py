@@ -8,7 +8,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext, suppress
 from numbers import Real
-from typing import Any, Final, assert_never
+from typing import Any, Final
 
 import numpy as np
 import torch
@@ -28,9 +28,9 @@ from node.learning.program.loader import (
     load_tensors,
     program_function,
     shared_tensors,
-    training_mode,
     wrap_program_errors,
 )
+from node.learning.program.modes import set_mode, training_mode
 from node.learning.program.seeding import seed_everything, seed_secretly
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.modelfile import finite_parameters
@@ -41,9 +41,10 @@ from node.learning.training.batchnorm import adjusted_for_pooling
 from node.learning.training.embedding import PiecewiseLinear
 from node.learning.training.forward import free_outputs, scores_of
 from node.learning.training.losses import loss_function
-from node.learning.training.optimizers import Adam, MasterWeights, Optimizer, Sgd
+from node.learning.training.master_weights import MasterWeights
 from node.learning.training.parallel import Rank, parallel_loop
 from node.learning.training.proximal import ProximalTerm
+from node.learning.training.stepping import learning_rate, scheduled_round, stepper
 from node.ml.ports import LearnerError
 
 PROBE_ROWS_MAX: Final = 32
@@ -83,22 +84,34 @@ class Network(nn.Module):
 
 def load(preprocessing: Preprocessing, parameters: bytes) -> nn.Module:
     """Return the network with these parameters loaded. Raises `LearnerError` if they are invalid."""
-    flat = torch.from_numpy(finite_parameters(preprocessing, parameters, "The base model").copy())
+    tensors = _tensors_of(preprocessing, parameters)
     network: nn.Module
     if isinstance(preprocessing.recipe.model, Program):
-        network = instance_of(preprocessing).module
+        network = instance_of(preprocessing).ready_to_load()
     else:
         network = Network(preprocessing)
-    tensors = {}
-    start = 0
-    for tensor in preprocessing.layout:
-        tensors[tensor.name] = flat[start : start + tensor.length].view(tensor.shape)
-        start += tensor.length
     load_tensors(place(network), tensors)
     return network
 
 
-def dump(preprocessing: Preprocessing, network: nn.Module) -> bytes:
+def load_for_evaluation(preprocessing: Preprocessing, parameters: bytes) -> nn.Module:
+    """Like `load`, in evaluation mode."""
+    return set_mode(load(preprocessing, parameters), training=False)
+
+
+def _tensors_of(preprocessing: Preprocessing, parameters: bytes) -> dict[str, torch.Tensor]:
+    flat = torch.from_numpy(finite_parameters(preprocessing, parameters, "The base model").copy())
+    parts = flat.split([tensor.length for tensor in preprocessing.layout])  # type: ignore[no-untyped-call]
+    return {tensor.name: part.view(tensor.shape) for tensor, part in zip(preprocessing.layout, parts, strict=True)}
+
+
+def _master_weights(preprocessing: Preprocessing, base: bytes, network: nn.Module) -> MasterWeights:
+    has_16_bits = any(value.requires_grad and value.element_size() == 2 for value in network.parameters())
+    is_exact = has_16_bits and preprocessing.recipe.follows_pytorch
+    return MasterWeights(network, _tensors_of(preprocessing, base) if is_exact else {})
+
+
+def dump(preprocessing: Preprocessing, network: nn.Module, masters: MasterWeights | None = None) -> bytes:
     """Return the network's parameters as a flat vector."""
     tensors = shared_tensors(network)
     for tensor in preprocessing.layout:
@@ -106,6 +119,8 @@ def dump(preprocessing: Preprocessing, network: nn.Module) -> bytes:
             raise ProgramError(
                 f"Training removed or reshaped `{tensor.name}`. Keep the tensors that build_model creates."
             )
+    if masters is not None and preprocessing.recipe.follows_pytorch:
+        tensors = {**tensors, **masters.results()}
     flat = torch.cat([tensors[tensor.name].reshape(-1) for tensor in preprocessing.layout])
     return flat.cpu().numpy().astype("<f4", copy=False).tobytes()
 
@@ -123,6 +138,7 @@ def train(
     add_noise: bool = True,
     rank: Rank | None = None,
     secret: str | None = None,
+    is_alone: bool = False,
 ) -> tuple[bytes, float]:
     """Run one round of local training.
 
@@ -139,6 +155,7 @@ def train(
         rank: This process's place among several that train together. See `why_one_process`.
         secret: From `round_secret`, and the same on all ranks. It makes the shuffle and all other randomness
             unpredictable. Without it, the round is reproducible unless the job is private.
+        is_alone: No other member takes part, so there are no BatchNorm statistics to pool with.
 
     Returns:
         The new parameters and the mean loss of the last epoch.
@@ -161,17 +178,19 @@ def train(
             seed_everything(int.from_bytes(hashlib.sha256(seed.encode()).digest()[:8], "big"))
         else:
             seed_secretly()
-        with training_mode(network), adjusted_for_pooling(network) if recipe.pools_statistics else nullcontext():
+        masters = _master_weights(preprocessing, base, network)
+        is_pooled = recipe.pools_statistics and not (is_alone and recipe.follows_pytorch)
+        with training_mode(network, recipe), adjusted_for_pooling(network) if is_pooled else nullcontext():
             device, rows_min = next(network.parameters()).device, _batch_rows_min(recipe, network)
             batches = Batches(recipe, features, labels, weights, seed, device, progress, rows_min=rows_min)
             if custom is not None:
                 loss = _custom_loop(custom, recipe, network, batches, training_round)
             elif rank is not None:
-                step = _stepper(recipe, network, training_round)
+                step = stepper(recipe, network, masters, training_round)
                 loss = parallel_loop(rank, recipe, network, batches, step, seed, secret_seeds=secret is not None)
             else:
-                loss = _default_loop(recipe, network, batches, training_round)
-        parameters = dump(preprocessing, network)
+                loss = _default_loop(recipe, network, batches, masters, training_round)
+        parameters = dump(preprocessing, network, masters)
         finite_parameters(preprocessing, parameters, f"After round {training_round}, the model")
         if instance is not None:
             instance.stash_unsaved(lambda: _probe(preprocessing, parameters, features))
@@ -191,12 +210,13 @@ def _train_private(
 
     recipe = preprocessing.recipe
     instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
-    with nullcontext() if instance is None else instance.training(), training_mode(network):
-        loss_of, step = loss_function(recipe), _stepper(recipe, network, training_round)
+    masters = _master_weights(preprocessing, base, network)
+    with nullcontext() if instance is None else instance.training(), training_mode(network, recipe):
+        loss_of, step = loss_function(recipe), stepper(recipe, network, masters, training_round)
         loss = train_privately(
             recipe, network, batches, loss_of, step, training_round=training_round, add_noise=add_noise
         )
-        parameters = with_base_buffers(preprocessing, dump(preprocessing, network), base)
+        parameters = with_base_buffers(preprocessing, dump(preprocessing, network, masters), base)
     if instance is not None:
         instance.reset()
     finite_parameters(preprocessing, parameters, f"After round {training_round}, the model")
@@ -213,7 +233,7 @@ def check_private_program(recipe: Recipe, rows: Rows | None = None) -> None:
 
 def _probe(preprocessing: Preprocessing, parameters: bytes, features: Features) -> torch.Tensor:
     """Compute the outputs for a few rows, with the generators seeded so that the result is repeatable."""
-    recipe, network = preprocessing.recipe, load(preprocessing, parameters).eval()
+    recipe, network = preprocessing.recipe, load_for_evaluation(preprocessing, parameters)
     count = min(PROBE_ROWS_MAX, recipe.training.batch_rows or PROBE_ROWS_MAX)
     seed_everything(0)
     ((rows, inputs),) = inputs_in_order(recipe, features[:count], next(network.parameters()).device, count)
@@ -236,9 +256,11 @@ def _batch_rows_min(recipe: Recipe, network: nn.Module) -> int:
     return 2 if any(isinstance(layer, nn.BatchNorm1d) and layer.training for layer in network.modules()) else 1
 
 
-def _default_loop(recipe: Recipe, network: nn.Module, batches: Batches, training_round: int) -> float:
+def _default_loop(
+    recipe: Recipe, network: nn.Module, batches: Batches, masters: MasterWeights, training_round: int
+) -> float:
     """Run the default training loop, and return the mean loss of the last epoch."""
-    step, loss_of = _stepper(recipe, network, training_round), loss_function(recipe)
+    step, loss_of = stepper(recipe, network, masters, training_round), loss_function(recipe)
     total = math.nan
     for epoch in range(1, recipe.training.epochs + 1):
         total = 0.0
@@ -250,7 +272,7 @@ def _default_loop(recipe: Recipe, network: nn.Module, batches: Batches, training
             total += loss.item() * len(indices)
             if not math.isfinite(total):
                 cause = batches.describe_not_finite(indices, batch.inputs)
-                raise _not_finite(f"epoch {epoch} of round {training_round}", cause)
+                raise _not_finite(recipe, f"epoch {epoch} of round {training_round}", cause)
     return total / batches.rows
 
 
@@ -259,27 +281,28 @@ def _custom_loop(
 ) -> float:
     """Run the program's `train`. Return the loss that it reports, or the loss on one batch if it returns None."""
     config = config_of(recipe) | {
-        "round": _scheduled_round(recipe, training_round),
+        "round": scheduled_round(recipe, training_round),
         "device": str(next(network.parameters()).device),
-        "learning_rate": _learning_rate(recipe, training_round),
+        "learning_rate": learning_rate(recipe, training_round),
     }
     with wrap_program_errors("train"), ProximalTerm(network, recipe.training.proximal_mu).in_torch_optimizers():
         loss = custom(network, batches, config)
     network.zero_grad()
     if loss is None:
         _, batch = next(batches.epoch(recipe.training.epochs))
-        loss = loss_function(recipe)(network.eval(), *batch)
+        loss = loss_function(recipe)(set_mode(network, training=False), *batch)
     if isinstance(loss, torch.Tensor) and loss.numel() == 1:
         loss = loss.item()
     if not isinstance(loss, Real):
         raise ProgramError(f"train must return a scalar loss or None, got {type(loss).__name__}.")
     if not math.isfinite(loss):
-        raise _not_finite(f"round {training_round}")
+        raise _not_finite(recipe, f"round {training_round}")
     return float(loss)
 
 
-def _not_finite(where: str, cause: str | None = None) -> LearnerError:
-    advice = ". Lower the learning rate." if cause is None else f": {cause}. Fix the data or load_data."
+def _not_finite(recipe: Recipe, where: str, cause: str | None = None) -> LearnerError:
+    scale = ", or set standardize_targets = true in [recipe]" if recipe.has_raw_targets else ""
+    advice = f". Lower the learning rate{scale}." if cause is None else f": {cause}. Fix the data or load_data."
     return LearnerError(f"The loss became NaN or infinite in {where}{advice}")
 
 
@@ -303,7 +326,7 @@ def predictions(preprocessing: Preprocessing, parameters: bytes, features: Featu
 
 def predict_each(preprocessing: Preprocessing, parameters: bytes, features: Features) -> Iterator[Any]:
     """Yield each row's prediction. Without a label, it is the row's part of whatever the program returns."""
-    recipe, network = preprocessing.recipe, load(preprocessing, parameters).eval()
+    recipe, network = preprocessing.recipe, load_for_evaluation(preprocessing, parameters)
     if isinstance(recipe.model, Program):
         seed_everything(recipe.seed)
     device = next(network.parameters()).device
@@ -360,48 +383,6 @@ def _plain(value: Any) -> Any:
     if isinstance(value, Mapping):
         return {str(key): _plain(part) for key, part in value.items()}
     return [_plain(part) for part in value] if isinstance(value, list | tuple) else value
-
-
-def _scheduled_round(recipe: Recipe, training_round: int) -> int:
-    """Return the round number, including the rounds of the jobs that this one continues."""
-    return training_round + (0 if recipe.start is None else recipe.start.rounds)
-
-
-def _learning_rate(recipe: Recipe, training_round: int) -> float:
-    training = recipe.training
-    return training.learning_rate * training.learning_rate_decay ** _scheduled_round(recipe, training_round)
-
-
-def _stepper(recipe: Recipe, network: nn.Module, training_round: int) -> Callable[[], None]:
-    """Return a function that applies and clears the gradients. Call this while the network holds the base model."""
-    optimizer = _optimizer(recipe, network, training_round)
-    proximal = ProximalTerm(network, recipe.training.proximal_mu)
-    trainable = [value for value in network.parameters() if value.requires_grad]
-
-    def step() -> None:
-        for value in trainable:
-            if value.grad is not None and value.grad.is_sparse:
-                value.grad = value.grad.to_dense()
-        proximal.add_gradient()
-        optimizer.step()
-
-    return step
-
-
-def _optimizer(recipe: Recipe, network: nn.Module, training_round: int) -> Optimizer:
-    training, rate = recipe.training, _learning_rate(recipe, training_round)
-    parameters: list[tuple[torch.Tensor, float]] = [
-        (value, training.weight_decay if name.endswith("weight") else 0.0)
-        for name, value in network.named_parameters()
-        if value.requires_grad
-    ]
-    match training.optimiser:
-        case "sgd":
-            return MasterWeights(parameters, lambda masters: Sgd(masters, rate, training.momentum))
-        case "adam":
-            return MasterWeights(parameters, lambda masters: Adam(masters, rate))
-        case other:
-            assert_never(other)
 
 
 def _digest(features: Features, labels: Floats | None) -> str:

@@ -5,7 +5,7 @@ checks these classes against `torch.optim.SGD` and `torch.optim.AdamW`.
 """
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final, Protocol
 
 import torch
@@ -21,29 +21,6 @@ class Optimizer(Protocol):
     def step(self) -> None:
         """Apply one update and clear the gradients."""
         ...
-
-
-class MasterWeights:
-    """Runs an optimizer on float32 copies of 16-bit parameters (Micikevicius et al. 2018, "Mixed Precision Training").
-
-    In 16 bits, small steps would round to nothing, and Adam's epsilon would underflow.
-    """
-
-    def __init__(
-        self,
-        parameters: Sequence[tuple[torch.Tensor, float]],
-        create: Callable[[Sequence[tuple[torch.Tensor, float]]], Optimizer],
-    ) -> None:
-        """`parameters` are pairs of tensor and weight decay."""
-        self._masters = {value: value.detach().float() for value, _ in parameters if value.element_size() == 2}
-        self._optimizer = create([(self._masters.get(value, value), decay) for value, decay in parameters])
-
-    def step(self) -> None:
-        for value, master in self._masters.items():
-            master.grad, value.grad = None if value.grad is None else value.grad.float(), None
-        self._optimizer.step()
-        for value, master in self._masters.items():
-            value.detach().copy_(master)
 
 
 class Sgd:
@@ -78,17 +55,18 @@ class Adam:
         self._rate = rate
         self._means = [torch.zeros_like(value) for value, _ in parameters]
         self._squares = [torch.zeros_like(value) for value, _ in parameters]
-        self._steps = 0
+        self._steps = [0] * len(parameters)
 
     @torch.no_grad()
     def step(self) -> None:
-        self._steps += 1
-        size = self._rate / (1 - _BETA_1**self._steps)
-        correction = math.sqrt(1 - _BETA_2**self._steps)
-        for (value, decay), mean, square in zip(self._parameters, self._means, self._squares, strict=True):
+        for index, (value, decay) in enumerate(self._parameters):
             if value.grad is None:
                 # The parameter was not used in this batch.
                 continue
+            self._steps[index] += 1
+            mean, square = self._means[index], self._squares[index]
+            size = self._rate / (1 - _BETA_1 ** self._steps[index])
+            correction = math.sqrt(1 - _BETA_2 ** self._steps[index])
             value.mul_(1 - self._rate * decay)
             mean.lerp_(value.grad, 1 - _BETA_1)
             square.mul_(_BETA_2).addcmul_(value.grad, value.grad, value=1 - _BETA_2)

@@ -16,7 +16,8 @@ from torch.nn.modules.batchnorm import _BatchNorm
 
 from node.learning.data.batches import Batches
 from node.learning.data.table import Rows
-from node.learning.program.loader import ProgramError, format_names, program_function, training_mode
+from node.learning.program.loader import ProgramError, format_names, program_function
+from node.learning.program.modes import training_mode
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.preprocessing import width_of
 from node.learning.spec.recipe import Recipe
@@ -39,7 +40,7 @@ def require_private(recipe: Recipe, network: nn.Module, loss_of: Loss, rows: Row
     for name, reason in _FUNCTIONS_REJECTED.items():
         if program_function(recipe, name) is not None:
             raise _incompatible(f"it defines `{name}`, and {reason}. Remove the function")
-    with training_mode(network):
+    with training_mode(network, recipe):
         _require_supported_layers(network)
         if (batches := _probe_batches(recipe, rows)) is None:
             return

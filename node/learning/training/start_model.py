@@ -6,10 +6,12 @@ proposer runs that initialization, and it distributes the result as a start file
 
 import numpy as np
 
+from node.learning.program.catalog import is_builtin
 from node.learning.program.instance import build_reproducibly
 from node.learning.program.loader import format_names, frozen_digests, shared_tensors
+from node.learning.spec.columns import Numeric
 from node.learning.spec.modelfile import start_of, write_start
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Program, Recipe, StartVersion
 from node.learning.training.model import check_private_program
 from node.ml.ports import LearnerError
 
@@ -30,9 +32,18 @@ def build_start_file(recipe: Recipe) -> bytes:
     return write_start(tensors, frozen)
 
 
-def with_start_file(recipe: Recipe) -> tuple[Recipe, bytes]:
+def with_start(recipe: Recipe, file: bytes, version: StartVersion) -> Recipe:
+    """Return a program's recipe for a new job of this version, which begins with this start file."""
+    assert isinstance(recipe.model, Program)
+    is_asked = recipe.standardize_targets or (is_builtin(recipe.model) and isinstance(recipe.label, Numeric))
+    # Earlier versions always standardize, and their daemons don't know the field.
+    standardize = is_asked and version >= PLAIN_PYTORCH_VERSION
+    return recipe.model_copy(update={"start": start_of(file, version), "standardize_targets": standardize})
+
+
+def with_start_file(recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSION) -> tuple[Recipe, bytes]:
     """Return the recipe and a new start file if its program needs one, otherwise the unchanged recipe and b""."""
     if not isinstance(recipe.model, Program) or recipe.start is not None:
         return recipe, b""
     file = build_start_file(recipe)
-    return recipe.model_copy(update={"start": start_of(file)}), file
+    return with_start(recipe, file, version), file

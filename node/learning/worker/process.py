@@ -154,6 +154,7 @@ class Worker:
             progress=lambda line: self._reply({"kind": "progress", "line": line}, []),
             rank=rank,
             secret=header["secret"],
+            is_alone=header.get("partition") == "0/1",
         )
 
     def _dry_run(self, header: dict[str, Any], recipe: bytes) -> None:

@@ -100,7 +100,7 @@ async def test_digests_are_unchanged(tmp_path, monkeypatch, name):
     recipe = {
         "model": {"kind": "program", "source": "# a model"},
         "training": {"epochs": 1, "batch_rows": 8, "optimiser": "sgd", "learning_rate": 0.1},
-        "start": start_of(start).model_dump(),
+        "start": start_of(start, 2).model_dump(),
         "seed": 0,
     }
     count = 5 if name == "median" else 4

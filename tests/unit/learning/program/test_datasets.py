@@ -189,10 +189,10 @@ build_model = lambda config: model(lambda self, x: linear(self, x) * scale())"""
     assert not scale().is_inference()
 
 
-def test_regression_targets_are_standardized_as_they_are_read(tmp_path):
+def test_regression_targets_are_standardized_if_the_job_asks(tmp_path):
     source = "load_data = lambda path, config: Items(lambda i: (X[i], 5000 + 300 * X[i, 0]))"
 
-    trial = try_job(recipe(source, label={"kind": "numeric", "name": "y"}), tmp_path, 4)
+    trial = try_job(recipe(source, label={"kind": "numeric", "name": "y"}, standardize_targets=True), tmp_path, 4)
 
     assert trial.held_out.r_squared > 0.9
 
