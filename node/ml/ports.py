@@ -54,6 +54,8 @@ class Trained:
     """Mean training loss over the last local epoch, without the weight decay term."""
     evaluation: Evaluation | None = None
     """The base model's metrics on this member's held-out rows; None if the recipe has no holdout."""
+    warnings: tuple[str, ...] = ()
+    """Local only: problems that did not fail the round, such as rows that a private job counted as zero."""
 
 
 class LearnerError(ExplainedError):

@@ -94,6 +94,7 @@ class FakeLearner:
         self.length = length
         self.error = ""
         self.trainings = 0
+        self.warnings: tuple[str, ...] = ()
         self.closed: list[Digest] = []
         self.began = asyncio.Event()
         """A training has begun."""
@@ -161,7 +162,7 @@ class FakeLearner:
         await self.gate.wait()
         await _pause(self.takes_s)
         new = np.frombuffer(base, dtype="<f4") + self.update(training_round)
-        return Trained(new.astype("<f4").tobytes(), 0.5, self._evaluation(training_round - 1))
+        return Trained(new.astype("<f4").tobytes(), 0.5, self._evaluation(training_round - 1), self.warnings)
 
     async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
         """See `Learner`."""

@@ -1,6 +1,6 @@
 """Local-only and centralized baselines, for comparison with a federated model."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from node.base.types import OrgId
@@ -15,6 +15,7 @@ from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
+from node.learning.training.private_gradients import FailedRows
 from node.learning.training.start_model import with_start_file
 
 
@@ -48,6 +49,7 @@ def train_rounds(
     *,
     add_noise: bool = True,
     secret_seeds: bool = False,
+    on_failed_rows: Callable[[FailedRows], None] = lambda _failed: None,
 ) -> Iterator[bytes]:
     """Train without aggregation, and yield the parameters after each round. Raises `LearnerError`.
 
@@ -66,5 +68,6 @@ def train_rounds(
             add_noise=add_noise,
             secret=round_secret(preprocessing.recipe) if secret_seeds else None,
             is_alone=True,
+            on_failed_rows=on_failed_rows,
         )
         yield parameters

@@ -35,6 +35,7 @@ from node.learning.spec.recipe import Program, Recipe
 from node.learning.spec.statistics import Blob, Scaling, categories_of, combine, read_blob
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import check_private_program, predict_each
+from node.learning.training.private_gradients import FailedRows
 from node.learning.training.start_model import with_start_file
 from node.ml.ports import LearnerError
 from node.ml.precision import TensorPrecision, precision_notes, precision_report
@@ -110,7 +111,11 @@ def try_job(
     if evaluates := isinstance(recipe.model, Program) and bool(recipe.held_out):
         evaluate_rows(preprocessing, initial, test_rows)
     parameters, norm, round_s, started_s = initial, 0.0, 0.0, time.monotonic()
-    for number, trained in enumerate(train_rounds(preprocessing, parameters, features, labels, rounds, weights), 1):
+    failures: list[FailedRows] = []
+    models = train_rounds(preprocessing, parameters, features, labels, rounds, weights, on_failed_rows=failures.append)
+    for number, trained in enumerate(models, 1):
+        if failures and failures[-1].count == failures[-1].rows:
+            raise LearnerError(str(failures[-1]))
         base, new = np.frombuffer(parameters, "<f4"), np.frombuffer(trained, "<f4")
         if max_update is not None:
             sizes = [(tensor.name, tensor.length) for tensor in preprocessing.layout]
@@ -131,6 +136,7 @@ def try_job(
         without_noise = evaluate_rows(preprocessing, noiseless, test_rows)
     notes = [*summary["reading"], *summary["notes"], *(precision_notes(precision, max_update) if max_update else ())]
     notes += delta_warnings(recipe_json, summary["rows"])
+    notes += [str(failed) for failed in failures[-1:]]
     if isinstance(recipe.model, Program) and rows.labels is not None:
         outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, test_rows)))
         notes += probability_warnings(recipe, outputs)

@@ -43,6 +43,9 @@ from node.learning.training.forward import free_outputs, scores_of
 from node.learning.training.losses import loss_function
 from node.learning.training.master_weights import MasterWeights
 from node.learning.training.parallel import Rank, parallel_loop
+from node.learning.training.private import train_privately, with_base_buffers
+from node.learning.training.private_checks import require_private
+from node.learning.training.private_gradients import FailedRows
 from node.learning.training.proximal import ProximalTerm
 from node.learning.training.stepping import learning_rate, scheduled_round, stepper
 from node.ml.ports import LearnerError
@@ -139,6 +142,7 @@ def train(
     rank: Rank | None = None,
     secret: str | None = None,
     is_alone: bool = False,
+    on_failed_rows: Callable[[FailedRows], None] = lambda _failed: None,
 ) -> tuple[bytes, float]:
     """Run one round of local training.
 
@@ -156,6 +160,7 @@ def train(
         secret: From `round_secret`, and the same on all ranks. It makes the shuffle and all other randomness
             unpredictable. Without it, the round is reproducible unless the job is private.
         is_alone: No other member takes part, so there are no BatchNorm statistics to pool with.
+        on_failed_rows: Called if rows of a private job counted as zero, because the program failed on them.
 
     Returns:
         The new parameters and the mean loss of the last epoch.
@@ -167,7 +172,7 @@ def train(
     if recipe.privacy is not None:
         network = load(preprocessing, base)
         batches = Batches(recipe, features, labels, weights, "", next(network.parameters()).device, progress)
-        return _train_private(preprocessing, base, network, batches, training_round, add_noise)
+        return _train_private(preprocessing, base, network, batches, training_round, add_noise, on_failed_rows)
     seed = f"{recipe.seed} {stream} {training_round} {_digest(features, labels)}{secret or ''}"
     instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
     with nullcontext() if instance is None else instance.training():
@@ -204,19 +209,20 @@ def _train_private(
     batches: Batches,
     training_round: int,
     add_noise: bool,
+    on_failed_rows: Callable[[FailedRows], None],
 ) -> tuple[bytes, float]:
     """Run one round of a private job. Only the noisy steps affect the result, or carry over to the next round."""
-    from node.learning.training.private import train_privately, with_base_buffers
-
     recipe = preprocessing.recipe
     instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
     masters = _master_weights(preprocessing, base, network)
     with nullcontext() if instance is None else instance.training(), training_mode(network, recipe):
         loss_of, step = loss_function(recipe), stepper(recipe, network, masters, training_round)
-        loss = train_privately(
+        loss, failed = train_privately(
             recipe, network, batches, loss_of, step, training_round=training_round, add_noise=add_noise
         )
         parameters = with_base_buffers(preprocessing, dump(preprocessing, network, masters), base)
+    if failed is not None:
+        on_failed_rows(failed)
     if instance is not None:
         instance.reset()
     finite_parameters(preprocessing, parameters, f"After round {training_round}, the model")
@@ -226,8 +232,6 @@ def _train_private(
 def check_private_program(recipe: Recipe, rows: Rows | None = None) -> None:
     """Raise `ProgramError` if the job is private and its program is unfit for that. Pass `rows` if they are loaded."""
     if recipe.privacy is not None and isinstance(recipe.model, Program):
-        from node.learning.training.private_checks import require_private
-
         require_private(recipe, build(recipe), loss_function(recipe), rows)
 
 

@@ -118,8 +118,10 @@ class TrainReply(StrictModel):
     metrics: EvaluationMessage | None = None
     notes: Notes = ()
     """For the job's log."""
+    warnings: Notes = ()
+    """For the member's status."""
 
-    added = ("notes",)
+    added = ("notes", "warnings")
 
 
 class LoadReply(StrictModel):

@@ -129,17 +129,19 @@ class Worker:
     def _train(self, header: dict[str, Any], preprocessing_json: bytes, base: bytes) -> None:
         dataset = self._load_on_all_ranks(header, preprocessing_json)
         if self._rank is not None:
-            self._train_as(header, dataset, base, self._rank)
+            self._train_as(header, dataset, base, lambda _warning: None, self._rank)
             return
         # All ranks must draw the same batches, so they share this one's secret.
         header = {**header, "secret": round_secret(dataset.preprocessing.recipe)}
-        train_as = partial(self._train_as, header, dataset, base)
+        warnings: list[str] = []
+        train_as = partial(self._train_as, header, dataset, base, warnings.append)
         metrics = _evaluate(dataset, base)
         parameters, loss = self._ranks.train(header, [preprocessing_json, base], train_as)
-        self._reply({"kind": "done", "loss": loss, "metrics": metrics, "notes": self._ranks.take_notes()}, [parameters])
+        reply = {"kind": "done", "loss": loss, "metrics": metrics, "notes": self._ranks.take_notes()}
+        self._reply(reply | {"warnings": warnings}, [parameters])
 
     def _train_as(
-        self, header: dict[str, Any], dataset: _Dataset, base: bytes, rank: Rank | None
+        self, header: dict[str, Any], dataset: _Dataset, base: bytes, warn: Callable[[str], None], rank: Rank | None
     ) -> tuple[bytes, float]:
         if rank is not None:
             join(rank)
@@ -155,6 +157,7 @@ class Worker:
             rank=rank,
             secret=header["secret"],
             is_alone=header.get("partition") == "0/1",
+            on_failed_rows=lambda failed: warn(str(failed)),
         )
 
     def _dry_run(self, header: dict[str, Any], recipe: bytes) -> None:

@@ -29,7 +29,6 @@ PRELOADED = (
     "node.app.daemon.main",
     "node.learning.worker.process",
     "node.web",
-    "opacus",
     "rich.console",
     "rich.table",
     "typer",

@@ -57,7 +57,7 @@ class FedAvg(Algorithm):
         if trained.evaluation is not None:
             await site.record_metrics(trained.evaluation)
         quantizer, notes = await asyncio.to_thread(self._quantize, state, flat(trained.parameters), record, site)
-        site.warn(notes)
+        site.warn([*trained.warnings, *notes])
         return quantizer
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:

@@ -154,6 +154,17 @@ async def test_the_key_is_encrypted_and_survives_a_rotation_but_not_damage(tmp_p
         keys.private_key(job, public)
 
 
+async def test_training_warnings_appear_only_in_the_members_own_status(tmp_path):
+    async with secure_world(tmp_path) as world:
+        world.members["m0"].learner.warnings = ("2 of 9 rows failed",)
+        world.approve(ROWS)
+        await world.finished()
+
+        notes = {org: member.engine.status()["notes"] for org, member in world.members.items()}
+        assert notes.pop("m0") == ["Round 1: 2 of 9 rows failed"]
+        assert not any(notes.values())
+
+
 async def test_clipping_is_reported_only_in_the_members_own_status(tmp_path):
     async with secure_world(tmp_path, max_update=0.25) as world:
         world.approve(ROWS)
