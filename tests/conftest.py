@@ -1,14 +1,19 @@
 """Process-wide settings for all tests."""
 
+import os
 import signal
 import sys
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+from node.base.collector import permanent_imports
 from tests.tools import cheap_keys
-from tests.tools.forking.client import LAUNCHER
+from tests.tools.forking.client import FORK_TASKS_VARIABLE, LAUNCHER
 
+# The pytest processes share the cores, and OpenMP's threads spin while they wait for each other.
+os.environ.setdefault("OMP_NUM_THREADS", "1")
 cheap_keys.install()
 LAUNCHER.install()
 
@@ -28,6 +33,13 @@ def pytest_addoption(parser):
     parser.addoption("--long", action="store_true", help="run the tests marked long, instead of the others")
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    # Otherwise every full garbage collection walks all imported modules and collected tests.
+    with permanent_imports():
+        return (yield)
+
+
 def pytest_collection_modifyitems(config, items):
     selected, deselected = [], []
     for item in items:
@@ -42,6 +54,28 @@ def pytest_runtest_setup(item):
     # The files that other scripts run, such as tests/sandbox, have no `test_` prefix and test real deployments.
     is_in_suite = item.path.name.startswith("test_") and item.path.parent.name != "flower"
     LAUNCHER.is_enabled = sys.platform == "linux" and is_in_suite and item.get_closest_marker("real_exec") is None
+
+
+@pytest.fixture(scope="session")
+def path_without_bubblewrap(tmp_path_factory):
+    """A folder with links to every command on the PATH but `bwrap`."""
+    folder = tmp_path_factory.mktemp("bin")
+    commands = {path.name: path for entry in reversed(os.get_exec_path()) for path in Path(entry).absolute().glob("*")}
+    for name in commands.keys() - {"bwrap"}:
+        (folder / name).symlink_to(commands[name])
+    return folder
+
+
+@pytest.fixture
+def forked_tasks(monkeypatch):
+    """Task processes that need no sandbox are forked too."""
+    monkeypatch.setenv(FORK_TASKS_VARIABLE, "1")
+
+
+@pytest.fixture
+def forked_programs(monkeypatch, path_without_bubblewrap, forked_tasks):
+    """Hides bubblewrap, so that members with `unconfined = true` fork the processes of all programs."""
+    monkeypatch.setenv("PATH", str(path_without_bubblewrap))
 
 
 def pytest_sessionfinish():

@@ -19,7 +19,7 @@ from node.app.folder.settings import read_settings
 from node.edge.transport import free_port
 from node.ledger.protocol import LATEST
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
 
 ARCHIVES = Path(__file__).parent / "released"
 MEMBERS = ("budapest", "cleveland", "long_beach", "zurich_basel")

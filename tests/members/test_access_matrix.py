@@ -275,6 +275,7 @@ async def task_succeeds(net, name, program, folder, *, approved):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_programs")
 @pytest.mark.parametrize(
     ("protocol", "approved", "skipped"),
     [(1, False, ()), (2, True, REPEATED), long(2, True, ())],

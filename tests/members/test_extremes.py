@@ -32,7 +32,7 @@ from tests.tools.extremes import ExtremeMember
 from tests.tools.proposals import proposal
 from tests.tools.variants import long
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
 
 HONEST, EXTREME = ("ada", "bob", "cid"), "mal"
 HOUR_MS = 3_600_000

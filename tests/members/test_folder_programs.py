@@ -26,7 +26,7 @@ from node.testing.cluster import Cluster
 from tests.tools.proposals import encoded_proposal
 from tests.unit.programs.test_bundle import write
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
 
 WEIGHTS = random.Random(0).randbytes(2 * PIECE_BYTES + 5)
 DIGEST = Digest(hashlib.sha256(WEIGHTS).digest())

@@ -29,9 +29,12 @@ TITLE = "fork-server"
 """The command line of a server."""
 COMMAND = ["-P", "-m", "node.cli"]
 WORKER = ["-P", "-m", "node.programs.background", "node.learning.worker.process"]
+TASK = ["-P", "-m", "node.programs.background", "node.edge.compute.child"]
+FORK_TASKS_VARIABLE = "LEPTON_TEST_FORK_TASKS"
+"""Task processes are forked only while this is set, because the server's modules count against their memory limit."""
 TITLE_BYTES_MAX = 4096
 _PR_SET_CHILD_SUBREAPER = 36
-_READ_AT_STARTUP = ("PYTHON", "LD_", "MALLOC_", "LC_", "LANG", "TZ", "OMP_", "ARROW_", "TORCH_", "PYTORCH_", "CUDA_")
+_READ_AT_STARTUP = ("PYTHON", "LD_", "MALLOC_", "LC_", "LANG", "TZ", "OMP_", "ARROW_", "TORCH_", "PYTORCH_")
 """Prefixes of the variables that a fork cannot change, because the interpreter or a library has already read them."""
 _ENVIRONMENT = {
     **os.environ,
@@ -199,7 +202,8 @@ def _can_fork(words: list[str], environment: Mapping[str, str]) -> bool:
         return False
     startup = {name: value for name, value in environment.items() if name.startswith(_READ_AT_STARTUP)}
     startup.pop("PYTHONPATH", None)
-    return startup.items() <= _ENVIRONMENT.items() and (words[1:4] == COMMAND or words[1:] == WORKER)
+    is_task = words[1:] == TASK and FORK_TASKS_VARIABLE in os.environ
+    return startup.items() <= _ENVIRONMENT.items() and (words[1:4] == COMMAND or words[1:] == WORKER or is_task)
 
 
 def _request(words: list[str], given: Mapping[str, Any]) -> Request:
