@@ -3,6 +3,7 @@
 import subprocess
 import sys
 
+import pytest
 from typer.testing import CliRunner
 
 from node.cli.main import lepton
@@ -28,6 +29,7 @@ except FileError as error:
 """
 
 
+@pytest.mark.slow
 def test_a_daemon_that_has_its_keys_open_keeps_no_passphrase(tmp_path):
     """It opens the organisation key too, which lies in the same folder."""
     secret, member = tmp_path / "passphrase", tmp_path / "ada"

@@ -239,6 +239,7 @@ def test_who_is_behind_can_follow_though_all_have_pruned(tmp_path: Path) -> None
     assert SnapshotFiles(member.folder.snapshots).heights() == first  # It serves as long as it reaches the blocks.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "height"),
     [

@@ -15,6 +15,8 @@ from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import predict
 from node.learning.spec.job import JobSpec
 
+pytestmark = pytest.mark.slow
+
 
 def write(folder, **columns):
     rows = [",".join(map(str, row)) for row in zip(*columns.values(), strict=True)]

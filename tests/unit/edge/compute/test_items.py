@@ -48,6 +48,7 @@ def run(item, data, config):
     assert (tmp_path / "1" / "lines.txt").read_text() == "item 1"
 
 
+@pytest.mark.slow
 async def test_an_item_draws_the_same_numbers_in_any_process_and_other_ones_than_its_neighbours():
     draws = "[random.random(), np.random.rand(), np.random.default_rng().random(), torch.rand(1).item()]"
     early = DRAWS.format(above="import numpy as np, torch", inside="", draws=draws)

@@ -80,6 +80,7 @@ async def test_a_peer_that_goes_and_comes_back_leaves_no_channel_call_or_socket(
         assert await come_up(b) == ONE_WAY
 
 
+@pytest.mark.slow
 async def test_links_that_were_ended_on_our_side_leave_nothing(parties):
     a, b = await parties.network("a", "b")
     ports = (a.transport.bound_port, b.transport.bound_port)

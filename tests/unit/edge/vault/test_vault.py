@@ -193,6 +193,7 @@ def test_a_large_file_of_which_no_row_fits_is_refused_without_having_all_of_it_i
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a.npz", "a.parquet"])
 def test_a_damaged_file_is_refused_unless_its_content_is_intact(tmp_path: Path, name: str) -> None:
     path = tmp_path / name

@@ -148,6 +148,7 @@ def combine(results, config):
     assert len(set(end["value"].values())) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "source",
     [

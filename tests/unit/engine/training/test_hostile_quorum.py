@@ -288,6 +288,7 @@ async def test_a_model_with_another_recipe_is_rejected(tmp_path, kind, paths):
             assert f"differs from the approved one in: {path.partition('.')[0]}." in status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", sample(KINDS, "plain", "private", "continued", "program"))
 async def test_a_model_with_another_preprocessing_is_rejected(tmp_path, kind):
     for name in PREPROCESSING_CHANGES:

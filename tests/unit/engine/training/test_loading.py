@@ -109,6 +109,7 @@ async def test_a_job_that_would_fail_without_slow_members_waits_for_them(tmp_pat
         assert world.record(1).candidates == tuple(world.orgs)
 
 
+@pytest.mark.slow
 async def test_a_load_that_hangs_is_stopped_reported_and_retried(tmp_path):
     async with paced(tmp_path, takes_s=100) as world:
         stuck = world.members["m0"]

@@ -11,7 +11,7 @@ from node.engine.training.engine import LINGER_DEADLINES
 from node.ledger.contracts.training import JobView, Phase, Stop
 from tests.tools.training import TrainingWorld
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
 
 LENGTH = 100_000
 MODEL_BYTES = 4 * LENGTH
@@ -32,7 +32,6 @@ async def idle(world):
     await asyncio.sleep(LINGER_DEADLINES * world.terms.progress_deadline_ms / 1000 + 1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_dropped", [False, True])
 async def test_finished_rounds_and_jobs_are_freed(tmp_path, used_bytes, is_dropped):
     async with TrainingWorld(tmp_path, 3, length=LENGTH, rounds=6, minimum=2) as world:

@@ -9,7 +9,7 @@ from node.ledger.contracts.training import Phase
 from tests.tools.training import TrainingWorld
 from tests.tools.variants import sample
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
 
 DEADLINE_S = 5
 GATHERING = ((1, Phase.CLOSING), (2, Phase.COMMITTING))
@@ -42,7 +42,6 @@ async def test_a_member_that_was_dropped_contributes_from_its_return_on(tmp_path
         assert world.record(first).candidates == tuple(world.orgs)
 
 
-@pytest.mark.slow
 async def test_a_member_that_still_gathers_the_sums_when_the_others_have_gone_on_is_waited_for(tmp_path):
     async with TrainingWorld(tmp_path, 4, length=2_200_000, progress_deadline_ms=1_000 * DEADLINE_S) as world:
         slow = world.members[world.orgs[3]]
@@ -57,7 +56,6 @@ async def test_a_member_that_still_gathers_the_sums_when_the_others_have_gone_on
         assert world.record(2).candidates == tuple(world.orgs)
 
 
-@pytest.mark.slow
 async def test_requests_that_were_sent_early_in_vain_never_fill_a_link(tmp_path):
     async with TrainingWorld(tmp_path, 4, rounds=100, progress_deadline_ms=1_000 * DEADLINE_S) as world:
         world.delay = lambda org: 0.01

@@ -21,7 +21,7 @@ from node.engine.training.secure.pieces import RevealRequest, SharesRequest
 from node.ledger.contracts.training import Aggregation, Phase, Rule
 from tests.tools.training import TrainingWorld
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
 
 M0, M1, M2 = OrgId("m0"), OrgId("m1"), OrgId("m2")
 LIMITED = Aggregation(max_update_billionths=4 * 10**9)
@@ -140,7 +140,6 @@ async def test_a_round_that_needs_the_member_pauses_and_says_why(tmp_path, kind,
             assert note in approvals.notes(world.job)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "number", "fault"),
     [

@@ -33,6 +33,8 @@ from node.learning.training.model import predictions
 from node.learning.worker import one_shot
 from node.ml.ports import LearnerError
 
+pytestmark = pytest.mark.slow
+
 KEY = b"a member's split key"
 LABELS = {
     "binary": "ill",
@@ -93,7 +95,6 @@ def split_of(content, data):
     return JobSplit(KEY.hex(), len(mask) if parsed.privacy else int((~mask).sum()), int(mask.sum())), mask
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", LABELS)
 def test_a_member_with_its_own_distribution_gains_from_fine_tuning(tmp_path, kind):
     model, data = shared_model(tmp_path, recipe(kind)), table(tmp_path / "own.csv", 600, slope=2)
@@ -287,7 +288,6 @@ async def test_another_members_data_set_is_not_used_outside_its_job(tmp_path):
         await approved_rows(session, job, {}).__aenter__()
 
 
-@pytest.mark.slow
 def test_a_program_with_its_own_metric_and_a_data_folder_runs_in_a_worker(tmp_path, monkeypatch):
     monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
     inputs = torch.linspace(-1, 1, 400)

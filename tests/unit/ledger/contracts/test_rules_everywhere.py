@@ -4,11 +4,14 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from node.ledger.contracts.rules import compiled
 from tests.tools import ROOT
 from tests.tools.bench.ruled import ruled_chain
 
 
+@pytest.mark.slow
 def test_decisions_are_the_same_under_any_hash_seed() -> None:
     running = [
         subprocess.Popen(
