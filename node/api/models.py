@@ -62,6 +62,8 @@ class Predictions:
     """A description of each output column."""
     source: Path | None = None
     """The file or folder that was read."""
+    is_opaque: bool = False
+    """Whether the model's program read `source`, which then need not be a table, whatever its suffix."""
 
     def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
         """Write the predictions to a .csv, .xlsx, .parquet, .npy or .npz file. Returns any warnings.
@@ -70,6 +72,7 @@ class Predictions:
         """
         from node.learning.evaluation.outputs import ARRAY_SUFFIXES, write_arrays
         from node.learning.evaluation.predict import write_columns, write_with_predictions
+        from node.tables import TableError
 
         if Path(out).suffix.lower() in ARRAY_SUFFIXES:
             write_arrays(self.answers, Path(out))
@@ -79,7 +82,13 @@ class Predictions:
         source = self.source if self.source is not None and not Path(data).exists() else Path(data)
         if self.source is not None and (source.is_dir() or source.suffix.lower() not in TABLE_KINDS):
             return write_columns(self.columns, Path(out))
-        return write_with_predictions(self.columns, source, Path(out), read_as)
+        try:
+            return write_with_predictions(self.columns, source, Path(out), read_as)
+        except TableError:
+            if not self.is_opaque:
+                raise
+        note = f"wrote only the predictions: they cannot be added to {source.name} as columns of a table"
+        return note, *write_columns(self.columns, Path(out))
 
 
 class Models:
@@ -134,7 +143,8 @@ class Models:
             predictions = predict_fn(content, source, self._session.say, accepted=accept_range, read_as=read_as)
             columns = columns_of(predictions, content)
             meanings = {name: meaning for name, meaning in column_descriptions(content).items() if name in columns}
-            return Predictions(predictions, columns, meanings, source)
+            is_opaque = JobSpec.within(open_model(content)[0]).loads_data
+            return Predictions(predictions, columns, meanings, source, is_opaque)
 
         return await run_in_thread(run_prediction)
 

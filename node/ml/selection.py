@@ -20,6 +20,10 @@ METRIC_NAME: Final = r"^[A-Za-z0-9_][A-Za-z0-9_ .@/%+()-]{0,63}$"
 LOSS: Final = "loss"
 _PROPORTIONS: Final = ("auc", "accuracy", "f1", "calibration_error", "r_squared", C_INDEX)
 _UNBOUNDED: Final = (LOSS, "log_loss", "mean_error")
+_DIRECTIONS: Final = {
+    **dict.fromkeys(("auc", "accuracy", "f1", "r_squared", C_INDEX), "maximize"),
+    **dict.fromkeys((*_UNBOUNDED, "calibration_error"), "minimize"),
+}
 _RATIO: Final = 1.02
 _MAGNITUDE_MIN: Final = 1e-30
 _LOG_STEPS_MAX: Final = 7000
@@ -97,6 +101,23 @@ def selection_of(recipe: Any) -> Selection:
         case {"kind": "survival"}:
             return Selection(C_INDEX, True, (0, 1))
     return Selection("auc", True, (0, 1))
+
+
+def right_direction(selection: Selection) -> str | None:
+    """The direction that a built-in metric or the loss needs, if the selection has the opposite one."""
+    direction = _DIRECTIONS.get(selection.name)
+    return None if selection.maximize == (direction == "maximize") else direction
+
+
+def direction_problem(selection: Selection) -> str | None:
+    """Why a job would select its worst model, or None. It applies to new jobs, and never to stored ones."""
+    if (direction := right_direction(selection)) is None:
+        return None
+    better = "lower" if selection.maximize else "higher"
+    return (
+        f"metric would select the worst model: {better} is better for `{selection.name}`, so it needs "
+        f'direction = "{direction}"'
+    )
 
 
 def resolution_notes(selection: Selection) -> list[str]:

@@ -140,7 +140,7 @@ async def _approval(member: Member, job: Job, org: str) -> dict[str, Any] | None
     return {
         "is_asked": is_asked,
         "usable": usable,
-        "folders": member.programs.data_folders() if program and not spec.has_columns else [],
+        "folders": member.programs.data_folders() if spec.loads_data else [],
         "download": format_bytes(sum(program.shared.values())) if is_asked and program and program.shared else "",
         "charges": await _charges(member, job["id"], usable) if is_asked else [],
         "program": await _program_to_review(member, job),

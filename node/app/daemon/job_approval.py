@@ -23,6 +23,7 @@ from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.engine.training.short_ids import SHORT_ID_DIGITS, twin_of
 from node.engine.training.sitting_out import pause_notes
 from node.learning.data.range_errors import require_ranges
+from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import delta_warnings
 from node.ledger.contracts import sharing
 from node.ledger.contracts.agreements import Operation
@@ -32,6 +33,7 @@ from node.ledger.contracts.training.early_start import NOT_APPROVED
 from node.ledger.messages import refusal_message
 from node.ledger.system import head
 from node.ml.ports import Learner, LearnerError, Statistics
+from node.ml.selection import direction_problem
 from node.operator import OperatorRefusal
 
 DASK_NOTE = "this job trains on your Dask cluster, whose scheduler and worker see your rows"
@@ -133,7 +135,8 @@ class Approvals:
         if registered:
             grant = None if own else self._find_grant(data, version, requested, job.terms.purpose)
             used = (Used(data, registered[version.root], grant),)
-        selection = SelectedDataSet(data, version.number, version.root)
+        is_opaque = JobSpec.lenient(job.terms.recipe).loads_data
+        selection = SelectedDataSet(data, version.number, version.root, is_opaque=is_opaque)
         try:
             path = await self._rows.choose(job.id, selection)
             await self._require_no_bypass(path, (data,))
@@ -155,7 +158,7 @@ class Approvals:
         if approved is None:
             if job.state is not JobState.PROPOSED or self._org not in job.terms.participants:
                 return ()
-            why = self._egress.why_not(job)
+            why = _why_wrong_direction(job) or self._egress.why_not(job)
             return (*([why] if why else self._egress.warnings(job)), *partition_notes(self._state, job, self._org))
         try:
             selection = read_selection(self._folder.approvals, job.id, approved)
@@ -169,13 +172,13 @@ class Approvals:
             raise OperatorRefusal("you have approved this job already; it starts when all participants approve it")
 
     def _require_acceptable(self, job: JobView) -> None:
-        """Reject a job that shares its short id, misstates its privacy or violates the egress policy."""
+        """Reject a job that shares its short id, misstates its privacy or metric, or violates the egress policy."""
         if (twin := twin_of(self._state, job.id)) is not None:
             raise OperatorRefusal(
                 f"the id of job {twin} begins with the same {SHORT_ID_DIGITS} digits, so the two jobs would share "
                 "files. That does not happen by chance: refuse both, and ask their proposer for an explanation"
             )
-        if (why := why_inconsistent(job) or self._egress.why_not(job)) is not None:
+        if (why := why_inconsistent(job) or _why_wrong_direction(job) or self._egress.why_not(job)) is not None:
             raise OperatorRefusal(why)
 
     async def _require_no_bypass(self, path: Path, declared: tuple[str, ...]) -> None:
@@ -235,7 +238,13 @@ class Approvals:
             raise OperatorRefusal(f"{data} is outside the member's folder, so the daemon won't open it; copy it there")
         if not path.is_file():
             raise OperatorRefusal(f"there is no file {data} in the member's folder")
-        return path
+        # A link keeps its own name, as in training.
+        return root / data
 
     def _notes(self, statistics: Statistics, charge: str) -> tuple[str, ...]:
         return (*statistics.reading, *statistics.notes, *self._placement, *([charge] if charge else []))
+
+
+def _why_wrong_direction(job: JobView) -> str | None:
+    problem = direction_problem(JobSpec.lenient(job.terms.recipe).selection)
+    return problem and f"The job's {problem}. Ask {job.proposer} to propose it again."

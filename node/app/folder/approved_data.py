@@ -25,6 +25,7 @@ from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest, OrgId
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.vault import Vault, VaultError, Version
+from node.edge.vault.sources import IMAGES
 from node.ledger.contracts import privacy, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView, why_not_used
@@ -49,6 +50,8 @@ class SelectedDataSet:
     """The version's fingerprint, since version numbers can change when the vault is restored. None in old files."""
     notes: tuple[str, ...] = field(default=(), compare=False)
     """Warnings about the rows that the operator saw when approving the job."""
+    is_opaque: bool = False
+    """Whether the job's program reads the file itself. It may then be any file, and it keeps its original name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +126,13 @@ class ApprovedRows:
         """Persist the selection across daemon restarts. Raises `OSError`."""
         root = None if chosen.root is None else chosen.root.hex()
         content = json.dumps(
-            {"data": chosen.data, "number": chosen.number, "root": root, "notes": chosen.notes}
+            {
+                "data": chosen.data,
+                "number": chosen.number,
+                "root": root,
+                "notes": chosen.notes,
+                "opaque": chosen.is_opaque,
+            }
         ).encode()
         directory = self._folder.approvals
         await asyncio.to_thread(make_private_folder, directory)
@@ -200,7 +209,8 @@ def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _Decry
         version = records.version(name, chosen.number) if chosen.root is None else records.find(name, chosen.root)
         if version is None:
             raise LearnerError(f"the version of {chosen.data} that was approved for this job is not in the vault")
-        _require_table(version)
+        _require_usable(version, chosen)
+        file_name = _original_name(vault, version) if chosen.is_opaque else f"{name}.{version.kind}"
         descriptor = memory_file(name)
         if descriptor is None:
             raise LearnerError(
@@ -212,7 +222,7 @@ def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _Decry
                 shutil.copyfileobj(source, rows, 1 << 20)
             seal_memory_file(descriptor)
             directory = Path(tempfile.mkdtemp(prefix="lepton-rows-"))
-            link = directory / f"{name}.{version.kind}"
+            link = directory / file_name
             # Only processes that may read the daemon's memory can open this, and it closes when the daemon exits.
             link.symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}")
         except BaseException:
@@ -272,7 +282,8 @@ def _read_selection(approvals: Path, name: str) -> FileCommitment | SelectedData
             return parse_commitment(content)
         root = content.get("root")
         chosen = None if root is None else Digest(bytes.fromhex(root))
-        return SelectedDataSet(str(content["data"]), int(content["number"]), chosen, parse_notes(content))
+        is_opaque = content.get("opaque") is True
+        return SelectedDataSet(str(content["data"]), int(content["number"]), chosen, parse_notes(content), is_opaque)
     except FileNotFoundError:
         return None
     except (KeyError, TypeError, ValueError) as error:
@@ -282,8 +293,16 @@ def _read_selection(approvals: Path, name: str) -> FileCommitment | SelectedData
         ) from error
 
 
-def _require_table(version: Version) -> None:
-    if version.kind not in TABLE_KINDS.values():
+def _original_name(vault: Vault, version: Version) -> str:
+    """The name of a version's file, without any folders: another member may have chosen it."""
+    name = next((Path(file.path).name for file in vault.files(version)), "")
+    return name if name.strip(".") and "\0" not in name else f"{version.name}.{version.kind}"
+
+
+def _require_usable(version: Version, chosen: SelectedDataSet) -> None:
+    if chosen.is_opaque and version.kind == IMAGES:
+        raise LearnerError(f"{version.data} is a folder, which is not decrypted for training: use --data FOLDER")
+    if not chosen.is_opaque and version.kind not in TABLE_KINDS.values():
         raise LearnerError(f"{version.data} has type {version.kind}, but training requires a table")
     if version.plain_bytes > OPEN_BYTES_MAX:
         raise LearnerError(

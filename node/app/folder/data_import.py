@@ -1,11 +1,12 @@
 """Imports data from outside the member's folder, so that the daemon can read it.
 
-Tables are encrypted into the member's vault, but not registered on the ledger, which would show the data set to all
-members: an approval shows only a fingerprint. Files that the vault doesn't support are copied into the member's folder.
+Tables and NPZ files are encrypted into the member's vault, but not registered on the ledger, which would show the data
+set to all members: an approval shows only a fingerprint. Other files are copied into the member's folder.
 Folders stay where they are, and get a symbolic link in the member's folder.
 """
 
 import hashlib
+import os
 import re
 import shutil
 import sys
@@ -18,8 +19,8 @@ from pathlib import Path
 from node.app.folder.approved_data import OPEN_BYTES_MAX
 from node.app.folder.data_links import IMPORT_FOLDER, folder_in, link_folder
 from node.base.atomic_files import atomic_write
-from node.edge.vault import DuplicateVersion, Vault, open_source
-from node.edge.vault.sources import KINDS
+from node.edge.vault import DuplicateVersion, SourceRefused, Vault, open_source
+from node.edge.vault.sources import KINDS, unparsed_source
 from node.operator import DaemonRefused
 
 
@@ -80,7 +81,8 @@ def needs_vault(folder: Path, data: str) -> bool:
 
 
 def _fits_vault(file: Path) -> bool:
-    return file.suffix.lower() in KINDS and file.stat().st_size <= OPEN_BYTES_MAX and sys.platform == "linux"
+    has_valid_name = file.suffix.lower() in KINDS and not file.name.startswith(".")
+    return has_valid_name and 0 < file.stat().st_size <= OPEN_BYTES_MAX and sys.platform == "linux"
 
 
 @contextmanager
@@ -88,10 +90,16 @@ def _add_to_vault(
     local: Path, fingerprint: str, say: Callable[[str], None], open_vault: Callable[[], Vault]
 ) -> Iterator[Readable]:
     vault = open_vault()
-    stem = re.sub("[^a-z0-9]+", "-", local.stem.lower()).strip("-")[:40]
-    name = f"{stem or 'rows'}-{fingerprint}"
     try:
-        version = vault.add(open_source(local), name, label="", purpose="", now_ms=time.time_ns() // 1_000_000)
+        source = open_source(local)
+    except SourceRefused:
+        # Only the job decides whether the file is valid: its program may read any format.
+        source = unparsed_source(local)
+    stem = re.sub("[^a-z0-9]+", "-", local.stem.lower()).strip("-")[:40]
+    # rows.txt must not count as a duplicate of rows.csv, because a program may depend on the suffix.
+    name = f"{stem or 'rows'}-{hashlib.sha256(os.fsencode(fingerprint + local.name)).hexdigest()[:12]}"
+    try:
+        version = vault.add(source, name, label="", purpose="", now_ms=time.time_ns() // 1_000_000)
     except DuplicateVersion as duplicate:
         yield Readable(data_set=vault.records.version(name, duplicate.version).data)
         return
@@ -106,7 +114,9 @@ def _add_to_vault(
 
 @contextmanager
 def _copy_to_folder(local: Path, fingerprint: str, say: Callable[[str], None], root: Path) -> Iterator[Readable]:
-    name = f"{IMPORT_FOLDER}/{local.stem}-{fingerprint}{local.suffix}"
+    # A program may depend on all the suffixes, as in scan.nii.gz.
+    suffixes = "".join(local.suffixes)
+    name = f"{IMPORT_FOLDER}/{local.name.removesuffix(suffixes)}-{fingerprint}{suffixes}"
     copy = root / name
     if copy.exists():
         yield Readable(name)

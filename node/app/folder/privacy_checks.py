@@ -5,7 +5,6 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import BinaryIO
 
-from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import IMAGES
 from node.learning.spec.job import FEDAVG, JobSpec
@@ -55,8 +54,8 @@ def require_no_budgeted_copy(path: Path, budgeted: Collection[str], vault: Vault
             if version.data in budgeted and _contains(files, sizes, version, vault):
                 advice = (
                     f"to train on it, approve a private job with --dataset {version.data}"
-                    if version.kind in TABLE_KINDS.values()
-                    else "only tables can be charged, so remove the budget to train on it"
+                    if version.kind != IMAGES
+                    else "only single files can be charged, so remove the budget to train on it"
                 )
                 raise LearnerError(f"the data is a copy of {version.data}, which has a privacy budget; {advice}")
     except (DataFolderError, VaultError) as error:

@@ -1,6 +1,6 @@
 """Builds a job that continues a finished one, with its model, feature scaling and learning-rate schedule."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,13 +14,16 @@ from node.learning.spec.modelfile import start_of
 from node.learning.spec.recipe import Program, Recipe, Start, canonical_json
 from node.ledger.contracts.training import JobTerms
 from node.ledger.contracts.training.types import ROUNDS_MAX
+from node.ml.selection import right_direction
 
 
 class ContinuationError(ExplainedError):
     """The job cannot be continued."""
 
 
-def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> JobTerms:
+def continued(
+    job: Mapping[str, Any], folder: Folder, rounds: int | None, warn: Callable[[str], None] = lambda _warning: None
+) -> JobTerms:
     """Return the terms of a job that continues from the result of `job`, given as the JSON of `lepton job show`.
 
     The other participants fetch the model from this member. Raises `ContinuationError`, `LearnerError`, `OSError`.
@@ -42,13 +45,20 @@ def continued(job: Mapping[str, Any], folder: Folder, rounds: int | None) -> Job
     rounds = rounds or job["rounds"]
     # The new job has the same guarantee, spread over its own rounds.
     privacy = recipe.privacy and recipe.privacy.model_copy(update={"rounds": rounds})
+    metric = recipe.metric
+    if metric is not None and (direction := right_direction(JobSpec.from_json(job["recipe"]).selection)):
+        # Earlier releases accepted the wrong direction, with which no member could approve the new job.
+        metric = metric.model_copy(update={"direction": direction})
+        warn(f"The new job starts from the old one's worst model, and will {direction} `{metric.name}`.")
     return JobTerms(
         name=job["name"],
         purpose=job["purpose"],
         participants=tuple(OrgId(org) for org in job["participants"]),
         rounds=rounds,
         minimum=job["minimum"],
-        recipe=canonical_json(recipe.model_copy(update={"start": start, "privacy": privacy}).model_dump()),
+        recipe=canonical_json(
+            recipe.model_copy(update={"start": start, "privacy": privacy, "metric": metric}).model_dump()
+        ),
         progress_deadline_ms=job["deadline_ms"],
         weight_cap_permille=round(1000 * job["weight_cap"]),
     )

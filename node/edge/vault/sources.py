@@ -105,6 +105,11 @@ def open_source(path: Path) -> Source:
     return Source(path, kind, (_source_file(path.name, size),), columns, notes)
 
 
+def unparsed_source(path: Path) -> Source:
+    """A file with an extension in `KINDS`, whatever it contains. Raises `SourceRefused`, `OSError`."""
+    return Source(path, KINDS[path.suffix.lower()], (_source_file(path.name, path.stat().st_size),), ())
+
+
 def _images(folder: Path) -> Source:
     """All images in the folder. If they are in subfolders, the subfolders' names are their labels."""
     files = tuple(_source_file(name, size) for name, size in find_images(folder))

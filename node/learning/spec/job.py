@@ -139,6 +139,11 @@ class JobSpec:
         return bool(self._fields.get("columns"))
 
     @property
+    def loads_data(self) -> bool:
+        """Whether a program reads the members' files itself, so that Lepton must not interpret them."""
+        return self.program is not None and not self.has_columns
+
+    @property
     def has_open_columns(self) -> bool:
         """Whether a column is open. `open_categories.open_columns` says whether members then add to it."""
         return any(column.get("open") for column in self._columns)

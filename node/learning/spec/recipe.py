@@ -231,7 +231,7 @@ class Metric(StrictModel):
     name: Annotated[str, StringConstraints(pattern=METRIC_NAME)]
     """`loss`, a built-in metric of the label, or a name that the program's `evaluate` returns."""
     direction: Literal["maximize", "minimize"]
-    """Whether higher or lower values are better."""
+    """Whether higher or lower values are better. The wrong direction for `loss` or a built-in metric is an error."""
     range: tuple[Number, Number] | None = None
     """With a range, the metric is published in 50 equal steps, and a score outside it as the nearest end.
 

@@ -1,5 +1,6 @@
 """By which right a member trains on another's data set, where the operator names none."""
 
+import json
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -14,6 +15,7 @@ from node.base.codec import encode
 from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId
 from node.engine.training.egress import EgressPolicy
+from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.access import ACCESS, Ask, Grant
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
@@ -257,3 +259,25 @@ async def test_an_approval_says_that_the_job_trains_on_dask(tmp_path):
     notes = (await approvals.with_data_set(plain_job(), "ada/rows", b"")).notes
 
     assert "on your Dask cluster" in notes[-1]
+
+
+async def test_a_job_with_the_wrong_metric_direction_is_not_approved(tmp_path):
+    desk, job = Desk(), plain_job()
+    job.terms.recipe, job.proposer = b'{"metric": {"name": "loss", "direction": "maximize"}}', "ada"
+    approvals = Approvals("bob", Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, None)
+
+    with pytest.raises(OperatorRefusal, match=r'lower is better for `loss`.*"minimize"\. Ask ada'):
+        await approvals.with_file(job, "rows.csv")
+
+
+async def test_the_selection_records_that_a_program_reads_the_data_set(tmp_path):
+    desk, job = Desk(), plain_job()
+    desk.bench.call("ada", "authorize", Authorize("ada/rows", OrgId("bob")), contract=SHARING)
+    desk.end_block()
+    desk.keep = ApprovedRows("bob", Folder(tmp_path), desk.bench.state, desk, lambda: desk).keep
+    job.terms.recipe = json.dumps({"model": {"kind": "program", "source": builtin_programs()["resnet"]}}).encode()
+    approvals = Approvals("bob", Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, None)
+
+    await approvals.with_data_set(job, "ada/rows", b"")
+
+    assert read_selection(tmp_path / "approvals", JOB).is_opaque

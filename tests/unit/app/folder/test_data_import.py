@@ -1,14 +1,17 @@
 """Data may lie anywhere: the daemon reads them from the member's vault or folder, where no more stays than it needs."""
 
 import secrets
+from contextlib import nullcontext
 
 import pytest
 
+from node.app.folder.approved_data import SelectedDataSet, decrypted
 from node.app.folder.data_import import Readable, readable_rows
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of
 from node.base.types import OrgId
 from node.edge.storage import KeyName, held_key
+from node.ml.ports import LearnerError
 from node.operator import DaemonRefused
 
 ROWS = "age,ill\n61,1\n"
@@ -30,6 +33,13 @@ class Keeper:
 
     def readable(self, data):
         return readable_rows(self.folder, data, self.said.append, lambda: self.vault)
+
+    def opened(self, data, *, is_opaque=True):
+        """The path that training gets for this file."""
+        with self.readable(data) as found:
+            if found.file:
+                return nullcontext(self.folder / found.file)
+        return decrypted(self.vault, SelectedDataSet(found.data_set, 1, is_opaque=is_opaque))
 
     @property
     def kept(self):
@@ -93,6 +103,29 @@ def test_of_data_that_the_daemon_refuses_nothing_stays(member, data):
         raise DaemonRefused("they do not fit the job")
 
     assert member.kept == ([], [])
+
+
+@pytest.mark.parametrize("content", [b"1\n2\n", b"\xff\x00", ROWS.encode(), b""])
+def test_a_program_gets_the_same_bytes_and_suffixes_whatever_the_format(member, content):
+    for name in ("a.npz", "a.txt", "a.csv", "a.CSV", "a.parquet", "a", "a.nii.gz", "a.v2.tsv", ".a.csv"):
+        (member.desk / name).write_bytes(content)
+
+        with member.opened(name) as path:
+            assert (path.read_bytes(), path.suffixes) == (content, (member.desk / name).suffixes)
+
+
+def test_a_malformed_table_is_still_encrypted(member):
+    (member.desk / "rows.txt").write_text("1\n2\n")
+
+    with member.readable("rows.txt") as found:
+        assert member.kept == ([], [found.data_set])
+
+
+def test_only_a_program_that_loads_its_data_gets_an_npz_file(member):
+    (member.desk / "rows.npz").write_bytes(b"x")
+
+    with pytest.raises(LearnerError, match="requires a table"), member.opened("rows.npz", is_opaque=False):
+        pass
 
 
 def test_a_folder_is_linked_once_and_not_copied(member):

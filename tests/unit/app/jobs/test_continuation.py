@@ -60,6 +60,15 @@ def test_zero_rounds_are_rejected_instead_of_meaning_the_default(tmp_path):
         continued({"rounds": 10}, Folder(tmp_path), 0)
 
 
+def test_a_continued_job_corrects_the_direction_of_its_metric(data):
+    metric = {"name": "log_loss", "direction": "maximize"}
+    stored = json.loads(recipe({"kind": "logistic"})) | {"held_out": True, "metric": metric}
+
+    terms = terms_after(train_baseline(json.dumps(stored).encode(), [data], 1), 1, data)
+
+    assert JobSpec.parse(terms.recipe).recipe.metric.direction == "minimize"
+
+
 def test_a_continued_private_job_spreads_the_same_epsilon_over_its_own_rounds(data):
     private = json.loads(recipe({"kind": "logistic"})) | {"privacy": {"epsilon": 4.0, "rounds": 3}}
     private["columns"][0]["range"] = [0, 100]
