@@ -74,6 +74,7 @@ class Agreements:
             conditions=conditions,
         )
         require_none(agreement_problems(terms, time.time_ns() // 1_000_000))
+        await session.require_members(terms.parties)
         for name in terms.data:
             # One query for each name: a list would contain only the newest data sets.
             if not await session.client.query(topics.SHARING, data=name):

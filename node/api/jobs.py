@@ -23,7 +23,7 @@ from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
-from node.operator import Outcome, topics
+from node.operator import Outcome
 
 if TYPE_CHECKING:
     # Imported lazily: they load pyarrow and torch.
@@ -219,8 +219,7 @@ class Jobs:
             start_with=start_with,
         )
         protocol = (await session.client.status())["protocol"]
-        members = (await session.client.query(topics.MEMBERSHIP))["members"]
-        proposal = job.proposal(file, sum(member["votes"] for member in members), protocol)
+        proposal = job.proposal(file, len(await session.require_members(job.participants)), protocol)
         terms = proposal.terms
         if protocol < PROPOSE_JOB_SINCE and JobSpec.parse(terms.recipe).recipe.reproducible:
             session.say("Only members with Lepton 0.4.0 or later can approve a job with `reproducible = true`.")
@@ -250,7 +249,8 @@ class Jobs:
 
         previous = await self.get(job)
         orgs = participants_after(previous["participants"], [parse_org(org) for org in participants], without)
-        terms = continued({**previous, "participants": orgs}, Folder(self._session.folder), rounds)
+        await self._session.require_members(orgs)
+        terms = continued({**previous, "participants": orgs}, Folder(self._session.folder), rounds, self._session.say)
         options = options_from_json(previous)
         if (options.start_with or 0) >= len(orgs):
             # With no more participants than an early start needs, the new job needs them all.

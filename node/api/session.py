@@ -3,7 +3,7 @@
 import asyncio
 import threading
 import warnings
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import cached_property
@@ -114,6 +114,13 @@ class Session:
     async def send(self, contract: str, method: str, payload: bytes) -> Outcome:
         """Like `submit`, for an encoded call."""
         return accepted(await warn_if_slow(self.client.submit(contract, method, payload), self.say))
+
+    async def require_members(self, orgs: Iterable[str]) -> list[str]:
+        """Return the voting members. Raises `InvalidArgument` unless all of `orgs` are among them."""
+        members = [entry["org"] for entry in (await self.client.query(topics.MEMBERSHIP))["members"] if entry["votes"]]
+        if unknown := sorted(set(orgs) - set(members)):
+            raise InvalidArgument(f"{unknown[0]} is not a member of this network; its members are {', '.join(members)}")
+        return members
 
     async def data_set(self, name: str) -> DataSet:
         """Return a registered data set. Raises `InvalidArgument` if it isn't registered."""

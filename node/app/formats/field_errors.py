@@ -30,6 +30,8 @@ def _explain(model: type[BaseModel], fault: ErrorDetails) -> str:
     match fault["loc"], fault["type"]:
         case (str(table), str(key)), "extra_forbidden":
             return explain_unknown(table, key)
+        case (str(table), str(key)), "missing":
+            return f"invalid [{table}]: `{key}` is required"
         case (str(table), str(key), *_), _:
             return f"invalid [{table}]: {key}: {message}"
         case (str(name),), "missing":

@@ -28,7 +28,7 @@ from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId, is_org_id
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import PrivacySettings
+from node.learning.spec.recipe import PrivacySettings, Recipe, Training
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.training import (
@@ -52,11 +52,13 @@ from node.ledger.contracts.training import (
     why_not_early_start,
 )
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
+from node.ml.selection import direction_problem
 from node.programs.bundle import BundleError
 
 FILE_BYTES_MAX: Final = 1 << 20
 DEADLINE_MS: Final = 5_000
 """The default for `deadline_ms`."""
+_REQUIRED: Final = ("name", "purpose", "rounds", "recipe")
 _LEGACY_TERMS: Final = ("aggregation", "holds_out", "leaf_values_max", "patience", "privacy_cost", "start_with")
 """The terms that the methods before `propose-job` can carry."""
 
@@ -162,20 +164,22 @@ class JobFile(StrictModel):
         """Read and validate a job file, except for its recipe. Raises `JobFileError`.
 
         `job` replaces the file's contents. `overrides` replace single fields, unless they are None or an empty list.
-        `warn` is called for each unknown field.
+        `warn` is called for each field that is unknown or has no effect.
         """
         assert overrides.keys() <= cls.model_fields.keys(), "only fields can be overridden"
         job = read_job_file(file) if job is None else job
+        warn = warn or (lambda _warning: None)
         for name in sorted(job.keys() - cls.model_fields.keys()):
-            (closest,) = get_close_matches(name, sorted(cls.model_fields), n=1, cutoff=0)
-            if warn is not None:
-                warn(f"{file}: ignoring unknown field `{name}`; did you mean `{closest}`?")
+            warn(f"{file}: ignoring unknown field `{name}`; {_advice_for_unknown(name)}")
         given = {name: value for name, value in overrides.items() if value not in (None, (), [])}
         try:
-            return cls.model_validate({**job, **given})
+            parsed = cls.model_validate({**job, **given})
         except ValidationError as error:
             is_file_valid = all(fault["loc"] and fault["loc"][0] in given for fault in error.errors())
             raise JobFileError(("" if is_file_valid else f"{file}: ") + explain_fields(cls, error)) from error
+        if parsed.patience is not None and not parsed.recipe.get("held_out"):
+            warn(f"{file}: `patience` has no effect without validation rows; set held_out = true in [recipe]")
+        return parsed
 
     @property
     def update_limit(self) -> float | None:
@@ -194,6 +198,8 @@ class JobFile(StrictModel):
             recipe = {**recipe, "privacy": {**self.privacy.model_dump(), "rounds": self.rounds}}
         spec, orgs = JobSpec.from_json(recipe), tuple(sorted(set(self.participants)))
         _ = spec.recipe
+        if (problem := direction_problem(spec.selection)) is not None:
+            raise JobFileError(f"{file}: the {problem}")
         return JobTerms(
             name=self.name,
             purpose=self.purpose,
@@ -239,6 +245,14 @@ class JobFile(StrictModel):
         if (program is None or program.sha256 is None) and size > RECIPE_BYTES_MAX:
             raise JobFileError(f"{file}: the recipe has {size:,} bytes; the limit is {RECIPE_BYTES_MAX:,}")
         return proposal
+
+
+def _advice_for_unknown(name: str) -> str:
+    for table, model in (("recipe", Recipe), ("recipe.training", Training)):
+        if name in model.model_fields:
+            return f"it belongs in [{table}]"
+    (closest,) = get_close_matches(name, sorted(JobFile.model_fields), n=1, cutoff=0)
+    return f"did you mean `{closest}`?"
 
 
 FILE_TERMS: Final = tuple(
@@ -349,9 +363,11 @@ def read_job_file(file: Path) -> dict[str, Any]:
         raise JobFileError(f"cannot read {file}: {error.strerror}") from error
     except (ValueError, RecursionError) as error:
         raise JobFileError(f"{file} is not valid {form}: {error}") from error
-    if not isinstance(job, dict) or not {"name", "purpose", "rounds", "recipe"} <= job.keys():
+    missing = [f"`{name}`" for name in _REQUIRED if name not in job] if isinstance(job, dict) else None
+    if missing != []:
         what = "must have" if form == "TOML" else "must be a JSON object with"
-        raise JobFileError(f"{file} {what} `name`, `purpose`, `rounds` and `recipe`")
+        cause = f"; it has no {', '.join(missing)}" if missing else ""
+        raise JobFileError(f"{file} {what} `name`, `purpose`, `rounds` and `recipe`{cause}")
     for name in ("name", "purpose"):
         # JSON can escape lone surrogates, which the ledger cannot store.
         if isinstance(text := job[name], str) and any("\ud800" <= char <= "\udfff" for char in text):

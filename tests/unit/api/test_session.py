@@ -1,8 +1,12 @@
 """What all topics of the Python client share."""
 
 import asyncio
+from types import SimpleNamespace
 
-from node.api.session import warn_if_slow
+import pytest
+
+from node.api.errors import InvalidArgument
+from node.api.session import Session, warn_if_slow
 
 
 async def test_who_waits_for_a_block_that_does_not_come_hears_why_it_takes_long():
@@ -16,3 +20,14 @@ async def test_who_waits_for_a_block_that_does_not_come_hears_why_it_takes_long(
     assert ["still waiting" in words for words in said] == [True]
     await warn_if_slow(late(), said.append)
     assert len(said) == 1
+
+
+async def test_an_organisation_that_is_not_a_member_is_named():
+    async def query(_topic):
+        return {"members": [{"org": org, "votes": org != "new"} for org in ("east", "new", "west")]}
+
+    session = SimpleNamespace(client=SimpleNamespace(query=query))
+
+    assert await Session.require_members(session, ["west"]) == ["east", "west"]
+    with pytest.raises(InvalidArgument, match="new is not a member of this network; its members are east, west"):
+        await Session.require_members(session, ["west", "new"])

@@ -7,6 +7,7 @@ import pytest
 from node.app.formats.jobfile import DEADLINE_MS, JobFile, JobFileError, read_proposal, terms_from_file
 from node.app.jobs.options import options_as_json, options_from_json
 from node.ledger.protocol import LATEST
+from node.ml.ports import LearnerError
 from node.operator import shapes
 
 
@@ -178,3 +179,63 @@ def test_terms_pass_from_the_file_through_the_json_to_a_continued_job(tmp_path):
     assert (shown["patience"], shown["start_with"], shown["aggregation"]["max_update"]) == (2, 3, 0.3)
     assert shown.keys() == shapes.JobOptions.__annotations__.keys()
     assert options_from_json(shown) == options
+
+
+@pytest.mark.parametrize(
+    ("name", "right", "wrong"),
+    [
+        *((name, "maximize", "minimize") for name in ("auc", "accuracy", "f1", "r_squared", "c_index")),
+        *((name, "minimize", "maximize") for name in ("loss", "log_loss", "mean_error", "calibration_error")),
+    ],
+)
+def test_the_wrong_direction_of_a_built_in_metric_is_rejected(tmp_path, name, right, wrong):
+    def job(name, direction):
+        model, metric = {"kind": "program", "source": "pass"}, {"name": name, "direction": direction}
+        return {"recipe": RECIPE | {"model": model, "held_out": True, "metric": metric}}
+
+    proposed(tmp_path, job(name, right))
+    proposed(tmp_path, job("own", wrong))
+    with pytest.raises(JobFileError, match=f'worst model.*`{name}`, so it needs direction = "{right}"'):
+        proposed(tmp_path, job(name, wrong))
+
+
+def test_patience_without_validation_rows_gives_a_warning(tmp_path):
+    _, (warning,) = proposed(tmp_path, {"patience": 3})
+
+    assert "`patience` has no effect" in warning
+    assert proposed(tmp_path, {"patience": 3, "recipe": RECIPE | {"held_out": True}})[1] == []
+
+
+@pytest.mark.parametrize(("name", "table"), [("held_out", "recipe"), ("epochs", "recipe.training")])
+def test_a_misplaced_field_is_reported_with_its_table(tmp_path, name, table):
+    _, (warning,) = proposed(tmp_path, {name: 1})
+
+    assert warning.endswith(f"`{name}`; it belongs in [{table}]")
+
+
+def test_a_missing_field_is_named(tmp_path):
+    (tmp_path / "job.toml").write_text('name = "a"\nrounds = 1\n[recipe]')
+
+    with pytest.raises(JobFileError, match=r"it has no `purpose`$"):
+        terms_from_file(tmp_path / "job.toml")
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"held_out": 3}, "held_out: must be a boolean, a string or a table"),
+        ({"held_out": {"latest": 3}}, "held_out.latest: must be a string"),
+        ({"label": ""}, "label: must not be empty"),
+        ({"label": {"name": "y"}}, "label: `kind` is required"),
+        ({"label": {"kind": "survival", "name": "y"}}, "label.survival.event: required, but missing"),
+        ({"model": {"kind": "tree"}}, "model: `kind` must be one of 'logistic', 'mlp', 'program', not 'tree'"),
+        ({"model": {"kind": "mlp", "hidden": []}}, "model.mlp.hidden: must not be empty"),
+        ({"model": {"kind": "mlp", "hidden": ["a"]}}, "model.mlp.hidden.1: must be an integer"),
+        ({"int": 1, "str": 2}, "int: there is no such key here; str: there is no such key here"),
+    ],
+)
+def test_recipe_errors_use_the_terms_of_the_job_file(tmp_path, changes, message):
+    with pytest.raises(LearnerError) as raised:
+        proposed(tmp_path, {"recipe": RECIPE | changes})
+
+    assert str(raised.value) == f"Invalid recipe: {message}."

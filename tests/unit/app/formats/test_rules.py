@@ -128,7 +128,7 @@ def test_every_broken_condition_is_told(tmp_path: Path) -> None:
         ('then = "allow"', 'then = "share"', "rule.1.then"),
         ('then = "allow"', 'then = "allow"\nwhy = "x"', "rule.1.why: there is no such key"),
         ("opening = 2027-01-01", 'opening = "2027-01-01"', "write it without quotes"),
-        ("[otherwise]", "[another]", "otherwise: Field required"),
+        ("[otherwise]", "[another]", "otherwise: required, but missing"),
         ("line = 1", 'line = "1"', "case.1.line"),
         ("line = 1", 'agreement = { id = "x" }', "case.1.agreement.id"),
         pytest.param("line = 1", "line = " + "[" * 50_000, "not valid TOML", id="deep"),

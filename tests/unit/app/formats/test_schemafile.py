@@ -61,7 +61,7 @@ RANGE = 'name = "a"\n[[column]]\nname = "a"\ntype = "number"\nleast = '
     ("text", "words"),
     [
         ("x", "not valid TOML"),
-        ('name = "a"', "column: Field required"),
+        ('name = "a"', "column: required, but missing"),
         ('name = "a"\n[[column]]\nname = "a"\ntype = "text"\nleas = 1', "column.1.leas"),
         ('name = "a"\n[[column]]\nname = "a"\ntype = "int"', r"column 1 \('a'\): 'int' is not a type"),
         ('name = "a"\n[[column]]\nname = "a"\ntype = "number"\nleast = nan', "column.1.least"),
