@@ -1,5 +1,6 @@
 """Prepares a job with a custom program: adds its initial model, and stores what its proposer serves. Imports torch."""
 
+import math
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -9,16 +10,20 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs, local_learner
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.engine.training.starts import stage_start
+from node.learning.spec.columns import Numeric
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Program, canonical_json
+from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Program, Recipe, canonical_json
 from node.learning.training.start_model import with_start
 from node.learning.worker import one_shot
 from node.ledger.contracts.training import JobTerms
+from node.ledger.contracts.training.types import EXPONENT_MAX
 from node.ledger.protocol import LATEST
 from node.programs.extra_files import STAGED
 
 PLAIN_PYTORCH_SINCE: Final = 3
 """The first protocol version in which every member's daemon supports `PLAIN_PYTORCH_VERSION`."""
+_TARGET_MAX: Final = 255
+"""The size of a numeric label that declares no range. More would cost small updates their precision."""
 OLDER_TRAINING_NOTE: Final = (
     "This network has not adopted protocol version 3, so the job trains as earlier releases did, unlike `lepton job "
     "check`: numeric targets are standardized, a module whose own parameters are frozen stays in evaluation mode with "
@@ -63,4 +68,12 @@ def _with_start(terms: JobTerms, folder: Folder, extra_files_dir: Path | None, p
     file = one_shot.build_start_file(local_learner(folder.root, extra_files_dir), terms.recipe)
     recipe = with_start(recipe, file, PLAIN_PYTORCH_VERSION if protocol >= PLAIN_PYTORCH_SINCE else 2)
     stage_start(folder.models, file)
-    return replace(terms, recipe=canonical_json(recipe.model_dump()))
+    return replace(terms, recipe=canonical_json(recipe.model_dump()), exponent=_first_exponent(recipe, terms.exponent))
+
+
+def _first_exponent(recipe: Recipe, usual: int) -> int:
+    """The range of the first round's updates, in which a model's output may move from zero to the size of its label."""
+    if not isinstance(recipe.label, Numeric) or not recipe.has_raw_targets or recipe.label.transform != "none":
+        return usual
+    largest = _TARGET_MAX if recipe.label.range is None else max(map(abs, recipe.label.range))
+    return min(max(usual, math.frexp(largest)[1]), EXPONENT_MAX)

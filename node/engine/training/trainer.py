@@ -83,7 +83,11 @@ class Trainer:
         if any(type(weight) is not int or weight < 1 for weight in weights) or sum(weights) > WEIGHT_SUM_MAX:
             raise LearnerError(f"weights must be positive integers that sum to at most {WEIGHT_SUM_MAX}, got {weights}")
         contribution = await algorithm.contribute(base.state, step.record, site)
-        return await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed)
+        own = await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed)
+        # With `max_update`, the algorithm names the tensors.
+        if own.encoded.clipped and not step.job.aggregation.max_update_billionths:
+            site.warn([_clipping_note(own)])
+        return own
 
     def _store_update(self, step: Step, layout: Layout, contribution: Contribution, seed: bytes) -> OwnUpdate:
         """Mask, encode and store the update. Blocking."""
@@ -113,3 +117,10 @@ class Trainer:
         candidates = [org for org in record.cohort if org not in record.dropped]
         for work in inputs_of(self._services.org, plan_ranges(job.leaf_count, candidates, job.aggregation), candidates):
             self._services.fetcher.ask_early(work.owner, leaves_request(step, work))
+
+
+def _clipping_note(own: OwnUpdate) -> str:
+    return (
+        f"the update was clipped to the round's range of ±{2.0**own.exponent:g} in {own.encoded.clipped:,} of its "
+        "values. The range grows in the next round, so this delays training: add rounds if it happens in the last ones"
+    )
