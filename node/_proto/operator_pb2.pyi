@@ -159,3 +159,9 @@ class BlockReceipts(_message.Message):
     accepted: _containers.RepeatedScalarFieldContainer[bytes]
     refused: int
     def __init__(self, height: _Optional[int] = ..., accepted: _Optional[_Iterable[bytes]] = ..., refused: _Optional[int] = ...) -> None: ...
+
+class CheckDevicesCall(_message.Message):
+    __slots__ = ("trains",)
+    TRAINS_FIELD_NUMBER: _ClassVar[int]
+    trains: bool
+    def __init__(self, trains: _Optional[bool] = ...) -> None: ...

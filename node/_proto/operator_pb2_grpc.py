@@ -101,6 +101,11 @@ class OperatorStub:
                 request_serializer=operator__pb2.Empty.SerializeToString,
                 response_deserializer=operator__pb2.Json.FromString,
                 _registered_method=True)
+        self.CheckDevices = channel.unary_unary(
+                '/lepton.Operator/CheckDevices',
+                request_serializer=operator__pb2.CheckDevicesCall.SerializeToString,
+                response_deserializer=operator__pb2.Json.FromString,
+                _registered_method=True)
         self.Card = channel.unary_unary(
                 '/lepton.Operator/Card',
                 request_serializer=operator__pb2.Empty.SerializeToString,
@@ -234,6 +239,13 @@ class OperatorServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CheckDevices(self, request, context):
+        """Finds the device that jobs get under the daemon's own restrictions.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Card(self, request, context):
         """This organisation's newest card on the ledger, in the byte form that is signed; empty before its admission.
         """
@@ -349,6 +361,11 @@ def add_OperatorServicer_to_server(servicer, server):
             'SandboxFailure': grpc.unary_unary_rpc_method_handler(
                     servicer.SandboxFailure,
                     request_deserializer=operator__pb2.Empty.FromString,
+                    response_serializer=operator__pb2.Json.SerializeToString,
+            ),
+            'CheckDevices': grpc.unary_unary_rpc_method_handler(
+                    servicer.CheckDevices,
+                    request_deserializer=operator__pb2.CheckDevicesCall.FromString,
                     response_serializer=operator__pb2.Json.SerializeToString,
             ),
             'Card': grpc.unary_unary_rpc_method_handler(
@@ -739,6 +756,33 @@ class Operator:
             target,
             '/lepton.Operator/SandboxFailure',
             operator__pb2.Empty.SerializeToString,
+            operator__pb2.Json.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CheckDevices(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/CheckDevices',
+            operator__pb2.CheckDevicesCall.SerializeToString,
             operator__pb2.Json.FromString,
             options,
             channel_credentials,

@@ -163,10 +163,10 @@ class Jobs:
         def show(done: int) -> None:
             progress(done, terms.rounds)
 
-        if JobSpec.lenient(terms.recipe).program is None:
+        learner = local_learner(session.folder, file.parent, show_output=True)
+        if JobSpec.lenient(terms.recipe).program is None and learner.requested_device == "auto":
             trial = await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show, limit))
         else:
-            learner = local_learner(session.folder, file.parent, show_output=True)
             trial = await run_in_thread(
                 lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show, limit)
             )

@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -17,7 +18,14 @@ CANNOT_RUN = 2
 _COLOURS = {Severity.OK: "green", Severity.NOTE: "cyan", Severity.WARNING: "yellow", Severity.PROBLEM: "bold red"}
 
 
-def doctor(context: typer.Context, json: Json = False) -> None:
+def doctor(
+    context: typer.Context,
+    gpu: Annotated[
+        bool,
+        typer.Option("--gpu", help="Also train on each GPU and with two ranks, and compare with the CPU."),
+    ] = False,
+    json: Json = False,
+) -> None:
     """Diagnose problems and suggest fixes.
 
     Checks keys, clocks, disk space, ports, versions, peer connections and the quorum, with or without a running daemon.
@@ -26,7 +34,7 @@ def doctor(context: typer.Context, json: Json = False) -> None:
     Example: lepton doctor
     """
     try:
-        snapshot = asyncio.run(gather(context.obj.dir))
+        snapshot = asyncio.run(gather(context.obj.dir, tests_gpus=gpu))
     except SettingsError as error:
         typer.echo(f"lepton: {error}", err=True)
         if json:

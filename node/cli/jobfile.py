@@ -189,6 +189,7 @@ def print_trial(file: Path, data: Path, rounds: int, trial: "Trial", *, secure: 
             *_majority_rows(trial.class_rows),
             *((f"without noise: {name}", value) for name, value in noiseless),
             ("trained on", f"{counted(trial.trained_on, 'row')}, {counted(rounds, 'round')}"),
+            ("device", trial.device),
             ("time per round", f"{trial.round_s:.2f} s"),
         ],
     )
@@ -341,6 +342,7 @@ def trial_as_json(recipe: bytes, rounds: int, trial: "Trial") -> dict[str, Any]:
         "privacy": _guarantee(recipe),
         "precision": [asdict(tensor) for tensor in trial.precision],
         "round_s": trial.round_s,
+        "device": trial.device,
         "notes": trial.notes,
         "leaves": {
             "statistics": {name: moments.model_dump() for name, moments in statistics.numeric.items()},

@@ -69,6 +69,9 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
         )
         if working := progress_lines(status):
             rows.append(("progress", "\n".join(working)))
+    # A daemon of an older release doesn't report it.
+    if device := status.get("device"):
+        rows.append(("device", sanitize(device)))
     job_id = (status["worked_on"] or "")[:16]
     rows += [("note", sanitize(f"job {job_id}: {note}")) for note in status["notes"]]
     if status["trouble"]:

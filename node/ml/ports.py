@@ -28,6 +28,8 @@ class Statistics:
     """Local only: notes on how the file was parsed."""
     outside: Mapping[str, str] = field(default_factory=dict)
     """Local only: a message for each column whose values are mostly outside the job's stated range."""
+    device: str = ""
+    """Local only: describes the device that the job will train on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +62,10 @@ class Trained:
 
 class LearnerError(ExplainedError):
     """The recipe, the data, a member's statistics or the learning process cannot be used; the message says why."""
+
+
+class DeviceError(LearnerError):
+    """This member cannot train on the device that its settings name."""
 
 
 class Learner(Protocol):

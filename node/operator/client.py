@@ -22,6 +22,7 @@ CALL_TIMEOUT_S = 10.0
 APPROVE_TIMEOUT_S = 12 * 3_600.0
 """Approving a job may download gigabytes of weights, and reads all of the data."""
 SANDBOX_TIMEOUT_S = 30.0
+DEVICES_TIMEOUT_S = 600.0
 PRESENT_TIMEOUT_S = 150.0
 FETCH_TIMEOUT_S = 90.0
 RESTORE_TIMEOUT_S = 3_600.0
@@ -145,6 +146,11 @@ class OperatorClient:
     async def sandbox_failure(self) -> dict[str, str] | None:
         """Have the daemon test the program sandbox: None if it works, or else `reason` and `fix`."""
         return await self._json(self._stub.SandboxFailure(operator_pb2.Empty(), timeout=SANDBOX_TIMEOUT_S))
+
+    async def check_devices(self, *, trains: bool = False) -> dict[str, Any]:
+        """Have the daemon find the device that jobs get. With `trains`, it also tests each GPU."""
+        call = operator_pb2.CheckDevicesCall(trains=trains)
+        return await self._json(self._stub.CheckDevices(call, timeout=DEVICES_TIMEOUT_S))
 
     async def card(self) -> bytes:
         """This organisation's newest card on the ledger, in canonical bytes; empty if it was never admitted."""

@@ -75,6 +75,10 @@ class OperatorBackend(Protocol):
         """The height at which this member halts, if any, and whether it has halted."""
         ...
 
+    async def check_devices(self, trains: bool) -> dict[str, Any]:
+        """Find the device that jobs get. With `trains`, also test each GPU."""
+        ...
+
     async def sandbox_failure(self) -> dict[str, str] | None:
         """Test the program sandbox: None if it works, or else `reason` and `fix`."""
         ...
@@ -191,6 +195,9 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
             return _json(self._backend.halting())
         async with _refusals(context):
             return _json(await self._backend.halt(None if request.off else request.height))
+
+    async def CheckDevices(self, request: operator_pb2.CheckDevicesCall, context: Any) -> operator_pb2.Json:
+        return _json(await self._backend.check_devices(request.trains))
 
     async def SandboxFailure(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:
         return _json(await self._backend.sandbox_failure())

@@ -85,6 +85,8 @@ class Status(CapabilityStatus):
     state_root: str
     protocol: int
     """The ledger's protocol version."""
+    device: str | None
+    """The device of the job that was last approved or trained; None if there was none since startup."""
     failures: dict[str, str]
     """The last unexpected error of each daemon component that had one."""
     round: int

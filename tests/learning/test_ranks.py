@@ -1,6 +1,8 @@
 """`[learning] workers`: real ranks with gloo, compared with one process."""
 
 import json
+import re
+import sys
 
 import numpy as np
 import psutil
@@ -61,13 +63,50 @@ def loss(model, batch):
 """
 
 
+# Like NCCL, a barrier on a file doesn't notice that the other rank is gone.
+WITHOUT_ERRORS = """
+import os, signal, torch
+from torch import distributed
+
+class Model(torch.nn.Linear):
+    def forward(self, inputs):
+        if distributed.is_initialized() and distributed.get_rank():
+            os.kill(os.getpid(), getattr(signal, self.signal))
+        elif distributed.is_initialized() and self.signal == "SIGKILL":
+            distributed.FileStore(os.environ["TMPDIR"] + "/never", 2).wait(["never"])
+        return super().forward(inputs)
+
+def build_model(config):
+    Model.signal = config["signal"]
+    return Model(2, 3)
+
+def load_data(path, config):
+    return torch.arange(80.0).view(40, 2) / 80, torch.arange(40) % 3
+"""
+# The timeout starts only when the ranks have met, so that it doesn't depend on how fast they start.
+IMPATIENT_WORKER = """
+import datetime, torch
+from node.learning.training import parallel
+from node.learning.worker import process, ranks
+
+def require_same_seed(*arguments, original=parallel._require_same_seed):
+    original(*arguments)
+    torch.distributed.distributed_c10d._set_pg_timeout(datetime.timedelta(seconds=0.5))
+
+ranks.GRACE_S, parallel._require_same_seed = {grace_s}, require_same_seed
+process.main()
+"""
+
+
 class Pair:
     """A learner with two ranks and one with a single process."""
 
-    def __init__(self):
+    def __init__(self, command=None):
         self.log = []
         self.one = ProcessLearner(ORG, unconfined=True)
-        self.two = ProcessLearner(ORG, unconfined=True, workers=2, output=lambda _job, lines: self.log.extend(lines))
+        self.two = ProcessLearner(
+            ORG, unconfined=True, workers=2, command=command, output=lambda _job, lines: self.log.extend(lines)
+        )
 
     async def prepare(self, fields, data):
         recipe, start = json.dumps(fields).encode(), None
@@ -124,6 +163,7 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
     program = {"label": TABLE["label"], "model": model, "training": training, "seed": 0, "reproducible": True}
     tagger, notes = await pair.prepare(program, data)
     assert "each batch is split across 2 workers" in notes[-1]
+    assert pair.two.device == "cpu"
 
     survival = {"kind": "survival", "name": "weight", "event": "event"}
     plan, notes = await pair.prepare({**TABLE, "label": survival}, data)
@@ -152,3 +192,27 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
     rank.kill()
     await pair.assert_equal_round(plan, data)
     assert "Training on 2 workers failed, so one process trains the rest of the job: a rank exited" in pair.log
+
+
+@pytest.mark.parametrize(
+    ("signal", "grace_s", "expected"),
+    [
+        ("SIGKILL", 0, "the rest of the job: The training process exited with status 1: a rank exited with status -9"),
+        pytest.param("SIGSTOP", 100, "this round: .*Timed out", marks=pytest.mark.long),
+    ],
+)
+async def test_one_process_trains_if_a_collective_never_returns(data, signal, grace_s, expected):
+    pair = Pair([sys.executable, "-c", IMPATIENT_WORKER.format(grace_s=grace_s)])
+    model = {"kind": "program", "source": WITHOUT_ERRORS, "config": {"signal": signal}}
+    fields = {"label": TABLE["label"], "model": model, "training": TRAINING, "seed": 0, "reproducible": True}
+    try:
+        plan, _ = await pair.prepare(fields, data)
+
+        await pair.assert_equal_round(plan, data)
+
+        (failure,) = [line for line in pair.log if "workers failed" in line]
+        assert re.search(f"one process trains {expected}", failure)
+        assert not pair.other_ranks()
+    finally:
+        await pair.one.close_all()
+        await pair.two.close_all()

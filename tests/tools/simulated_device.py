@@ -43,6 +43,8 @@ def simulated(kind: str) -> Iterator[None]:
         mock.patch.dict(os.environ, {DEVICE_VARIABLE: kind}),
         mock.patch.object(devices, "why_unavailable", lambda asked: None if asked in (kind, "cpu") else "it is absent"),
         mock.patch.object(torch.backends.cudnn, "is_acceptable", return_value=False),
+        mock.patch.object(devices, "_selected", []),
+        mock.patch.object(torch.cuda, "get_device_name", return_value="simulated"),
         _Placement(kind),
     ):
         try:

@@ -62,6 +62,8 @@ from node.engine.sync import SnapshotSync, Terms
 from node.engine.tasks import ReleasePolicy, TaskDependencies, TaskEngine
 from node.engine.training import EgressPolicy, TrainingEngine
 from node.engine.transfer import TransferDependencies, TransferEngine
+from node.learning.worker.device_check import DeviceCheck
+from node.learning.worker.learner import ProcessLearner
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import touches, view
@@ -362,9 +364,11 @@ class MemberNode:
             egress,
             trains_on_dask=self._settings.learning.engine == "dask",
         )
-        self._assemble_backend(clock, members, approvals)
+        self._assemble_backend(clock, members, approvals, learner)
 
-    def _assemble_backend(self, clock: Clock, members: LedgerMembers, approvals: Approvals) -> None:
+    def _assemble_backend(
+        self, clock: Clock, members: LedgerMembers, approvals: Approvals, learner: ProcessLearner
+    ) -> None:
         job_files = JobFiles(self.org, self._folder, self.store.state, self.fetcher)
         router = Router(read_proxy(self._folder.root, self._settings.network))
         self.capabilities = [
@@ -390,6 +394,7 @@ class MemberNode:
             capabilities=self.capabilities,
             members=members.orgs,
             failures=self.supervisor.failures,
+            device=lambda: learner.device,
         )
         self.backend = Backend(
             self._folder,
@@ -403,6 +408,7 @@ class MemberNode:
             training=self.training,
             transfers=self.transfers,
             renewal=self.renewal,
+            devices=DeviceCheck(self._settings.learning.device, self._settings.learning.memory_mb),
         )
 
     def _participants_of(self, id_: Digest) -> tuple[OrgId, ...]:

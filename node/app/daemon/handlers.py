@@ -30,6 +30,7 @@ from node.engine.submitter import Submitter
 from node.engine.training import TrainingEngine
 from node.engine.transfer import TransferEngine
 from node.learning.spec.job import JobSpec
+from node.learning.worker.device_check import DeviceCheck
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import (
     ApproveSecure,
@@ -69,6 +70,7 @@ class Backend:
         training: TrainingEngine,
         transfers: TransferEngine,
         renewal: Renewal,
+        devices: DeviceCheck,
     ) -> None:
         self._folder = folder
         self._org = org
@@ -81,6 +83,7 @@ class Backend:
         self._training = training
         self._transfers = Transfers(org, store.state, transfers, self.submit)
         self._renewal = renewal
+        self._devices = devices
         self._followers: set[asyncio.Queue[Height]] = set()
 
     @property
@@ -277,6 +280,10 @@ class Backend:
         """Test the program sandbox under this process's restrictions: None if it works, or else `reason` and `fix`."""
         failure = await asyncio.to_thread(sandbox_failure)
         return None if failure is None else asdict(failure)
+
+    async def check_devices(self, trains: bool) -> dict[str, Any]:
+        """The fields of a `DeviceReport`, under this process's restrictions."""
+        return asdict(await self._devices.run(trains))
 
     async def fetch_data(self, data: str, basis: bytes, version: int) -> shapes.Arrival:
         """Start or continue to fetch a version of another member's data set. Raises `OperatorRefusal`."""

@@ -32,7 +32,7 @@ from node.ledger.contracts.training import Approve, JobState, JobView, Used, why
 from node.ledger.contracts.training.early_start import NOT_APPROVED
 from node.ledger.messages import refusal_message
 from node.ledger.system import head
-from node.ml.ports import Learner, LearnerError, Statistics
+from node.ml.ports import DeviceError, Learner, LearnerError, Statistics
 from node.ml.selection import direction_problem
 from node.operator import OperatorRefusal
 
@@ -192,7 +192,7 @@ class Approvals:
             self._programs.require_allowed(job.terms.recipe, job.id.hex()[:16])
             statistics = await algorithm_of(job, self._learner).statistics(path)
             require_ranges(statistics.outside, accept_range)
-        except ProgramRefused as error:
+        except (ProgramRefused, DeviceError) as error:
             raise OperatorRefusal(str(error)) from error
         except LearnerError as error:
             raise OperatorRefusal(f"{name} does not fit the job: {error}") from error
@@ -242,7 +242,8 @@ class Approvals:
         return root / data
 
     def _notes(self, statistics: Statistics, charge: str) -> tuple[str, ...]:
-        return (*statistics.reading, *statistics.notes, *self._placement, *([charge] if charge else []))
+        device = [f"this job trains on {statistics.device}"] if statistics.device else []
+        return (*statistics.reading, *statistics.notes, *device, *self._placement, *([charge] if charge else []))
 
 
 def _why_wrong_direction(job: JobView) -> str | None:

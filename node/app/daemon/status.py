@@ -43,6 +43,7 @@ class StatusReader:
         capabilities: Sequence[Capability],
         members: Callable[[], tuple[OrgId, ...]],
         failures: Mapping[str, Exception],
+        device: Callable[[], str | None],
     ) -> None:
         """`members` returns all organisations that may connect; `failures` is `Supervisor.failures`."""
         self._org = org
@@ -54,6 +55,7 @@ class StatusReader:
         self._capabilities = capabilities
         self._members = members
         self._failures = failures
+        self._device = device
         self._started_s = time.monotonic()
 
     def read(self) -> shapes.Status:
@@ -76,6 +78,7 @@ class StatusReader:
             "halted": replica.is_halted,
             "unfit_because": replica.why_incompatible,
             **self._capability_status(),
+            "device": self._device(),
             "failures": {part: repr(error)[:FAILURE_CHARACTERS_MAX] for part, error in self._failures.items()},
             "peers": self._peers(health),
             "agreement": self._consensus(),

@@ -27,6 +27,7 @@ from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import predict_warnings, probability_warnings
 from node.learning.evaluation.validation import evaluate_rows
+from node.learning.program.devices import describe_device
 from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import pooled_layers, prepare, write_preprocessing
@@ -70,6 +71,8 @@ class Trial:
     """The most that each participant's categories in open columns can add to `update_values`."""
     class_rows: tuple[int, ...] = ()
     """The number of held-out rows of each class. Empty unless each row has one class."""
+    device: str = "cpu"
+    """Describes the device that it trained on."""
 
     @property
     def auc_error(self) -> float | None:
@@ -155,6 +158,7 @@ def try_job(
         precision=precision,
         values_per_participant=max_growth(recipe),
         class_rows=_class_rows(recipe, test_rows),
+        device=describe_device(),
     )
 
 

@@ -6,10 +6,13 @@ so the averaged gradient is that of the whole batch, however unevenly it divides
 
 import hashlib
 import math
+import os
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from typing import Final
+from datetime import timedelta
+from typing import Final, NoReturn
 
 import numpy as np
 import torch
@@ -25,6 +28,8 @@ from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.losses import loss_function
 from node.ml.ports import LearnerError
 
+TIMEOUT_S: Final = 120.0
+"""How long a rank waits for the others. Then gloo raises an error, and NCCL's watchdog ends the process."""
 _IGNORED_CLASS: Final = -100
 """The default `ignore_index` of torch's cross-entropy."""
 
@@ -68,7 +73,9 @@ def parallel_loop(
     device = next(network.parameters()).device
     if device.type not in ("cpu", "cuda"):
         raise LearnerError(f"torch.distributed does not support the device {device.type}")
-    _require_same_seed(seed, device)
+    # NCCL connects in the first collective, where its watchdog does not apply yet.
+    with deadline(lambda: abandon("the ranks could not connect; set NCCL_DEBUG=INFO to log why")):
+        _require_same_seed(seed, device)
     # Ranks must not share dropout masks or augmentations.
     if not secret_seeds:
         seed_everything(_integer_of(f"{seed} {rank.index}"))
@@ -111,6 +118,7 @@ def join(rank: Rank) -> None:
             store=distributed.FileStore(rank.store, rank.size),  # type: ignore[attr-defined]
             rank=rank.index,
             world_size=rank.size,
+            timeout=timedelta(seconds=TIMEOUT_S),
         )
 
 
@@ -118,6 +126,24 @@ def leave() -> None:
     """Leave the process group, if this process is in one."""
     if distributed.is_available() and distributed.is_initialized():
         distributed.destroy_process_group()
+
+
+@contextmanager
+def deadline(on_timeout: Callable[[], None]) -> Iterator[None]:
+    """Call `on_timeout` in another thread if the block takes longer than `TIMEOUT_S`."""
+    timer = threading.Timer(TIMEOUT_S, on_timeout)
+    timer.daemon = True
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+
+
+def abandon(reason: str) -> NoReturn:
+    """End this process, whose main thread is stuck in a collective. The daemon quotes the reason."""
+    os.write(2, f"\n{' '.join(reason.split())}\n".encode(errors="replace"))
+    os._exit(1)
 
 
 class _Loss(nn.Module):

@@ -27,7 +27,7 @@ from node.learning.worker import messages, output_checks
 from node.learning.worker.launch import WORKERS_VARIABLE, Launch, StartedWorker
 from node.learning.worker.messages import FinalReply
 from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError, PreparedModel, Statistics, Trained
+from node.ml.ports import DeviceError, LearnerError, PreparedModel, Statistics, Trained
 from node.programs.background import command as in_background
 from node.programs.bundle import BundleError
 from node.programs.extra_files import ExtraFileError, ExtraFiles
@@ -147,13 +147,17 @@ class ProcessLearner:
         limit = () if memory_mb is None else (str(memory_mb),)
         self._command = tuple(command or in_background("node.learning.worker.process", *limit))
         self._processes: dict[Digest, JobProcess] = {}
+        self.requested_device = device
+        self.device: str | None = None
+        """Describes the device that a worker last reported, at a job's approval or after a round."""
 
     async def statistics(self, job: Digest, recipe: bytes, data: Path) -> Statistics:
         request = {"do": "statistics", "split_key": self._split_key}
         reply, parts = await self.call(job, request, [recipe], messages.StatisticsReply, data=data)
         notes = (*(self._processes[job].notes if job in self._processes else ()), *reply.notes)
         await asyncio.to_thread(output_checks.check_statistics, recipe, parts[0])
-        return Statistics(parts[0], reply.rows, notes, reply.reading, reply.outside)
+        self.device = reply.device
+        return Statistics(parts[0], reply.rows, notes, reply.reading, reply.outside, reply.device)
 
     async def start(self, job: Digest, recipe: bytes) -> bytes:
         """Build the recipe's program and return its start file."""
@@ -191,6 +195,7 @@ class ProcessLearner:
         recipe = await asyncio.to_thread(output_checks.recipe_in, preprocessing)
         report = output_checks.checked_progress(recipe, progress)
         reply, parts = await self.call(job, request, [preprocessing, base], messages.TrainReply, report, data)
+        self.device = reply.device
         if reply.notes and self._output is not None:
             await asyncio.to_thread(self._output, job, list(reply.notes))
         return await asyncio.to_thread(output_checks.checked_training, recipe, reply, parts[0])
@@ -344,15 +349,45 @@ class _Process:
             if reply_type is messages.StatisticsReply and self._worker is not None and self._worker.has_folder:
                 # The folder may have changed since an earlier attempt to approve the job.
                 await self._kill()
-            reply, body = await self._request(request, parts, reply_type, progress, data)
+            reply, body = await self._request_with_fallback(request, parts, reply_type, progress, data)
             if isinstance(reply, messages.ErrorReply) and self._worker and self._worker.needs_archive(reply.reason):
                 self._archived = data
                 await self._kill()
-                reply, body = await self._request(request, parts, reply_type, progress, data)
+                reply, body = await self._request_with_fallback(request, parts, reply_type, progress, data)
             if isinstance(reply, messages.LoadReply):
                 self._loaded = (parts[0], data)
         if isinstance(reply, messages.ErrorReply):
-            raise LearnerError(reply.reason)
+            raise (DeviceError if reply.is_device_error else LearnerError)(reply.reason)
+        return reply, body
+
+    async def _request_with_fallback(
+        self,
+        request: Mapping[str, Any],
+        parts: Sequence[bytes],
+        reply_type: type[FinalReply],
+        progress: Callable[[str], None],
+        data: Path | None,
+    ) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
+        """If the worker dies while it trains with several ranks, replace it for good with one that trains alone."""
+        hardware, has_ranks = self._launch.hardware, False
+
+        def report(line: str) -> None:
+            nonlocal has_ranks
+            if line == messages.RANKS_LINE:
+                has_ranks = hardware[WORKERS_VARIABLE] != "1"
+            else:
+                progress(line)
+
+        try:
+            return await self._request(request, parts, reply_type, report, data)
+        except LearnerError as error:
+            if not has_ranks or self._closed:
+                raise
+            note = messages.ranks_failure(int(hardware[WORKERS_VARIABLE]), "the rest of the job", str(error))
+        self._launch = replace(self._launch, hardware={**hardware, WORKERS_VARIABLE: "1"})
+        reply, body = await self._request(request, parts, reply_type, progress, data)
+        if isinstance(reply, messages.TrainReply):
+            reply = reply.model_copy(update={"notes": (note, *reply.notes)})
         return reply, body
 
     async def _request(

@@ -24,6 +24,8 @@ from node.programs.output import LINE_CHARACTERS_MAX, printable
 
 ROWS_MAX: Final = 2**53
 JSON_BYTES_MAX: Final = 1 << 28
+RANKS_LINE: Final = "training with several ranks"
+"""A progress line. If the worker dies after it, the round is repeated in one process."""
 ERROR_CHARACTERS_MAX: Final = 300
 """Validation errors quote field names, which an untrusted worker can make arbitrarily long."""
 
@@ -38,6 +40,11 @@ def safe_line(text: str) -> str:
 def safe_message(text: str) -> str:
     """Like `safe_line`, but keep line breaks, which the exceptions of libraries often have."""
     return _shortened("\n".join(map(safe_line, text[: LINE_CHARACTERS_MAX + 1].split("\n"))))
+
+
+def ranks_failure(size: int, duration: str, reason: str) -> str:
+    """The note for the job's log when training falls back to one process."""
+    return safe_line(f"Training on {size} workers failed, so one process trains {duration}: {reason}")
 
 
 def _shortened(text: str) -> str:
@@ -62,6 +69,7 @@ class ErrorReply(StrictModel):
     kind: Literal["error"]
     parts: tuple[()]
     reason: Annotated[str, AfterValidator(safe_message)]
+    is_device_error: bool = False
 
 
 class StatisticsReply(StrictModel):
@@ -73,6 +81,17 @@ class StatisticsReply(StrictModel):
     notes: Notes
     reading: Notes
     outside: dict[Line, Line] = Field(max_length=COLUMNS_MAX + 1)
+    device: Line = ""
+
+
+class DevicesReply(StrictModel):
+    """Reply to `devices`."""
+
+    kind: Literal["done"]
+    parts: tuple[()]
+    device: Line
+    unused_because: Line | None
+    gpus: dict[Line, Line]
 
 
 class StartReply(StrictModel):
@@ -120,8 +139,9 @@ class TrainReply(StrictModel):
     """For the job's log."""
     warnings: Notes = ()
     """For the member's status."""
+    device: Line = ""
 
-    added = ("notes", "warnings")
+    added = ("notes", "warnings", "device")
 
 
 class LoadReply(StrictModel):
@@ -163,6 +183,7 @@ class ExportReply(StrictModel):
 
 FinalReply = TypeVar(
     "FinalReply",
+    DevicesReply,
     ExportReply,
     StatisticsReply,
     StartReply,

@@ -31,6 +31,7 @@ from node.learning.evaluation.reports import MODEL_COMPARISON, MODEL_REPORT, Job
 from node.learning.evaluation.scoring import report_on
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.export.state_dict import write_state_dict
+from node.learning.program.devices import describe_device, preferred_device, usable_gpus, why_gpu_unused
 from node.learning.program.loader import ProgramError
 from node.learning.program.seeding import needs_secret_seeds, round_secret
 from node.learning.spec.job import JobSpec
@@ -41,9 +42,9 @@ from node.learning.training.model import check_private_program, train
 from node.learning.training.parallel import Rank, join
 from node.learning.training.start_model import build_start_file
 from node.learning.worker.launch import WORKERS_VARIABLE
-from node.learning.worker.messages import JSON_BYTES_MAX, EvaluationMessage
+from node.learning.worker.messages import JSON_BYTES_MAX, RANKS_LINE, EvaluationMessage
 from node.learning.worker.ranks import Ranks, use_own_gpu
-from node.ml.ports import LearnerError
+from node.ml.ports import DeviceError, LearnerError
 from node.programs.framing import FrameError
 from node.programs.serving import Answer, connect, limit_memory
 
@@ -85,11 +86,16 @@ class Worker:
         try:
             match header["do"]:
                 case "statistics":
+                    preferred_device()  # fail before the data is loaded
                     recipe, data = JobSpec.parse(parts[0]).recipe, Path(header["data"])
                     loaded = self._load(recipe, data)
                     check_private_program(recipe, loaded)
                     summary, body = summarize(parts[0], data, _split_key(header), loaded)
-                    self._reply({**summary, "notes": [*summary["notes"], *self._ranks.describe(recipe)]}, body)
+                    notes = [*summary["notes"], *self._ranks.describe(recipe)]
+                    self._reply({**summary, "notes": notes, "device": describe_device()}, body)
+                case "devices":
+                    devices = {"device": describe_device(), "unused_because": why_gpu_unused(), "gpus": usable_gpus()}
+                    self._reply({"kind": "done", **devices}, [])
                 case "start":
                     self._reply({"kind": "done"}, [build_start_file(JobSpec.parse(parts[0]).recipe)])
                 case "load":
@@ -120,7 +126,7 @@ class Worker:
             is_retried = isinstance(cause, IsADirectoryError) and cause.filename == header.get("data")
             if isinstance(error, ProgramError) and cause is not None and not is_retried:
                 traceback.print_exception(cause)
-            self._reply({"kind": "error", "reason": str(error)}, [])
+            self._reply({"kind": "error", "reason": str(error), "is_device_error": isinstance(error, DeviceError)}, [])
 
     def _load_on_all_ranks(self, header: dict[str, Any], preprocessing_json: bytes) -> _Dataset:
         with self._ranks.loading(header, preprocessing_json):
@@ -138,12 +144,13 @@ class Worker:
         metrics = _evaluate(dataset, base)
         parameters, loss = self._ranks.train(header, [preprocessing_json, base], train_as)
         reply = {"kind": "done", "loss": loss, "metrics": metrics, "notes": self._ranks.take_notes()}
-        self._reply(reply | {"warnings": warnings}, [parameters])
+        self._reply(reply | {"warnings": warnings, "device": describe_device()}, [parameters])
 
     def _train_as(
         self, header: dict[str, Any], dataset: _Dataset, base: bytes, warn: Callable[[str], None], rank: Rank | None
     ) -> tuple[bytes, float]:
         if rank is not None:
+            self._reply({"kind": "progress", "line": RANKS_LINE}, [])
             join(rank)
         return train(
             dataset.preprocessing,

@@ -2,22 +2,30 @@
 
 They are children of the worker, so they share its sandbox, priority and memory limit, and exit when it does. Only rank
 0 talks to the daemon. If the ranks fail, it trains the round alone, which also gives a faulty program its usual error.
+
+Only gloo raises an error when a rank is lost. NCCL, and the rendezvous of either, keep waiting and cannot be
+interrupted safely. Rank 0 then exits, and the daemon's learner repeats the round in a new worker without ranks.
 """
 
 import os
 import secrets
+import select
 import subprocess
 import sys
 import tempfile
+import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, BinaryIO, Final, TypeVar, cast
 
+import psutil
 import torch
 
+from node.learning.program.devices import requested_device
 from node.learning.spec.preprocessing import read_preprocessing
-from node.learning.spec.recipe import DEVICE_VARIABLE, Program, Recipe
-from node.learning.training.parallel import Rank, leave, why_one_process
+from node.learning.spec.recipe import Program, Recipe
+from node.learning.training.parallel import TIMEOUT_S, Rank, abandon, deadline, leave, why_one_process
+from node.learning.worker.messages import ranks_failure
 from node.ml.ports import LearnerError
 from node.programs.framing import FrameError, frame_head, read_request
 
@@ -26,6 +34,9 @@ T = TypeVar("T")
 FAILURES_MAX: Final = 2
 """After this many failures in a row, the worker stops starting ranks."""
 REASON_CHARACTERS_MAX: Final = 500
+WATCH_S: Final = 0.2
+GRACE_S: Final = 10.0
+"""How long rank 0 has to notice that another rank is lost."""
 _COMMAND: Final = (sys.executable, "-P", "-c", "from node.learning.worker.process import assist; assist()")
 _LOOPBACK: Final = "lo0" if sys.platform == "darwin" else "lo"
 
@@ -70,7 +81,7 @@ class Ranks:
         except LearnerError:
             self._stop()
             raise
-        if reason := next(filter(None, map(_read_failure, self._processes)), None):
+        if reason := next(filter(None, map(_wait_until_loaded, self._processes)), None):
             self._stop()
             self._record_failure(reason)
 
@@ -79,21 +90,24 @@ class Ranks:
         if not self._processes:
             return train(None)
         self._send(header, parts)
-        try:
-            result = train(Rank(0, self._size, self._store))
-        except Exception as error:
-            # torch and the program may raise anything. If the ranks were not the cause, it happens again below.
-            reason = str(error)
-        else:
-            self._failures = 0
-            return result
-        reason = self._stop() or reason
+        with _watching(self._processes):
+            try:
+                result = train(Rank(0, self._size, self._store))
+            except Exception as error:
+                # torch and the program may raise anything. If the ranks were not the cause, it happens again below.
+                reason = str(error)
+            else:
+                self._failures = 0
+                return result
+            reason = self._stop() or reason
         result = train(None)
         self._record_failure(reason)
         return result
 
     def _why_alone(self, recipe: Recipe) -> str | None:
-        gpus = torch.cuda.device_count() if os.environ.get(DEVICE_VARIABLE) in ("auto", "cuda") else 0
+        if requested_device() == "mps":
+            return "torch.distributed does not support MPS"
+        gpus = torch.cuda.device_count() if _uses_cuda() else 0
         if 0 < gpus < self._size:
             return f"each worker needs its own GPU, and this machine has {gpus}"
         return why_one_process(recipe)
@@ -113,7 +127,7 @@ class Ranks:
     def _send(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
         for process in self._processes:
             # If the rank has exited, the next read or all-reduce fails and reports it.
-            with suppress(OSError):
+            with suppress(OSError), deadline(process.kill):
                 stream = cast("BinaryIO", process.stdin)
                 stream.writelines([frame_head(header, parts), *parts])
                 stream.flush()
@@ -124,24 +138,70 @@ class Ranks:
         for process in processes:
             process.kill()
             with suppress(OSError), process:
-                # Its data loader's workers may hold the pipe open.
-                os.set_blocking(cast("BinaryIO", process.stdout).fileno(), False)
-                reasons.append(_read_failure(process, if_silent=None))
+                reasons.append(_reported_error(process))
         leave()
         return next(filter(None, reasons), None)
 
     def _record_failure(self, reason: str) -> None:
         self._failures += 1
         rest = "the rest of the job" if self._failures >= FAILURES_MAX else "this round"
-        self._notes.append(
-            f"Training on {self._size} workers failed, so one process trains {rest}: {reason[:REASON_CHARACTERS_MAX]}"
-        )
+        self._notes.append(ranks_failure(self._size, rest, reason[:REASON_CHARACTERS_MAX]))
 
 
 def use_own_gpu(rank: Rank) -> None:
     """Make `cuda` mean this rank's GPU."""
-    if os.environ.get(DEVICE_VARIABLE) in ("auto", "cuda") and torch.cuda.is_available():
+    if _uses_cuda():
         torch.cuda.set_device(rank.index)
+
+
+def _uses_cuda() -> bool:
+    return requested_device() in ("auto", "cuda") and torch.cuda.is_available()
+
+
+@contextmanager
+def _watching(processes: Sequence["subprocess.Popen[bytes]"]) -> Iterator[None]:
+    """End this process if a rank exits and the block does not finish soon afterwards."""
+    finished = threading.Event()
+
+    def watch() -> None:
+        while not finished.wait(WATCH_S):
+            lost = next((process for process in processes if process.poll() is not None), None)
+            if lost is not None and not finished.wait(GRACE_S):
+                abandon(_reported_error(lost) or f"a rank exited with status {lost.returncode}")
+
+    threading.Thread(target=watch, daemon=True).start()
+    try:
+        yield
+    finally:
+        finished.set()
+
+
+def _wait_until_loaded(process: "subprocess.Popen[bytes]") -> str | None:
+    """Return a rank's error, or None. Loading may take any time, as long as the rank computes."""
+    worked_s = None
+    while not select.select([cast("BinaryIO", process.stdout)], [], [], TIMEOUT_S)[0]:
+        before_s, worked_s = worked_s, _worked_s(process)
+        if worked_s == before_s:
+            return "a rank hung while it loaded the data"
+    return _read_failure(process)
+
+
+def _worked_s(process: "subprocess.Popen[bytes]") -> float:
+    worked_s = 0.0
+    with suppress(psutil.Error):
+        rank = psutil.Process(process.pid)
+        for member in (rank, *rank.children(recursive=True)):
+            worked_s += sum(member.cpu_times()[:2])
+    return worked_s
+
+
+def _reported_error(process: "subprocess.Popen[bytes]") -> str | None:
+    """The error that a rank reported before it exited, unless its pipe is closed already."""
+    with suppress(OSError, ValueError):
+        # Its data loader's workers may hold the pipe open.
+        os.set_blocking(cast("BinaryIO", process.stdout).fileno(), False)
+        return _read_failure(process, if_silent=None)
+    return None
 
 
 def _read_failure(process: "subprocess.Popen[bytes]", if_silent: str | None = "a rank exited") -> str | None:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from node.app.admin.doctor.compute import compute
 from node.app.admin.doctor.data import released_data
+from node.app.admin.doctor.devices import devices
 from node.app.admin.doctor.filesystem import network_filesystem
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.network import clocks, links, ports, rotation_advice
@@ -50,6 +51,7 @@ def examine(snapshot: Snapshot) -> list[Finding]:
         waiting,
         released_data,
         programs,
+        devices,
         protocol,
         versions,
     )

@@ -16,6 +16,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
+from node.app.admin.doctor.devices import probe_devices
 from node.app.admin.doctor.filesystem import filesystem_type
 from node.app.admin.doctor.outbound import probe_outbound
 from node.app.admin.doctor.sandbox import probe_sandbox
@@ -56,7 +57,7 @@ RECENT_BLOCKS = 1_000
 MESSAGE_CHARACTERS_MAX = 200
 
 
-async def gather(root: Path) -> Snapshot:
+async def gather(root: Path, *, tests_gpus: bool = False) -> Snapshot:
     """Collect the facts about the member in `root`. Raises `SettingsError` if it is not a member's folder."""
     settings, folder = read_settings(root), Folder(root)
     running = _is_running(folder)
@@ -97,6 +98,7 @@ async def gather(root: Path) -> Snapshot:
         sandbox_fix="" if sandbox is None else sandbox.fix,
         sandbox_tested_by_daemon=tested_by_daemon,
         allows_unconfined=settings.learning.unconfined,
+        devices=await probe_devices(root, settings, ask_daemon=daemon is not None, trains=tests_gpus),
         managed_cluster=settings.compute.cluster,
         lepton=f"lepton --dir {shlex.quote(str(root))}",
     )

@@ -6,6 +6,7 @@ from typing import Literal
 from node import __version__
 from node.app.daemon.queries.grants import Exposure
 from node.ledger.protocol import LATEST
+from node.ml.devices import DeviceReport
 from node.operator.shapes import Cluster
 
 
@@ -205,6 +206,14 @@ class DaemonInfo:
 
 
 @dataclass(frozen=True, slots=True)
+class DeviceInfo:
+    """The devices of this machine, as a sandboxed worker sees them."""
+
+    report: DeviceReport
+    tested_by_daemon: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Snapshot:
     """All facts about a member."""
 
@@ -231,6 +240,8 @@ class Snapshot:
     """False if the test ran in this process, without the restrictions of the daemon's systemd unit or container."""
     allows_unconfined: bool = False
     """Whether `unconfined = true` lets them run without the sandbox in that case."""
+    devices: DeviceInfo | None = None
+    """None if jobs train on a Dask cluster."""
     managed_cluster: str | None = None
     """The class of the Dask cluster that the daemon starts on demand, if any."""
     lepton: str = "lepton"
