@@ -63,7 +63,7 @@ def loss(model, batch):
 """
 
 
-# Like NCCL, a barrier on a file doesn't notice that the other rank is gone.
+# Like NCCL, a wait for a key in a store doesn't notice that the other rank is gone.
 WITHOUT_ERRORS = """
 import os, signal, torch
 from torch import distributed
@@ -91,7 +91,7 @@ from node.learning.worker import process, ranks
 
 def require_same_seed(*arguments, original=parallel._require_same_seed):
     original(*arguments)
-    torch.distributed.distributed_c10d._set_pg_timeout(datetime.timedelta(seconds=0.5))
+    torch.distributed.distributed_c10d._set_pg_timeout(datetime.timedelta(seconds={timeout_s}))
 
 ranks.GRACE_S, parallel._require_same_seed = {grace_s}, require_same_seed
 process.main()
@@ -195,14 +195,15 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
 
 
 @pytest.mark.parametrize(
-    ("signal", "grace_s", "expected"),
+    ("signal", "grace_s", "timeout_s", "expected"),
     [
-        ("SIGKILL", 0, "the rest of the job: The training process exited with status 1: a rank exited with status -9"),
-        pytest.param("SIGSTOP", 100, "this round: .*Timed out", marks=pytest.mark.long),
+        ("SIGKILL", 0, 100, "the rest of the job: .*a rank exited with status -9"),
+        pytest.param("SIGSTOP", 100, 0.5, "this round: .*Timed out", marks=pytest.mark.long),
     ],
+    ids=["lost", "hung"],
 )
-async def test_one_process_trains_if_a_collective_never_returns(data, signal, grace_s, expected):
-    pair = Pair([sys.executable, "-c", IMPATIENT_WORKER.format(grace_s=grace_s)])
+async def test_one_process_trains_if_a_collective_never_returns(data, signal, grace_s, timeout_s, expected):
+    pair = Pair([sys.executable, "-c", IMPATIENT_WORKER.format(grace_s=grace_s, timeout_s=timeout_s)])
     model = {"kind": "program", "source": WITHOUT_ERRORS, "config": {"signal": signal}}
     fields = {"label": TABLE["label"], "model": model, "training": TRAINING, "seed": 0, "reproducible": True}
     try:

@@ -1,12 +1,18 @@
 """Combines examples into batches, and walks the nested tuples and dicts that they consist of."""
 
+import copy
+import dataclasses
+from collections import UserDict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from numbers import Number
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import torch
+from torch.nn.utils.rnn import PackedSequence
+
+_ON_MPS: Final = {torch.float64: torch.float32, torch.complex128: torch.complex64}
 
 
 def collate(examples: Sequence[Any]) -> Any:
@@ -75,11 +81,47 @@ def map_tensors(function: Callable[[torch.Tensor], Any], batch: Any) -> Any:
 
 
 def to_device(batch: Any, device: torch.device) -> Any:
-    """Move a batch from the CPU to a device. An object with a `to` method, such as `PackedSequence`, moves itself."""
-    if device.type == "cpu":
+    """Move a batch to a device, and keep the types of its containers. For MPS, float64 becomes float32."""
+    if device.type == "cpu" and all(value.is_cpu for value in tensors_in(batch)):
         return batch
-    if hasattr(batch, "to"):
-        return batch.to(device)
-    if type(batch) in (tuple, list):
-        return type(batch)(to_device(part, device) for part in batch)
-    return map_tensors(lambda value: value.to(device), batch)
+    return _moved(batch, device)
+
+
+def _moved(value: Any, device: torch.device) -> Any:
+    if isinstance(value, torch.Tensor):
+        return value.to(device, _ON_MPS.get(value.dtype, value.dtype) if device.type == "mps" else value.dtype)
+    if isinstance(value, PackedSequence):
+        # Its own `to` leaves the batch sizes on the CPU.
+        return value._replace(data=_moved(value.data, device)).to(device)
+    if isinstance(value, dict | UserDict):
+        # Copied, because the dataset may cache it. `BatchEncoding.to` would skip nested values.
+        moved = copy.copy(value)
+        for key, part in value.items():
+            moved[key] = _moved(part, device)
+        return moved
+    if callable(getattr(value, "to", None)):
+        moved = value.to(device)
+        return value if moved is None else moved
+    if isinstance(value, Mapping):
+        return {key: _moved(part, device) for key, part in value.items()}
+    if isinstance(value, tuple | list):
+        parts = [_moved(part, device) for part in value]
+        return type(value)(*parts) if hasattr(value, "_fields") else type(value)(parts)
+    return _with_moved_attributes(value, device)
+
+
+def _with_moved_attributes(value: Any, device: torch.device) -> Any:
+    """Move a dataclass, or another object that holds tensors."""
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        attributes = {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
+    else:
+        attributes = getattr(value, "__dict__", {})
+        # Other attributes may lead to anything, such as the whole dataset.
+        attributes = {name: part for name, part in attributes.items() if next(tensors_in(part), None) is not None}
+    if not attributes:
+        return value
+    moved = copy.copy(value)
+    for name, part in attributes.items():
+        # Also works for frozen dataclasses.
+        object.__setattr__(moved, name, _moved(part, device))
+    return moved

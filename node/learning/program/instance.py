@@ -174,7 +174,7 @@ def _changed_names(before: dict[str, bytes], after: dict[str, bytes]) -> list[st
 
 def _is_close(actual: torch.Tensor, expected: torch.Tensor) -> bool:
     """Compare with a tolerance, because GPU kernels may sum in a different order on each call."""
-    return torch.allclose(actual.double(), expected.double(), rtol=1e-5, atol=1e-6, equal_nan=True)
+    return torch.allclose(actual.cpu().double(), expected.cpu().double(), rtol=1e-5, atol=1e-6, equal_nan=True)
 
 
 def _unsaved_state_error(names: Sequence[str]) -> ProgramError:

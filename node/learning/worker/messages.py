@@ -71,6 +71,8 @@ class ErrorReply(StrictModel):
     reason: Annotated[str, AfterValidator(safe_message)]
     is_device_error: bool = False
 
+    added = ("is_device_error",)
+
 
 class StatisticsReply(StrictModel):
     """Reply to `statistics`. The body is the encoded statistics."""
@@ -82,6 +84,8 @@ class StatisticsReply(StrictModel):
     reading: Notes
     outside: dict[Line, Line] = Field(max_length=COLUMNS_MAX + 1)
     device: Line = ""
+
+    added = ("device",)
 
 
 class DevicesReply(StrictModel):
