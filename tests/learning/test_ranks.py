@@ -197,8 +197,8 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
 @pytest.mark.parametrize(
     ("signal", "grace_s", "timeout_s", "expected"),
     [
-        ("SIGKILL", 0, 100, "the rest of the job: .*a rank exited with status -9"),
-        pytest.param("SIGSTOP", 100, 0.5, "this round: .*Timed out", marks=pytest.mark.long),
+        ("SIGKILL", 0, 100, "status -9\n.* one process trains the rest of the job"),
+        pytest.param("SIGSTOP", 100, 0.5, "one process trains this round: .*Timed out", marks=pytest.mark.long),
     ],
     ids=["lost", "hung"],
 )
@@ -211,8 +211,7 @@ async def test_one_process_trains_if_a_collective_never_returns(data, signal, gr
 
         await pair.assert_equal_round(plan, data)
 
-        (failure,) = [line for line in pair.log if "workers failed" in line]
-        assert re.search(f"one process trains {expected}", failure)
+        assert re.search(expected, "\n".join(pair.log))
         assert not pair.other_ranks()
     finally:
         await pair.one.close_all()

@@ -141,7 +141,7 @@ def deadline(on_timeout: Callable[[], None]) -> Iterator[None]:
 
 
 def abandon(reason: str) -> NoReturn:
-    """End this process, whose main thread is stuck in a collective. The daemon quotes the reason."""
+    """End this process, whose main thread is stuck in a collective. The reason goes to the job's log."""
     os.write(2, f"\n{' '.join(reason.split())}\n".encode(errors="replace"))
     os._exit(1)
 

@@ -27,6 +27,7 @@ DIFFERENCE_MAX: Final = 0.02
 """Relative to the update's norm. cuDNN computes in TF32 by default, which has about three decimal digits."""
 TEST_TIMEOUT_S: Final = 60.0
 CONCURRENT_TESTS_MAX: Final = 4
+OUTPUT_LINES_MAX: Final = 3
 _JOB: Final = Digest(bytes(32))
 _ORG: Final = OrgId("here")
 # A convolution and an LSTM load cuDNN, and the linear layer cuBLAS.
@@ -125,12 +126,13 @@ class DeviceCheck:
         except TimeoutError:
             return DeviceTest(name, error=f"training did not finish within {TEST_TIMEOUT_S:g} s")
         except LearnerError as error:
-            return DeviceTest(name, error=str(error))
+            return DeviceTest(name, error=_with_output(str(error), log))
         finally:
             await learner.close_all()
         # The fallback to one process gives the right result too.
-        if failure := next((line for line in log if line.startswith(f"Training on {workers} workers failed")), None):
-            return DeviceTest(name, error=failure.partition(": ")[2])
+        for index, line in enumerate(log):
+            if line.startswith(f"Training on {workers} workers failed"):
+                return DeviceTest(name, error=_with_output(line.partition(": ")[2], log[:index]))
         return compare(name, model.initial, expected.parameters, trained.parameters)
 
     def _learner(self, device: str, **options: Any) -> ProcessLearner:
@@ -148,6 +150,12 @@ def compare(name: str, base: bytes, expected: bytes, actual: bytes) -> DeviceTes
 
 async def _train(learner: ProcessLearner, model: PreparedModel, data: Path) -> Trained:
     return await learner.train(_JOB, model.preprocessing, data, 1, model.initial, lambda _line: None)
+
+
+def _with_output(error: str, log: list[str]) -> str:
+    """After a crash, only the worker's output has the cause."""
+    lines = [line.strip() for line in log if line.strip()][-OUTPUT_LINES_MAX:]
+    return f"{error} Last output: {' '.join(lines)}" if lines else error
 
 
 def _may_have_gpu() -> bool:
