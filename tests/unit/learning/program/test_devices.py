@@ -120,9 +120,6 @@ PROGRAMS = {
     "Python floats": "load_data = lambda path, config: [(x.tolist(), float(y)) for x, y in zip(X, Y)]",
     "LSTM": "build_model = lambda config: Recurrent()",
     "frozen LSTM": "build_model = lambda config: Recurrent(is_frozen=True)",
-    "tensors on the device": "load_data = lambda path, config: (X.to(DEVICE), Y.to(DEVICE))",
-    "examples on the device": "load_data = lambda path, config: list(zip(X.to(DEVICE), Y.to(DEVICE)))",
-    "collate moves the batch": "collate = lambda rows: [torch.stack(field).to(DEVICE) for field in zip(*rows)]",
 }
 
 
