@@ -8,7 +8,7 @@ from node.tables import TableError
 
 def test_only_the_predictions_are_written_if_a_program_read_a_file_that_is_no_table(tmp_path):
     data, out = tmp_path / "rows.csv", tmp_path / "out.csv"
-    data.write_text("1,2\n3,4\n")
+    data.write_text("1.5,0.2\n3.1,4.7\n")
 
     (note,) = Predictions([0.25, 0.5], {"p": [0.25, 0.5]}, source=data, is_opaque=True).write(data, out)
 
