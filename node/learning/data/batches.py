@@ -9,10 +9,12 @@ from typing import Any, NamedTuple, TypeVar
 import numpy as np
 import torch
 
-from node.learning.data.collation import to_device
-from node.learning.data.datasets import Examples, Indices
+from node.learning.data.collation import tensors_in, to_device
+from node.learning.data.datasets import Examples, Indices, consecutive
+from node.learning.data.epochs import OwnEpochs
 from node.learning.data.features import BLOCK_ROWS, Features, LazyFeatures, Matrix
-from node.learning.data.loading import describe_examples, in_order, rows_not_finite, split_batch
+from node.learning.data.sampling import Batching
+from node.learning.data.scan import describe_examples, rows_not_finite, split_batch
 from node.learning.data.table import Floats
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
@@ -53,6 +55,12 @@ class _Reader:
         self._labels = labels
         self._weights = None if weights is None else weights.astype(np.float32)
         self._device = device
+        self._class_weights = None
+        if isinstance(features, Examples) and weights is not None and labels is not None and recipe.privacy is None:
+            # Such weights depend only on the class. Looking them up by target is right however a batch is ordered.
+            self._class_weights = torch.ones(len(recipe.classes))
+            classes, firsts = np.unique(labels.astype(np.int64), return_index=True)
+            self._class_weights[classes] = torch.from_numpy(weights[firsts]).float()
 
     def describe_not_finite(self, indices: Indices, inputs: Any) -> str | None:
         """Name the batch's examples whose inputs are NaN or infinite, if there are any."""
@@ -62,19 +70,31 @@ class _Reader:
         return f"{describe_examples(self._features.indices[invalid])} NaN or infinite inputs"
 
     def _read(self, batches: Sequence[Indices], *, training: bool) -> Iterator[tuple[Indices, Batch]]:
-        for indices, inputs, targets in self._read_unscaled(batches, training=training):
-            weights = None if self._weights is None else torch.from_numpy(self._weights[indices]).to(self._device)
-            yield indices, Batch(inputs, None if targets is None else self._scale(targets).to(self._device), weights)
+        return self._finish(self._read_unscaled(batches, training=training))
+
+    def _finish(self, batches: Iterable[tuple[Indices, Any, Any]]) -> Iterator[tuple[Indices, Batch]]:
+        for indices, inputs, targets in batches:
+            scaled = None if targets is None else self._scale(targets).to(self._device)
+            yield indices, Batch(inputs, scaled, self._weights_of(indices, targets))
+
+    def _weights_of(self, indices: Indices, targets: Any) -> torch.Tensor | None:
+        if self._class_weights is not None:
+            return self._class_weights[targets.cpu().long()].to(self._device)
+        return None if self._weights is None else torch.from_numpy(self._weights[indices]).to(self._device)
 
     def _read_unscaled(self, batches: Sequence[Indices], *, training: bool) -> Iterator[tuple[Indices, Any, Any]]:
         if isinstance(self._features, Examples):
-            for indices, batch in zip(batches, self._features.read(batches, training=training), strict=True):
-                inputs, targets = split_batch(self._recipe, batch)
-                yield indices, to_device(inputs, self._device), targets
+            yield from self._split(zip(batches, self._features.read(batches, training=training), strict=True))
             return
         assert self._labels is not None, "a table has a label"
         for indices, inputs in zip(batches, _table_inputs(self._features, batches), strict=True):
             yield indices, torch.from_numpy(inputs).to(self._device), torch.from_numpy(self._labels[indices])
+
+    def _split(self, batches: Iterable[tuple[Indices, Any]]) -> Iterator[tuple[Indices, Any, Any]]:
+        for indices, batch in batches:
+            if batch is not None:
+                inputs, targets = split_batch(self._recipe, batch)
+                yield indices, to_device(inputs, self._device), targets
 
     def _scale(self, targets: torch.Tensor) -> torch.Tensor:
         if isinstance(self._features, Examples) and (scaling := self._features.scaling) is not None:
@@ -98,25 +118,44 @@ class Batches(_Reader):
         progress: Callable[[str], None],
         *,
         rows_min: int = CATEGORY_ROWS_MIN,
+        has_batch_norm: bool = False,
+        rounds_before: int = 0,
     ) -> None:
-        """A batch has at least `rows_min` rows."""
+        """A batch has at least `rows_min` rows, unless it comes from a program's own `DataLoader` or stream."""
         super().__init__(recipe, features, labels, weights, device)
         self._training = recipe.training
         self.rows_min = rows_min
         self._orders = batches_of(seed, self.rows, recipe.training.batch_rows, rows_min)
         self._progress = progress
+        self.has_own_collate = isinstance(features, Examples) and features.has_own_collate
+        self.has_own_order = isinstance(features, Examples) and features.loader is not None
+        self._own = None
+        if isinstance(features, Examples) and features.loader is not None:
+            rows = self._training.batch_rows and max(self._training.batch_rows, rows_min)
+            batching = Batching(rows, avoids_single=has_batch_norm)
+            self._own = OwnEpochs(features, batching, rounds_before * self._training.epochs)
 
     def epoch(self, number: int) -> Iterator[tuple[Indices, Batch]]:
-        """Yield one shuffled epoch, with the row indices of each batch."""
-        return self.read(number, self.shuffle())
+        """Yield one epoch, with the row indices of each batch. A program's `collate` may have reordered its rows."""
+        if self._own is None:
+            return self.read(number, self.draw(number))
+        return self._with_progress(number, self._finish(self._split(self._own.read(number))))
 
-    def shuffle(self) -> list[Indices]:
-        """Return the row indices of each batch of the next epoch."""
-        return next(self._orders)
+    def draw(self, number: int) -> list[Indices]:
+        """Return the row indices of each batch of the next epoch, which is epoch `number`. Raises `ProgramError`."""
+        return next(self._orders) if self._own is None else self._own.draw(number)
 
     def read(self, number: int, batches: Sequence[Indices]) -> Iterator[tuple[Indices, Batch]]:
         """Yield these batches as epoch `number`."""
-        return self._with_progress(number, self._read(batches, training=True))
+        if self._own is None:
+            return self._with_progress(number, self._read(batches, training=True))
+        return self._with_progress(number, self._finish(self._split(self._own.read_batches(batches))))
+
+    def sample(self) -> Batch:
+        """Read one batch, without advancing a program's sampler or persistent workers."""
+        if self._own is None or not isinstance(self._features, Examples):
+            return next(self.epoch(self._training.epochs))[1]
+        return next(self._finish(self._split(self._features.in_order(self._training.batch_rows or self.rows))))[1]
 
     def chunks(self, number: int, rows_max: int) -> Iterator[torch.Tensor]:
         """Yield the row indices of a private job's epoch: every row exactly once, in chunks of up to `rows_max`."""
@@ -144,6 +183,8 @@ class Batches(_Reader):
 
     def __len__(self) -> int:
         """Number of steps across all epochs, for learning rate schedulers."""
+        if self._own is not None:
+            return self._own.count(self._training.epochs)
         return self._training.epochs * len(next(batches_of("", self.rows, self._training.batch_rows, self.rows_min)))
 
 
@@ -159,21 +200,25 @@ class ValidationBatches(_Reader):
         batch_rows: int,
     ) -> None:
         super().__init__(recipe, features, labels, None, device)
-        self._batches = in_order(self.rows, batch_rows)
+        self._batch_rows = batch_rows
 
     def with_indices(self) -> Iterator[tuple[Indices, Batch]]:
-        """Yield each batch with its row indices."""
-        return self._read(self._batches, training=False)
+        """Yield each batch with its row indices. A program's `collate` may have reordered its rows."""
+        return self._finish(self.unscaled())
 
     def unscaled(self) -> Iterator[tuple[Indices, Any, Any]]:
         """Yield (row indices, inputs, targets), where the targets from `load_data` are as it returned them."""
-        return self._read_unscaled(self._batches, training=False)
+        if isinstance(self._features, Examples):
+            return self._split(self._features.in_order(self._batch_rows))
+        return self._read_unscaled(consecutive(self.rows, self._batch_rows), training=False)
 
     def __iter__(self) -> Iterator[Any]:
         return (batch.for_program for _, batch in self.with_indices())
 
     def __len__(self) -> int:
-        return len(self._batches)
+        if isinstance(self._features, Examples):
+            return self._features.count_in_order(self._batch_rows)
+        return Batching(self._batch_rows).count(self.rows)
 
 
 def _table_inputs(features: Matrix | LazyFeatures, batches: Sequence[Indices]) -> Iterator[Matrix]:
@@ -190,14 +235,28 @@ def _table_inputs(features: Matrix | LazyFeatures, batches: Sequence[Indices]) -
 def inputs_in_order(
     recipe: Recipe, features: Features, device: torch.device, batch_rows: int
 ) -> Iterator[tuple[int, Any]]:
-    """Yield (row count, inputs) for prediction, where a labelled job's examples need no targets."""
-    batches = in_order(len(features), batch_rows)
+    """Yield (row count, inputs) for prediction, where a labelled job's examples need no targets.
+
+    The inputs are None if the program's `collate` drops the whole batch.
+    """
     if not isinstance(features, Examples):
+        batches = consecutive(len(features), batch_rows)
         yield from ((len(indices), torch.from_numpy(features[indices]).to(device)) for indices in batches)
         return
-    for indices, batch in zip(batches, features.read(batches, training=False), strict=True):
+    for indices, batch in features.in_order(batch_rows):
         has_targets = recipe.label is not None and isinstance(batch, tuple | list)
-        yield len(indices), to_device(batch[0] if has_targets else batch, device)
+        inputs = batch[0] if has_targets else batch
+        # An item that is a whole batch has its own number of rows.
+        sizes = (len(value) for value in tensors_in(inputs) if value.ndim and features.lookup == "item")
+        yield next(sizes, len(indices)), to_device(inputs, device)
+
+
+def inputs_by_row(
+    recipe: Recipe, features: Features, device: torch.device, batch_rows: int
+) -> Iterator[tuple[int, Any]]:
+    """Like `inputs_in_order`, but the rows are certain to be in order: a program's `collate` gets one at a time."""
+    is_single = isinstance(features, Examples) and features.has_own_collate
+    return inputs_in_order(recipe, features, device, 1 if is_single else batch_rows)
 
 
 def batches_of(

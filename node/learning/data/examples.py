@@ -12,6 +12,7 @@ from node.learning.data.loading import load_rows
 from node.learning.data.table import Rows
 from node.learning.data.undeclared import merge_undeclared
 from node.learning.program.instance import restart_program
+from node.learning.program.loader import ProgramError
 from node.learning.spec.recipe import Recipe
 
 
@@ -27,9 +28,20 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
     return load_rows(recipe, path, labelled=labelled)
 
 
+def require_job_classes(rows: Rows) -> None:
+    """Raise `ProgramError` if a program's data set numbers its classes differently than the job.
+
+    Loading does not check this, so that a job that is already approved keeps running.
+    """
+    if rows.examples is not None and rows.examples.class_mismatch is not None:
+        raise ProgramError(rows.examples.class_mismatch)
+
+
 def read_all_rows(recipe: Recipe, paths: Sequence[Path]) -> Rows:
     """Read the labelled rows of several files as one table. Raises `LearnerError`."""
     tables = [read_rows(recipe, path, labelled=True) for path in paths]
+    for rows in tables:
+        require_job_classes(rows)
     if len(tables) == 1:
         return tables[0]
     labels = [rows.labels for rows in tables if rows.labels is not None]

@@ -1,8 +1,7 @@
-"""Calls a program's `load_data`, and validates its examples in one pass that keeps none of them."""
+"""Calls a program's `load_data`, and interprets what it returns."""
 
 import inspect
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from numbers import Integral, Number
 from pathlib import Path
@@ -10,70 +9,90 @@ from typing import Any, Final
 
 import numpy as np
 import torch
-from blake3 import blake3
-from torch.utils.data import (
-    DataLoader,
-    IterableDataset,
-    RandomSampler,
-    SequentialSampler,
-    SubsetRandomSampler,
-    default_collate,
-)
+from torch.utils.data import DataLoader, IterableDataset, RandomSampler, SequentialSampler, default_collate
 
-from node.learning.data.collation import collate_stacked, numeric_array, tensors_in
-from node.learning.data.datasets import Examples, Indices, Pairs, Placeholders
+from node.learning.data.class_names import class_mismatch
+from node.learning.data.collation import collate_stacked, numeric_array
+from node.learning.data.dataloader import TrainingLoader, lookup_of, training_options, worker_options
+from node.learning.data.datasets import Examples, Pairs, Placeholders, combiner, set_training
+from node.learning.data.sampling import Sampling
+from node.learning.data.scan import scan
+from node.learning.data.streams import SHUFFLED_STREAM, Stream, Survey, survey
 from node.learning.data.table import Rows
 from node.learning.program.helpers import HOOK_PARAMETERS
 from node.learning.program.loader import (
     ProgramError,
     build,
-    bytes_of,
     config_of,
     program_function,
     variables_of,
     wrap_program_errors,
 )
 from node.learning.program.seeding import seed_everything
-from node.learning.spec.columns import Numeric
-from node.learning.spec.recipe import WITHOUT_LABEL, Recipe
+from node.learning.spec.recipe import Recipe
+from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 
-_SCAN_ROWS: Final = 32
-"""The batch size for validating a data set if the job trains on full batches."""
-_BINARY_CLASSES: Final = 2
-_SHOWN_MAX: Final = 5
-_SAMPLERS: Final = (RandomSampler, SequentialSampler, SubsetRandomSampler)
-"""The samplers that visit each of their examples once per epoch, as Lepton does."""
+_WHY_NOT_STREAMED: Final = (
+    ". To be streamed, it must restart in each pass and keep either its examples or their order, so that validation "
+    "examples can be recognized, and with group_ids it can have one worker at most"
+)
 
 
 def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
     """Call `load_data`. With `labelled`, also read every example once to validate it. Raises `ProgramError`."""
-    function = program_function(recipe, "load_data")
-    if function is None:
-        raise ProgramError("The recipe has no columns, so the program must define load_data(path, config).")
-    # Not the job's seed: a program that shuffles its files must get the same order, and split, in every job.
-    seed_everything(0)
-    with wrap_program_errors("load_data"):
-        loaded = function(str(path), config_of(recipe))
-        examples = _version_1_examples(loaded) if recipe.is_version_1 else _examples(recipe, loaded)
+    loaded, examples = _load(recipe, path, labelled=labelled)
     if not len(examples):
         raise ProgramError("load_data returned no examples.")
     if not isinstance(loaded, DataLoader) and _expects_stacked_tuples(recipe, examples):
         examples = replace(examples, collate=collate_stacked)
     if not labelled:
         return Rows(len(examples), {}, {}, None, (), examples=examples)
-    if examples.groups is None:
-        examples = replace(examples, groups=_groups(recipe, loaded, len(examples.dataset)))
-    rows = _scan(recipe, examples)
-    return replace(rows, notes=(*rows.notes, *_usage_notes(recipe, loaded, examples)))
+    if not recipe.is_version_1 and (groups := _groups(recipe, loaded, examples)) is not None:
+        examples = replace(examples, groups=groups)
+    rows = scan(recipe, examples)
+    assert rows.examples is not None, "the scan keeps them"
+    notes = (*rows.notes, *_usage_notes(recipe, loaded, examples), *_loader_notes(recipe, loaded, examples))
+    if recipe.is_classification and rows.labels is not None:
+        mismatch = class_mismatch(recipe.classes or ("0", "1"), loaded)
+        rows = replace(rows, examples=replace(rows.examples, class_mismatch=mismatch))
+    return replace(rows, notes=notes)
+
+
+def _load(recipe: Recipe, path: Path, *, labelled: bool) -> tuple[Any, Examples]:
+    function = program_function(recipe, "load_data")
+    if function is None:
+        raise ProgramError("The recipe has no columns, so the program must define load_data(path, config).")
+
+    def call() -> Any:
+        # Not the job's seed: a program that shuffles its files must get the same order, and split, in every job.
+        seed_everything(0)
+        return function(str(path), config_of(recipe))
+
+    with wrap_program_errors("load_data"):
+        loaded = call()
+        if recipe.is_version_1:
+            return loaded, _version_1_examples(loaded)
+        if isinstance(_dataset_of(loaded), IterableDataset) and recipe.follows_pytorch:
+            if (streamed := _streamed_examples(recipe, loaded, labelled=labelled)) is not None:
+                return loaded, streamed
+            # The attempt may have used up the stream.
+            loaded = call()
+        return loaded, _examples(recipe, loaded)
+
+
+def _dataset_of(loaded: Any) -> Any:
+    return loaded.dataset if isinstance(loaded, DataLoader) else loaded
 
 
 def _usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str]:
     """Say where Lepton uses the program differently than its author may expect."""
-    if isinstance(loaded.dataset if isinstance(loaded, DataLoader) else loaded, IterableDataset):
+    if isinstance(examples.dataset, Stream):
+        yield from _stream_notes(examples.dataset)
+    elif isinstance(_dataset_of(loaded), IterableDataset):
         yield (
             "load_data returns an IterableDataset, which is read into memory once, so any augmentation is the same in "
             "every epoch: define __len__ and __getitem__ in a Dataset to read it batch by batch"
-        )
+        ) + (_WHY_NOT_STREAMED if recipe.follows_pytorch and recipe.privacy is None else "")
     if isinstance(loaded, Placeholders):
         yield (
             "the program reads and splits the data itself, so the minimum row counts for training and for publishing "
@@ -81,39 +100,145 @@ def _usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[st
         )
     for name, parameters in HOOK_PARAMETERS.items():
         function = variables_of(recipe).get(name)
-        if callable(function) and function is not examples.collate and program_function(recipe, name) is None:
+        is_used = function is examples.collate or function is getattr(loaded, "collate_fn", None)
+        if callable(function) and not is_used and program_function(recipe, name) is None:
             yield (
                 f"Lepton does not call the program's `{name}`: it takes other arguments than "
                 f"({', '.join(parameters)}), or the program uses it as a helper function"
             )
 
 
-def _examples(recipe: Recipe, loaded: Any) -> Examples:
-    collate, options = program_function(recipe, "collate"), {}
-    subset = None
-    if isinstance(loaded, Placeholders) and not recipe.held_out:
-        subset = np.arange(len(loaded.training_values))
-    if isinstance(loaded, DataLoader):
-        collate = collate or (None if loaded.collate_fn is default_collate else loaded.collate_fn)
-        options = _loader_options(loaded)
-        if isinstance(loaded.sampler, SubsetRandomSampler):
-            subset = np.array([int(index) for index in loaded.sampler.indices], np.int64)
-        loaded = loaded.dataset
+def _stream_notes(stream: Stream) -> Iterator[str]:
+    counts = stream.reference.counts
+    if len(counts) > 1 and np.array_equal(*np.split(stream.reference.contents, np.cumsum(counts))[:2]):
+        yield (
+            f"each of the DataLoader's {len(counts)} workers yields the whole IterableDataset, so every example is "
+            "repeated: select a shard with torch.utils.data.get_worker_info()"
+        )
+    if stream.identity == "unknown":
+        yield (
+            "the IterableDataset's examples cannot be recognized from one pass to the next, so `lepton job check` may "
+            "evaluate on examples that it trained on"
+        )
+    if stream.shuffles:
+        yield f"`lepton model predict` would fail. {SHUFFLED_STREAM}"
+
+
+def _loader_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str]:
+    if isinstance(loaded, DataLoader) and type(loaded).__iter__ is not DataLoader.__iter__:
+        yield f"Lepton uses the settings of your {type(loaded).__name__}, but does not call its __iter__"
+    if examples.loader is None:
+        return
+    sampling, is_stream = examples.loader.sampling, isinstance(examples.dataset, Stream)
+    if sampling.batch_rows is not None or not (is_stream or sampling.is_one_pass(len(examples.dataset))):
+        yield (
+            f"the program's DataLoader chooses the batches, so a step can have fewer than {CATEGORY_ROWS_MIN} distinct "
+            "examples: an update can be dominated by an example that is drawn often, and reveal it"
+        )
+    elif not sampling.drop_last and recipe.training.batch_rows is not None:
+        yield (
+            f"as in PyTorch, an epoch's last batch can have fewer than {CATEGORY_ROWS_MIN} examples, which an update "
+            "could reveal: use a DataLoader with drop_last=True to avoid that"
+        )
+    if type(sampling.sampler) is SequentialSampler and recipe.training.batch_rows is not None:
+        yield "the program's DataLoader does not shuffle, so every epoch has the same batches: set shuffle=True"
+
+
+def _collate_of(recipe: Recipe, loaded: Any) -> Any:
+    collate = program_function(recipe, "collate")
+    if isinstance(loaded, DataLoader) and (collate is None or lookup_of(loaded) != "each"):
+        collate = None if loaded.collate_fn is default_collate and lookup_of(loaded) == "each" else loaded.collate_fn
     if collate is not None and recipe.privacy is not None:
         raise ProgramError("A private job cannot use a collate function, because it can mix examples. Remove it.")
-    if isinstance(loaded, IterableDataset):
-        # Splitting and shuffling need random access.
-        loaded = list(loaded)
+    return collate
+
+
+def _examples(recipe: Recipe, loaded: Any) -> Examples:
+    dataset = _dataset_of(loaded)
+    if isinstance(dataset, IterableDataset):
+        dataset = list(dataset)
     else:
-        loaded = list(loaded) if isinstance(loaded, Iterator) else loaded
-        if isinstance(loaded, tuple | list) and len(loaded) == 2 and not _is_example_list(recipe, loaded):
-            loaded = _pairs(*loaded)
-    if isinstance(loaded, dict | str | tuple) or not (hasattr(loaded, "__len__") and hasattr(loaded, "__getitem__")):
+        dataset = list(dataset) if isinstance(dataset, Iterator) else dataset
+        # A loader's data set is indexed as it is.
+        is_indexed = isinstance(loaded, DataLoader) and recipe.follows_pytorch
+        is_pair = isinstance(dataset, tuple | list) and len(dataset) == 2 and not is_indexed
+        if is_pair and not _is_example_list(recipe, dataset):
+            dataset = _pairs(*dataset)
+    if isinstance(dataset, dict | str | tuple) or not (hasattr(dataset, "__len__") and hasattr(dataset, "__getitem__")):
         raise ProgramError(
             "load_data must return a Dataset with a length, a DataLoader, a list of examples or a pair "
-            f"(inputs, targets), got {type(loaded).__name__}."
+            f"(inputs, targets), got {type(dataset).__name__}."
         )
-    return Examples(loaded, np.arange(len(loaded)) if subset is None else np.unique(subset), collate, options)
+    is_own_split = isinstance(loaded, Placeholders) and not recipe.held_out
+    examples = Examples(dataset, np.arange(len(loaded.training_values) if is_own_split else len(dataset)))
+    if isinstance(loaded, DataLoader):
+        examples = _with_loader(recipe, loaded, examples)
+    return replace(examples, collate=_collate_of(recipe, loaded))
+
+
+def _with_loader(recipe: Recipe, loader: DataLoader[Any], examples: Examples) -> Examples:
+    is_stream, count = isinstance(loader.dataset, IterableDataset), len(examples)
+    sampling = Sampling.of(loader)
+    if is_stream:
+        # It is in memory now, without the order that it may have in later passes.
+        sampling = Sampling(RandomSampler(range(count)), loader.drop_last, None if loader.batch_size else 1)
+    options = worker_options(loader)
+    if recipe.privacy is not None:
+        # Earlier versions accept and ignore the arguments of a `RandomSampler`.
+        if not sampling.is_one_pass(count) and (recipe.follows_pytorch or not sampling.is_standard):
+            raise ProgramError(
+                "A private job cannot use a sampler, a batch_sampler or batch_size=None, because its guarantee needs "
+                "every example exactly once in each step. Remove it, and weight the examples with class_weights."
+            )
+    elif not recipe.follows_pytorch:
+        options.pop("timeout", None)
+        if not sampling.is_standard:
+            raise ProgramError(
+                "Before protocol version 3, Lepton chooses the batches, so the DataLoader from load_data cannot have "
+                "its own sampler, a batch_sampler or batch_size=None. Upgrade the network, or use Subset or "
+                "SubsetRandomSampler to select examples, and class_weights or the loss to weight them."
+            )
+    else:
+        own = TrainingLoader(sampling, training_options(loader))
+        examples = replace(examples, loader=own, lookup=lookup_of(loader))
+    subset = sampling.subset(count)
+    indices = examples.indices if subset is None else np.unique(np.array(subset, np.int64))
+    return replace(examples, indices=indices, loader_options=options)
+
+
+def _streamed_examples(recipe: Recipe, loaded: Any, *, labelled: bool) -> Examples | None:
+    """Examples that are streamed. None if the job needs them in memory, to index them or to keep them apart."""
+    loader = loaded if isinstance(loaded, DataLoader) else DataLoader(loaded)
+    dataset, collate, lookup = loader.dataset, _collate_of(recipe, loaded), lookup_of(loader)
+    sampling = Sampling(dataset, loader.drop_last, None if loader.batch_size else 1)
+    # Workers would interleave the predictions.
+    options = worker_options(loader) if labelled else {}
+    combine = combiner(collate, is_one_item=lookup == "item")
+
+    def survey_of(epoch: int, *, training: bool) -> Survey:
+        set_training(dataset, training)
+        sampling.set_epoch(epoch)
+        return survey(dataset, combine, options, has_labels=recipe.label is not None)
+
+    reference = survey_of(0, training=False)
+    if recipe.privacy is not None or not len(reference.contents):
+        return None
+    later = survey_of(1, training=labelled)
+    if not len(later.contents):
+        return None
+    identity = reference.identity_in(later) if labelled else "unknown"
+    has_groups = labelled and program_function(recipe, "group_ids") is not None
+    shuffles = reference.is_shuffled_in(later) and (
+        not labelled or reference.is_shuffled_in(survey_of(1, training=False))
+    )
+    if has_groups and shuffles:
+        raise ProgramError(f"group_ids needs the examples in a fixed order. {SHUFFLED_STREAM}")
+    if labelled and recipe.held_out and (identity == "unknown" or (has_groups and len(reference.counts) > 1)):
+        return None
+    stream = Stream(dataset, combine, reference, identity, has_classes=recipe.is_classification, shuffles=shuffles)
+    groups = _Contents(reference.contents) if identity == "content" else None
+    own = TrainingLoader(sampling, training_options(loader))
+    return Examples(stream, np.arange(len(stream)), collate, options, groups, lookup=lookup, loader=own)
 
 
 def _expects_stacked_tuples(recipe: Recipe, examples: Examples) -> bool:
@@ -123,7 +248,10 @@ def _expects_stacked_tuples(recipe: Recipe, examples: Examples) -> bool:
     """
     if recipe.label is None or recipe.is_version_1 or examples.collate is not None:
         return False
-    ((first,),) = replace(examples, collate=list).read(in_order(1, 1), training=False)
+    _, batch = next(
+        replace(examples if isinstance(examples.dataset, Stream) else examples[:1], collate=list).in_order(1)
+    )
+    first = batch and batch[0]
     inputs = first[0] if isinstance(first, tuple | list) and len(first) == 2 else None
     if type(inputs) is not tuple or all(isinstance(part, Number) for part in inputs) or numeric_array(inputs) is None:
         return False
@@ -150,19 +278,6 @@ def _is_example_list(recipe: Recipe, loaded: Any) -> bool:
     return isinstance(loaded, list) and isinstance(loaded[0], tuple | dict) and isinstance(loaded[1], tuple | dict)
 
 
-def _loader_options(loader: DataLoader[Any]) -> dict[str, Any]:
-    if loader.batch_size is None or not (
-        isinstance(loader.dataset, IterableDataset) or type(loader.sampler) in _SAMPLERS
-    ):
-        raise ProgramError(
-            "Lepton chooses the batches, so the DataLoader from load_data cannot have its own sampler, a "
-            "batch_sampler or batch_size=None. Use Subset or SubsetRandomSampler to select examples, and class_weights "
-            "or the loss to weight them."
-        )
-    names = ("num_workers", "worker_init_fn", "prefetch_factor", "multiprocessing_context")
-    return {name: getattr(loader, name) for name in names} if loader.num_workers else {}
-
-
 def _version_1_examples(loaded: Any) -> Examples:
     """Jobs and models from before lazy loading keep their stacked inputs, and their split by content."""
     if isinstance(loaded, torch.utils.data.Dataset):
@@ -186,124 +301,15 @@ class _Contents(Sequence[bytes]):
         return self._rows[index].tobytes()
 
 
-def _groups(recipe: Recipe, loaded: Any, count: int) -> list[bytes] | None:
+def _groups(recipe: Recipe, loaded: Any, examples: Examples) -> list[bytes] | None:
     if (function := program_function(recipe, "group_ids")) is None:
         return None
     with wrap_program_errors("group_ids"):
         ids = function(loaded, config_of(recipe))
         ids = list(ids.tolist() if hasattr(ids, "tolist") else ids)
-    if len(ids) != count:
+    if len(ids) != (count := len(examples.dataset)):
         raise ProgramError(f"group_ids returned {len(ids)} ids for {count} examples.")
     # The text of other objects, such as an address or a path in the sandbox, may differ between runs.
     if invalid := [type(id_).__name__ for id_ in ids if not isinstance(id_, str | Integral)]:
         raise ProgramError(f"group_ids must return strings or integers, got {invalid[0]}.")
     return [str(id_).encode("utf-8", "surrogateescape") for id_ in ids]
-
-
-def _scan(recipe: Recipe, examples: Examples) -> Rows:
-    """Collect the labels, a digest and warnings."""
-    # A program's collate may reorder a batch, which would assign labels to the wrong examples.
-    size = 1 if examples.collate is not None else recipe.training.batch_rows or _SCAN_ROWS
-    batches = in_order(len(examples), size)
-    digest, inputs_seen = blake3(), set[bytes]()
-    labels: list[np.ndarray[Any, Any] | None] = []
-    not_finite: list[int] = []
-    for indices, batch in zip(batches, examples.read(batches, training=False), strict=True):
-        inputs, targets = split_batch(recipe, batch)
-        for value in _dense(batch):
-            digest.update(bytes_of(value))
-        if len(inputs_seen) < 2:
-            inputs_seen |= _row_digests(inputs, len(indices))
-        not_finite += indices[rows_not_finite(inputs, len(indices))].tolist()
-        if recipe.label is not None:
-            labels.append(_labels(recipe, targets, indices))
-    notes = []
-    if not_finite:
-        notes.append(f"{describe_examples(not_finite)} NaN or infinite inputs: check what load_data returns")
-    if len(examples) > 1 and len(inputs_seen) == 1:
-        notes.append(
-            f"all {len(examples)} examples have identical inputs, so the model cannot learn to tell them apart: "
-            "check what load_data returns"
-        )
-    scalars = [part for part in labels if part is not None]
-    column = np.concatenate(scalars) if scalars and len(scalars) == len(labels) else None
-    return Rows(len(examples), {}, {}, column, tuple(notes), examples=replace(examples, digest=digest.digest()))
-
-
-def in_order(rows: int, batch_rows: int) -> list[Indices]:
-    """Batches of consecutive positions."""
-    return [np.arange(start, min(rows, start + batch_rows)) for start in range(0, rows, batch_rows)]
-
-
-def split_batch(recipe: Recipe, batch: Any) -> tuple[Any, Any]:
-    """Return (inputs, targets). Without a label, the inputs are the whole batch and the targets are None."""
-    if recipe.label is None:
-        return batch, None
-    if isinstance(batch, tuple) and len(batch) == 2 and isinstance(batch[1], list):
-        # Numbers may still be text, as a CSV reader returns them.
-        with suppress(ValueError):
-            if all(isinstance(target, str) for target in batch[1]):
-                batch = batch[0], torch.tensor([float(target) for target in batch[1]], dtype=torch.float64)
-    if not isinstance(batch, tuple | list) or len(batch) != 2 or not isinstance(batch[1], torch.Tensor):
-        raise ProgramError(
-            "In a job with a label, each example must be a pair (inputs, target), and the targets must be numbers or "
-            f"tensors of one shape. For other examples, {WITHOUT_LABEL}."
-        )
-    inputs, targets = batch
-    return inputs, targets.reshape(-1) if targets.shape[1:] == (1,) else targets
-
-
-def _labels(recipe: Recipe, targets: torch.Tensor, indices: Indices) -> np.ndarray[Any, Any] | None:
-    """Validate a batch's targets. Return them if each is one number, and None if they are tensors such as masks."""
-    advice = f"For other targets, {WITHOUT_LABEL}."
-    if (invalid := rows_not_finite(targets, len(indices))).any():
-        raise ProgramError(f"load_data must return finite targets, but {describe_examples(indices[invalid])} others.")
-    if targets.ndim != 1:
-        if isinstance(recipe.label, Numeric):
-            raise ProgramError(f"A numeric label needs one number per example. {advice}")
-        if not recipe.classes and not ((targets >= 0) & (targets <= 1)).all():
-            raise ProgramError(f"A 0/1 label needs targets from 0 to 1. {advice}")
-        return None
-    if len(targets) != len(indices):
-        raise ProgramError(f"collate returned {len(targets)} targets for a batch of {len(indices)}. {advice}")
-    labels: np.ndarray[Any, Any] = targets.double().numpy()
-    classes = len(recipe.classes) or _BINARY_CLASSES
-    if recipe.is_classification and not np.isin(labels, np.arange(classes)).all():
-        raise ProgramError(f"load_data must return class indices from 0 to {classes - 1} as targets. {advice}")
-    return labels
-
-
-def rows_not_finite(batch: Any, rows: int) -> np.ndarray[Any, np.dtype[np.bool_]]:
-    """A mask of the batch's examples that contain NaN or an infinity."""
-    if isinstance(batch, list) and len(batch) == rows > 1:
-        return np.array([rows_not_finite(example, 1)[0] for example in batch])
-    if isinstance(batch, dict | tuple):
-        masks = [rows_not_finite(part, rows) for part in (batch.values() if isinstance(batch, dict) else batch)]
-        return np.logical_or.reduce([np.zeros(rows, np.bool_), *masks])  # type: ignore[no-any-return]
-    mask = np.zeros(rows, np.bool_)
-    for value in _dense(batch):
-        if value.is_floating_point() and (rows == 1 or value.shape[:1] == (rows,)):
-            mask |= ~value.isfinite().reshape(rows, -1).all(1).cpu().numpy()
-    return mask
-
-
-def describe_examples(indices: Any) -> str:
-    """The start of a sentence about the examples at these zero-based positions."""
-    numbers = sorted(int(index) for index in indices)
-    shown = ", ".join(map(str, numbers[:_SHOWN_MAX]))
-    if len(numbers) == 1:
-        return f"example {numbers[0] + 1} (index {shown}) has"
-    return f"{len(numbers)} examples (indices {shown}{', …' if len(numbers) > _SHOWN_MAX else ''}) have"
-
-
-def _row_digests(inputs: Any, rows: int) -> set[bytes]:
-    """A digest of each example's inputs. Empty unless they are stacked tensors, which can be compared."""
-    if not isinstance(inputs, torch.Tensor) or inputs.layout != torch.strided or inputs.shape[:1] != (rows,):
-        return set()
-    return {blake3(bytes_of(row)).digest() for row in inputs}
-
-
-def _dense(batch: Any) -> list[torch.Tensor]:
-    tensors = (value for value in tensors_in(batch) if value.layout == torch.strided and not value.is_nested)
-    # Subclasses such as MONAI's MetaTensor make every operation slow.
-    return [value.as_subclass(torch.Tensor) for value in tensors if value.numel()]

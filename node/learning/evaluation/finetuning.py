@@ -71,6 +71,8 @@ def finetune(
     except LearnerError as error:
         notes.append(f"could not build a local-only model: {error}")
     rows = read_rows(recipe, data, labelled=True)
+    if rows.examples is not None and rows.examples.class_mismatch is not None:
+        notes.append(rows.examples.class_mismatch)
     is_held_out = validation_mask(recipe, rows, data, split)
     groups = group_hashes(recipe, rows, data, bytes.fromhex(split.key))
     is_tuning = tuning_mask(recipe, data, groups, ~is_held_out)

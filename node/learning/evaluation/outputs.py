@@ -6,7 +6,7 @@ A prediction is a number, a string, an array, or a list or dict of those.
 import base64
 import json
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,6 +19,8 @@ from node.ml.ports import LearnerError
 ARRAY_SUFFIXES: Final = (".npy", ".npz")
 VECTOR_COLUMNS_MAX: Final = 4096
 _ARRAY_KEY: Final = "$array"
+_MISSING: Final = {"$missing": True}
+"""Stands for an example without a prediction, because null stands for NaN."""
 _NUMERIC_KINDS: Final = "biuf"
 
 
@@ -28,11 +30,14 @@ def encode(predictions: Sequence[Any]) -> bytes:
     def encode_array(array: np.ndarray[Any, Any]) -> Any:
         return {_ARRAY_KEY: [array.dtype.name, array.shape, base64.b64encode(array.tobytes()).decode()]}
 
-    return json.dumps(_convert(list(predictions), encode_array)).encode()
+    return json.dumps(_convert([_MISSING if one is None else one for one in predictions], encode_array)).encode()
 
 
-def decode(content: bytes) -> list[Any]:
-    """The inverse of `encode`. The content is untrusted. Raises `LearnerError`."""
+def decode(content: bytes, validate: Callable[[list[Any]], list[Any]] = list) -> list[Any]:
+    """The inverse of `encode`. The content is untrusted: `validate` gets the predictions that are not missing.
+
+    Raises `LearnerError`.
+    """
 
     def restore(value: Any) -> Any:
         if isinstance(value, dict) and _ARRAY_KEY in value:
@@ -50,7 +55,9 @@ def decode(content: bytes) -> list[Any]:
             raise ValueError("expected a list of predictions")
     except (ValueError, TypeError, SyntaxError) as error:
         raise LearnerError(f"The program's process sent invalid predictions: {error!s:.200}.") from error
-    return predictions
+    is_missing = [isinstance(one, dict) and one.keys() == _MISSING.keys() for one in predictions]
+    valid = iter(validate([one for one, missing in zip(predictions, is_missing, strict=True) if not missing]))
+    return [None if missing else next(valid) for missing in is_missing]
 
 
 def as_json(predictions: Sequence[Any]) -> str:

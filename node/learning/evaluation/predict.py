@@ -14,16 +14,18 @@ from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import lazy_features_of
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
+from node.learning.data.scan import describe_examples
+from node.learning.data.streams import SHUFFLED_STREAM, Stream
 from node.learning.data.table import Rows
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.outputs import flat_columns
-from node.learning.evaluation.validation import evaluate_rows
-from node.learning.program.loader import NoPredictionsError, program_function
+from node.learning.evaluation.validation import evaluate_rows, outputs_on
+from node.learning.program.loader import NoPredictionsError, ProgramError, program_function
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
-from node.learning.training.model import predict_each, predictions
+from node.learning.training.model import predict_each
 from node.ml.ports import LearnerError
 from node.tables import TableError, file_source, open_rows, open_writer, parse_read_as, with_output_types
 
@@ -64,6 +66,7 @@ def predict(
     Returns:
         For each row in order: the probability of label 1, a dict of probabilities by class, a regression value or a
         risk score. For tensor targets, arrays replace the numbers. Without a label, it is the program's output.
+        An example that the program's `collate` drops gets None.
 
     Raises:
         LearnerError: The model or the data is invalid, or a column that is not in `accepted` is out of range.
@@ -74,18 +77,27 @@ def predict(
         note(line)
     require_ranges(outside_model(preprocessing, rows), accepted)
     recipe = preprocessing.recipe
+    if rows.examples is not None and isinstance(rows.examples.dataset, Stream) and rows.examples.dataset.shuffles:
+        raise ProgramError(SHUFFLED_STREAM)
     outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)))
     if recipe.label is None:
         return outputs
+    if dropped := [index for index, output in enumerate(outputs) if output is None]:
+        note(f"{describe_examples(dropped)} no prediction, because collate drops them")
     for line in probability_warnings(recipe, outputs):
         note(line)
+    return [None if output is None else _for_user(recipe, output) for output in outputs]
+
+
+def _for_user(recipe: Recipe, output: Any) -> Any:
     # Only maps of probabilities, such as masks, stay arrays.
-    outputs = [output.tolist() if output.ndim == bool(recipe.classes) else output for output in outputs]
-    return [dict(zip(recipe.classes, output, strict=True)) for output in outputs] if recipe.classes else outputs
+    output = output.tolist() if output.ndim == bool(recipe.classes) else output
+    return dict(zip(recipe.classes, output, strict=True)) if recipe.classes else output
 
 
 def probability_warnings(recipe: Recipe, outputs: Sequence[Any]) -> list[str]:
     """Warn if a program's logits look like probabilities, to which Lepton applies a second sigmoid or softmax."""
+    outputs = [output for output in outputs if output is not None]
     if not isinstance(recipe.model, Program) or not recipe.is_classification or len(outputs) < _SUSPECT_ROWS_MIN:
         return []
     if any(output.ndim != bool(recipe.classes) for output in outputs):
@@ -121,9 +133,15 @@ def predict_warnings(preprocessing: Preprocessing, parameters: bytes, rows: Rows
 
 def columns_of(outputs: Sequence[Any], file: bytes) -> dict[str, list[Any]]:
     """Convert the result of `predict` to output columns. There are none for outputs such as images."""
+    columns = _columns_of([output for output in outputs if output is not None], file)
+    cells = {name: iter(column) for name, column in columns.items()}
+    return {name: [None if output is None else next(cells[name]) for output in outputs] for name in columns}
+
+
+def _columns_of(outputs: Sequence[Any], file: bytes) -> dict[str, list[Any]]:
     recipe = _open(file)[0].recipe
     if recipe.label is None:
-        return flat_columns("prediction", outputs) or {}
+        return flat_columns("prediction", outputs or [None]) or {}
     if _are_arrays(outputs):
         return flat_columns(f"{recipe.label_name}_probability", outputs) or {}
     return {column.name: list(map(column.value, outputs)) for column in _output_columns(file)}
@@ -176,12 +194,12 @@ def _are_arrays(outputs: Sequence[Any]) -> bool:
 
 
 def score(file: bytes, data: Path) -> tuple[list[int], list[float]]:
-    """Return (labels, probabilities) in row order, for a model with a 0/1 label. Raises `LearnerError`."""
+    """Return matching lists (labels, probabilities), for a model with a 0/1 label. Raises `LearnerError`."""
     preprocessing, parameters = _open(file)
     rows = read_rows(preprocessing.recipe, data, labelled=True)
     assert rows.labels is not None, "the model has a 0/1 label"
-    outputs = predictions(preprocessing, parameters, lazy_features_of(preprocessing, rows))
-    return [int(label) for label in rows.labels], outputs.tolist()
+    outputs = outputs_on(preprocessing, parameters, rows)
+    return [int(label) for label in outputs.labels], outputs.predictions.tolist()
 
 
 def judge(file: bytes, data: Sequence[Path]) -> Evaluation:

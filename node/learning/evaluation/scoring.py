@@ -15,14 +15,15 @@ from typing import Final
 import numpy as np
 
 from node.learning.data.additions import notes_on_unseen
-from node.learning.data.examples import read_rows
+from node.learning.data.examples import read_rows, require_job_classes
 from node.learning.data.holdout import Hashes, Mask, group_hashes, held_out_mask
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
+from node.learning.data.streams import Stream
 from node.learning.data.table import Floats, Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
-from node.learning.evaluation.validation import LabelledOutputs, evaluate_rows, evaluate_with_outputs
+from node.learning.evaluation.validation import LabelledOutputs, evaluate_rows, evaluate_with_outputs, outputs_on
 from node.learning.program.loader import ProgramError
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
@@ -64,6 +65,7 @@ def report_on(
     # Metrics are unweighted, so a test file needs no weight column.
     reading = recipe if split is not None else recipe.model_copy(update={"weight": None})
     rows = read_rows(reading, data, labelled=True, read_as=read_as)
+    require_job_classes(rows)
     notes = [*rows.reading, *rows.notes, *notes_on_unseen(preprocessing, rows)]
     if split is None:
         require_ranges(outside_model(preprocessing, rows), accepted)
@@ -103,7 +105,11 @@ def score(preprocessing: Preprocessing, parameters: bytes, rows: Rows, groups: H
     if len(distinct) >= BLOCKS and (rows.examples is None or rows.examples.own_split() is None):
         blocks = [ranks % BLOCKS == block for block in range(BLOCKS)]
         if outputs is not None and rows.labels is not None:
-            replicates = _jackknife(recipe, outputs, blocks, values)
+            paired, masks = _outputs_by_block(preprocessing, parameters, rows, outputs, blocks)
+            built_in = _values(outputs.evaluate(recipe))
+            # A program's `evaluate` may return its own metric under the name of a built-in one.
+            standard = {name: value for name, value in values.items() if built_in.get(name) == value}
+            replicates = _jackknife(recipe, paired, masks, standard)
         if values.keys() - replicates.keys():
             replicates = _random_groups(preprocessing, parameters, rows, blocks, values) | replicates
     fewest = evaluation.fewest if selection.name in _PER_CLASS_METRICS else None
@@ -152,14 +158,23 @@ def _groups_in_file(recipe: Recipe, rows: Rows, data: Path, read_as: Sequence[st
         return None
 
 
+def _outputs_by_block(
+    preprocessing: Preprocessing, parameters: bytes, rows: Rows, outputs: LabelledOutputs, blocks: Sequence[Mask]
+) -> tuple[LabelledOutputs, Sequence[Mask]]:
+    """Outputs with a mask of each block's. If a program may have reordered them, each block is computed on its own."""
+    if rows.examples is None or not (rows.examples.has_own_collate or isinstance(rows.examples.dataset, Stream)):
+        return outputs, blocks
+    parts = [outputs_on(preprocessing, parameters, rows.part(np.flatnonzero(block))) for block in blocks]
+    joined = LabelledOutputs(*map(np.concatenate, zip(*((one.labels, one.predictions) for one in parts), strict=True)))
+    owners = np.repeat(np.arange(BLOCKS), [len(part.labels) for part in parts])
+    return joined, [owners == block for block in range(BLOCKS)]
+
+
 def _jackknife(
     recipe: Recipe, outputs: LabelledOutputs, blocks: Sequence[Mask], values: Mapping[str, float]
 ) -> dict[str, Floats]:
-    built_in = _values(outputs.evaluate(recipe))
     rests = [LabelledOutputs(outputs.labels[~block], outputs.predictions[~block]).evaluate(recipe) for block in blocks]
-    # A program's `evaluate` may return its own metric under the name of a built-in one.
-    names = [name for name, value in values.items() if built_in.get(name) == value]
-    return {name: BLOCKS * values[name] - (BLOCKS - 1) * rest for name, rest in _by_metric(rests, names).items()}
+    return {name: BLOCKS * values[name] - (BLOCKS - 1) * rest for name, rest in _by_metric(rests, values).items()}
 
 
 def _random_groups(

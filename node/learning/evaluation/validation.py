@@ -40,7 +40,10 @@ ELEMENTS_MAX: Final = 2**20
 
 @dataclass(frozen=True, slots=True)
 class LabelledOutputs:
-    """Labels and predictions: one pair per row, or for tensor targets, per sampled element."""
+    """Labels and predictions: one pair per row, or for tensor targets, per sampled element.
+
+    A program's `collate` or stream may have changed the order of the pairs.
+    """
 
     labels: Floats
     predictions: Floats
@@ -69,13 +72,7 @@ def evaluate_with_outputs(
 ) -> tuple[Evaluation, LabelledOutputs | None]:
     """Like `evaluate_rows`, but also return the model's outputs if the job has a label."""
     recipe = preprocessing.recipe
-    network = load_for_evaluation(preprocessing, parameters)
-    if isinstance(recipe.model, Program):
-        # Any randomness is the same for every model, so that it does not decide which one is best.
-        seed_everything(recipe.seed)
-    features, labels = lazy_features_of(preprocessing, rows), labels_of(preprocessing, rows)
-    device = next(network.parameters()).device
-    batches = ValidationBatches(recipe, features, labels, device, chunk_rows(preprocessing))
+    network, batches = _prepare(preprocessing, parameters, rows)
     selected = recipe.selected_metric
     with torch.no_grad():
         outputs = None if recipe.label is None else _labelled_outputs(preprocessing, network, batches, rows.labels)
@@ -95,6 +92,23 @@ def evaluate_with_outputs(
         )
     finite = {name: value for name, value in metrics.items() if math.isfinite(value)}
     return replace(evaluation, metrics=finite, selected=selected), outputs
+
+
+def outputs_on(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> LabelledOutputs:
+    """Return the labels and predictions of a job with a label. Raises `LearnerError`."""
+    network, batches = _prepare(preprocessing, parameters, rows)
+    with torch.no_grad():
+        return _labelled_outputs(preprocessing, network, batches, rows.labels)
+
+
+def _prepare(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> tuple[nn.Module, ValidationBatches]:
+    recipe, network = preprocessing.recipe, load_for_evaluation(preprocessing, parameters)
+    if isinstance(recipe.model, Program):
+        # Any randomness is the same for every model, so that it does not decide which one is best.
+        seed_everything(recipe.seed)
+    features, labels = lazy_features_of(preprocessing, rows), labels_of(preprocessing, rows)
+    device = next(network.parameters()).device
+    return network, ValidationBatches(recipe, features, labels, device, chunk_rows(preprocessing))
 
 
 def _labelled_outputs(

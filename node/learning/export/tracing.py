@@ -68,7 +68,11 @@ def _example(preprocessing: Preprocessing, data: Path | None) -> torch.Tensor:
         )
     examples = read_rows(preprocessing.recipe, data, labelled=False).examples
     assert examples is not None, "the program read them"
-    ((_, inputs),) = inputs_in_order(preprocessing.recipe, examples[[0, 0]], torch.device("cpu"), 2)
+    # The first example that `collate` does not drop, twice.
+    pairs = (
+        inputs_in_order(preprocessing.recipe, examples[[at, at]], torch.device("cpu"), 2) for at in range(len(examples))
+    )
+    rows, inputs = next((batch for pair in pairs for batch in pair if batch[1] is not None), (0, None))
     if not isinstance(inputs, torch.Tensor):
         raise LearnerError(_UNSUPPORTED)
-    return torch.zeros(inputs.shape, dtype=inputs.dtype)
+    return torch.zeros((2, *inputs.shape[1:]) if rows == 1 else inputs.shape, dtype=inputs.dtype)

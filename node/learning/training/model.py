@@ -13,8 +13,9 @@ from typing import Any, Final
 import numpy as np
 import torch
 from torch import nn
+from torch.nn.modules.batchnorm import _BatchNorm
 
-from node.learning.data.batches import Batches, inputs_in_order
+from node.learning.data.batches import Batches, inputs_by_row, inputs_in_order
 from node.learning.data.collation import tensors_in
 from node.learning.data.datasets import Examples
 from node.learning.data.features import Features, LazyFeatures
@@ -186,8 +187,18 @@ def train(
         masters = _master_weights(preprocessing, base, network)
         is_pooled = recipe.pools_statistics and not (is_alone and recipe.follows_pytorch)
         with training_mode(network, recipe), adjusted_for_pooling(network) if is_pooled else nullcontext():
-            device, rows_min = next(network.parameters()).device, _batch_rows_min(recipe, network)
-            batches = Batches(recipe, features, labels, weights, seed, device, progress, rows_min=rows_min)
+            batches = Batches(
+                recipe,
+                features,
+                labels,
+                weights,
+                seed,
+                next(network.parameters()).device,
+                progress,
+                rows_min=_batch_rows_min(recipe, network),
+                has_batch_norm=_trains(network, _BatchNorm),
+                rounds_before=scheduled_round(recipe, training_round) - 1,
+            )
             if custom is not None:
                 loss = _custom_loop(custom, recipe, network, batches, training_round)
             elif rank is not None:
@@ -240,24 +251,37 @@ def _probe(preprocessing: Preprocessing, parameters: bytes, features: Features) 
     recipe, network = preprocessing.recipe, load_for_evaluation(preprocessing, parameters)
     count = min(PROBE_ROWS_MAX, recipe.training.batch_rows or PROBE_ROWS_MAX)
     seed_everything(0)
-    ((rows, inputs),) = inputs_in_order(recipe, features[:count], next(network.parameters()).device, count)
+    # Without a label, the loss may compare the examples of a batch.
+    read = inputs_in_order if recipe.label is None else inputs_by_row
+    batches = read(recipe, features[:count], next(network.parameters()).device, count)
     with torch.no_grad():
-        if recipe.label is not None:
-            return scores_of(network, inputs, rows, recipe).clone()
-        # Only the program knows how to call its model, and it may do so only in `train` and `evaluate`.
-        outputs = [torch.zeros(0)]
-        with suppress(ProgramError):
-            outputs += tensors_in(loss_function(recipe)(network, inputs, None, None))
-        with suppress(ProgramError):
-            outputs += tensors_in(free_outputs(network, inputs, recipe))
-        return torch.cat([value.cpu().double().reshape(-1) for value in outputs])
+        outputs = [_probe_batch(recipe, network, inputs, rows) for rows, inputs in batches if inputs is not None]
+    return torch.cat([torch.zeros(0), *(value.cpu().double().reshape(-1) for part in outputs for value in part)])
+
+
+def _probe_batch(recipe: Recipe, network: nn.Module, inputs: Any, rows: int) -> list[torch.Tensor]:
+    if recipe.label is not None:
+        return [scores_of(network, inputs, rows, recipe).clone()]
+    # Only the program knows how to call its model, and it may do so only in `train` and `evaluate`.
+    outputs: list[torch.Tensor] = []
+    with suppress(ProgramError):
+        outputs += tensors_in(loss_function(recipe)(network, inputs, None, None))
+    with suppress(ProgramError):
+        outputs += tensors_in(free_outputs(network, inputs, recipe))
+    return [value.clone() for value in outputs]
 
 
 def _batch_rows_min(recipe: Recipe, network: nn.Module) -> int:
     if not has_small_batches(recipe):
         return CATEGORY_ROWS_MIN
-    # BatchNorm1d fails on one example, which may be all that remains for the last batch.
-    return 2 if any(isinstance(layer, nn.BatchNorm1d) and layer.training for layer in network.modules()) else 1
+    # BatchNorm can fail on one example, which may be all that remains for the last batch. Only BatchNorm1d is reason
+    # enough to double batches of one, which hold large scans.
+    is_any = recipe.follows_pytorch and recipe.training.batch_rows != 1
+    return 2 if _trains(network, _BatchNorm if is_any else nn.BatchNorm1d) else 1
+
+
+def _trains(network: nn.Module, kind: type[nn.Module]) -> bool:
+    return any(isinstance(layer, kind) and layer.training for layer in network.modules())
 
 
 def _default_loop(
@@ -265,19 +289,19 @@ def _default_loop(
 ) -> float:
     """Run the default training loop, and return the mean loss of the last epoch."""
     step, loss_of = stepper(recipe, network, masters, training_round), loss_function(recipe)
-    total = math.nan
+    total, rows = math.nan, 0
     for epoch in range(1, recipe.training.epochs + 1):
-        total = 0.0
+        total, rows = 0.0, 0
         for indices, batch in batches.epoch(epoch):
             loss = loss_of(network, *batch)
             with wrap_program_errors("the backward pass") if isinstance(recipe.model, Program) else nullcontext():
                 loss.backward()  # type: ignore[no-untyped-call]
             step()
-            total += loss.item() * len(indices)
+            total, rows = total + loss.item() * len(indices), rows + len(indices)
             if not math.isfinite(total):
                 cause = batches.describe_not_finite(indices, batch.inputs)
                 raise _not_finite(recipe, f"epoch {epoch} of round {training_round}", cause)
-    return total / batches.rows
+    return total / max(1, rows)
 
 
 def _custom_loop(
@@ -293,7 +317,7 @@ def _custom_loop(
         loss = custom(network, batches, config)
     network.zero_grad()
     if loss is None:
-        _, batch = next(batches.epoch(recipe.training.epochs))
+        batch = batches.sample()
         loss = loss_function(recipe)(set_mode(network, training=False), *batch)
     if isinstance(loss, torch.Tensor) and loss.numel() == 1:
         loss = loss.item()
@@ -329,16 +353,18 @@ def predictions(preprocessing: Preprocessing, parameters: bytes, features: Featu
 
 
 def predict_each(preprocessing: Preprocessing, parameters: bytes, features: Features) -> Iterator[Any]:
-    """Yield each row's prediction. Without a label, it is the row's part of whatever the program returns."""
+    """Yield each row's prediction, or None if `collate` drops it. Without a label, it can have any structure."""
     recipe, network = preprocessing.recipe, load_for_evaluation(preprocessing, parameters)
     if isinstance(recipe.model, Program):
         seed_everything(recipe.seed)
     device = next(network.parameters()).device
-    for rows, inputs in inputs_in_order(recipe, features, device, chunk_rows(preprocessing)):
+    for rows, inputs in inputs_by_row(recipe, features, device, chunk_rows(preprocessing)):
         # Not `inference_mode`: a tensor that the model caches under it could not be used in training afterwards.
         with torch.no_grad():
-            if recipe.label is None:
-                outputs: Any = _unbatch(free_outputs(network, inputs, recipe), rows)
+            if inputs is None:
+                outputs: Any = [None]
+            elif recipe.label is None:
+                outputs = _unbatch(free_outputs(network, inputs, recipe), rows)
             else:
                 outputs = predictions_from(preprocessing, scores_of(network, inputs, rows, recipe))
         # Free this chunk's inputs before the next one is read.

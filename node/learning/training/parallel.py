@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 import numpy as np
 import torch
@@ -21,6 +21,7 @@ from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.parallel import DistributedDataParallel
 
 from node.learning.data.batches import Batch, Batches
+from node.learning.data.datasets import Indices
 from node.learning.program.loader import averaged_tensors, program_function
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.columns import Survival
@@ -83,7 +84,7 @@ def parallel_loop(
     # Batch statistics end up in the update, so the minimum batch size must then hold for each slice.
     rows_min = batches.rows_min if _has_batch_statistics(network) else 1
     may_ignore = bool(recipe.classes) and recipe.uses_load_data and program_function(recipe, "loss") is None
-    total = math.nan
+    total, order = math.nan, []
     with _dense_gradients(network):
         # Every rank has loaded the same base model, so there is nothing to broadcast first.
         loss_of = DistributedDataParallel(
@@ -93,21 +94,33 @@ def parallel_loop(
             gradient_as_bucket_view=True,
         )
         for epoch in range(1, recipe.training.epochs + 1):
-            total, order = 0.0, batches.shuffle()
+            total, order = 0.0, _draw_together(rank, batches, epoch)
             counts = [max(1, min(rank.size, len(whole) // rows_min)) for whole in order]
             # A spare rank must still join the all-reduce, so it repeats another's slice with weight 0.
             slices = [np.array_split(whole, n)[rank.index % n] for whole, n in zip(order, counts, strict=True)]
             for (indices, batch), whole, count in zip(batches.read(epoch, slices), order, counts, strict=True):
                 share = len(indices) / len(whole) if rank.index < count else 0.0
                 if may_ignore and batch.weights is None and _is_mask(batch.targets):
-                    share = _share_of_mask(batch.targets, is_spare=not share)
+                    # Cross-entropy averages over the elements of a mask that are not ignored.
+                    share = _share_of(int((batch.targets != _IGNORED_CLASS).sum()) if share else 0, device)
+                elif batches.has_own_collate and batch.targets is not None:
+                    share = _share_of(len(batch.targets) if share else 0, device)
                 loss = loss_of(batch)
                 (loss * (share * rank.size)).backward()
                 step()
                 total += loss.item() * share * len(whole) if share else 0.0
                 if not math.isfinite(total):
                     raise LearnerError("the loss became NaN or infinite")
-    return _sum(total, device) / batches.rows
+    return _sum(total, device) / sum(map(len, order))
+
+
+def _draw_together(rank: Rank, batches: Batches, epoch: int) -> list[Indices]:
+    """Return rank 0's batches. A program's sampler may use the global generators, which differ between ranks."""
+    if not batches.has_own_order:
+        return batches.draw(epoch)
+    order: list[Any] = [batches.draw(epoch) if rank.index == 0 else None]
+    distributed.broadcast_object_list(order)
+    return order[0]  # type: ignore[no-any-return]
 
 
 def join(rank: Rank) -> None:
@@ -190,10 +203,8 @@ def _is_mask(targets: torch.Tensor) -> bool:
     return targets.ndim > 1 and not targets.is_floating_point()
 
 
-def _share_of_mask(targets: torch.Tensor, *, is_spare: bool) -> float:
-    """Cross-entropy averages over the elements of a mask that are not ignored, rather than over examples."""
-    own = 0 if is_spare else int((targets != _IGNORED_CLASS).sum())
-    whole = _sum(own, targets.device)
+def _share_of(own: int, device: torch.device) -> float:
+    whole = _sum(own, device)
     return own / whole if whole else math.nan
 
 

@@ -81,11 +81,10 @@ def predict(
     reply, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data))
     for line in reply.notes:
         note(line)
-    predictions = outputs.decode(body)
     if read_preprocessing(preprocessing).recipe.label is None:
-        return predictions
+        return outputs.decode(body)
     try:
-        return _PREDICTIONS.validate_python(predictions)
+        return outputs.decode(body, _PREDICTIONS.validate_python)
     except ValidationError as error:
         raise LearnerError("The model's predictions are not all finite numbers. Check the data for NaN.") from error
 

@@ -342,7 +342,6 @@ loss = lambda model, batch: F.binary_cross_entropy_with_logits(model(batch["x"])
         ("load_data = lambda path, config: None", {}, "must return a Dataset"),
         ("load_data = lambda path, config: [{'x': x} for x in X]", {"label": "y"}, "remove `label`"),
         ("load_data = lambda path, config: [{i % 2: 1} for i in range(9)]", {}, r"define collate\(examples\)"),
-        ("load_data = lambda path, config: DataLoader(X, sampler=[1, 1])", {}, "cannot have its own sampler"),
         ("load_data = lambda path, config: Items(lambda i: 1 / (i - 7))", {}, "the data set, line .*ZeroDivision"),
         ("X[16, 2] = torch.nan", {"label": "y"}, r"example 17 \(index 16\) has NaN"),
         ("group_ids = lambda data, config: [1]", {}, "1 ids for 60 examples"),
@@ -366,7 +365,7 @@ def test_a_mistake_is_explained(tmp_path, source, changes, message):
 @pytest.mark.parametrize(
     ("source", "note"),
     [
-        (STRUCTURES["an IterableDataset"], "read into memory once"),
+        (STRUCTURES["an IterableDataset"], "last batch can have fewer than 5"),
         (STRUCTURES["helpers that the program calls"], "does not call the program's `group_ids`"),
         ("def group_ids(data, config):\n    group_ids = range(60)\n    return group_ids", None),
     ],
