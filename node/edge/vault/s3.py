@@ -15,6 +15,15 @@ AWS = "aws"
 """The stored endpoint for Amazon S3 itself, where the client has to choose the host by the bucket's region."""
 CONFIG = {"connect_timeout": 10, "read_timeout": 30, "retries": {"total_max_attempts": 1}}
 """Defaults for botocore. Its retries are off because `RemoteStore` retries."""
+CHECKSUMS_WHEN_REQUIRED = {
+    "request_checksum_calculation": "when_required",
+    "response_checksum_validation": "when_required",
+}
+"""Defaults for compatible stores, many of which reject the checksum trailer that botocore sends over HTTPS.
+
+Chunks are verified by their digests anyway. Amazon S3 keeps the checksums, because Object Lock requires them.
+"""
+_AWS_HOST = re.compile(r"https?://[^/]+\.amazonaws\.com(\.cn)?/?")
 _AWS_ENDPOINT = re.compile(r"https://s3(\.[a-z]+(-[a-z]+)+-\d+)?\.amazonaws\.com")
 _ENDPOINT = re.compile(rf"{AWS}|https?://[^@?]+")
 _TRANSIENT_CODES = frozenset({"RequestTimeout", "SlowDown", "XAmzContentSHA256Mismatch"})
@@ -46,13 +55,17 @@ class S3Store(RemoteStore):
         return f"{self._base}?{urlencode(query, safe=':/')}"
 
     def _connect(self) -> tuple[Any, str]:
-        filesystem, root = fsspec.core.url_to_fs(self._base, **self._options())
+        filesystem, root = fsspec.core.url_to_fs(self._base, **self._options(CONFIG))
+        client = filesystem.s3.meta
+        # Before 1.36, botocore has neither the trailer nor these options.
+        if not _AWS_HOST.fullmatch(client.endpoint_url) and hasattr(client.config, "request_checksum_calculation"):
+            filesystem, root = fsspec.core.url_to_fs(self._base, **self._options(CONFIG | CHECKSUMS_WHEN_REQUIRED))
         filesystem.retries = 1
         return filesystem, root
 
-    def _options(self) -> dict[str, Any]:
-        """The user's fsspec options take precedence over `CONFIG`, and the stored endpoint over both."""
-        config, client = {**CONFIG, **_configured("config_kwargs")}, _configured("client_kwargs")
+    def _options(self, defaults: dict[str, Any]) -> dict[str, Any]:
+        """The user's fsspec options take precedence over the defaults, and the stored endpoint over both."""
+        config, client = {**defaults, **_configured("config_kwargs")}, _configured("client_kwargs")
         options: dict[str, Any] = {"config_kwargs": config, "client_kwargs": client}
         if endpoint := self._pinned.get("endpoint"):
             client.pop("endpoint_url", None)

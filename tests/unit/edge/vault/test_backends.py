@@ -26,6 +26,7 @@ from moto.core import DEFAULT_ACCOUNT_ID
 from moto.s3.models import s3_backends
 from moto.server import ThreadedMotoServer
 from s3fs import S3FileSystem
+from werkzeug.serving import make_server, make_ssl_devcert
 
 from node.base.types import Digest, OrgId, PublicKey
 from node.edge.storage import PRIVATE_MODE, FileSealer, write_atomically
@@ -178,6 +179,26 @@ def s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[S3]:
     server.client().create_bucket(Bucket="bucket")
     yield server
     server.close()
+
+
+@pytest.fixture
+def https_endpoint(s3: S3, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """The same bucket over HTTPS, on a server that rejects checksum trailers, as many compatible stores do."""
+
+    def answer(environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
+        if "HTTP_X_AMZ_TRAILER" not in environ:
+            return s3._answer(environ, start_response)
+        start_response("400 Bad Request", [("Content-Type", "application/xml")])
+        return [b"<Error><Code>InvalidArgument</Code><Message>trailers are not supported</Message></Error>"]
+
+    certificate, key = make_ssl_devcert(str(tmp_path / "tls"), "localhost")
+    monkeypatch.setenv("AWS_CA_BUNDLE", certificate)
+    server = make_server("127.0.0.1", 0, answer, threaded=True, ssl_context=(certificate, key))
+    serving = Thread(target=server.serve_forever, args=(0.01,))
+    serving.start()
+    yield f"https://localhost:{server.port}"
+    server.shutdown()
+    serving.join()
 
 
 @pytest.fixture
@@ -423,6 +444,34 @@ def test_a_version_keeps_its_endpoint_and_an_older_record_uses_the_configured_on
         assert vault.verify(vault.records.version("rows")) == []
         with pytest.raises(OSError, match=elsewhere):
             vault.verify(older)
+
+
+@pytest.mark.parametrize("is_pinned", [True, False])
+def test_a_compatible_store_gets_no_checksum_trailer_over_https(s3, https_endpoint, is_pinned):
+    if not is_pinned:
+        fsspec.config.conf["s3"] = {"endpoint_url": https_endpoint}
+    storage = ChunkStorage(f"{PLACE}?endpoint={https_endpoint}" if is_pinned else PLACE)
+    chunk = os.urandom(100)
+    digest = Digest(blake3(chunk).digest())
+
+    assert storage.put_if_valid(digest, chunk)
+
+    assert storage.get(digest, SEALED_BYTES_MAX) == chunk
+
+
+def test_the_user_can_turn_checksums_back_on(s3, https_endpoint):
+    fsspec.config.conf["s3"] = {"config_kwargs": {"request_checksum_calculation": "when_supported"}}
+    chunk = os.urandom(100)
+
+    with pytest.raises(OSError, match="trailers are not supported"):
+        ChunkStorage(f"{PLACE}?endpoint={https_endpoint}").put_if_valid(Digest(blake3(chunk).digest()), chunk)
+
+
+def test_amazon_keeps_its_checksums(s3):
+    # Only inspects the client: it sends no request.
+    config = S3Store(f"{PLACE}?endpoint=aws", 0)._connect()[0].s3.meta.config
+
+    assert config.request_checksum_calculation == "when_supported"
 
 
 def test_amazons_own_endpoint_is_stored_too(s3):
