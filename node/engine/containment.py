@@ -21,19 +21,26 @@ class FatalError(OSError):
 class Attempt:
     """Records whether the body of a `with contain_errors(...)` statement raised."""
 
-    has_failed: bool = False
+    error: Exception | None = None
+
+    @property
+    def has_failed(self) -> bool:
+        return self.error is not None
 
 
 @contextmanager
-def contain_errors(on_error: Callable[[Exception], object]) -> Iterator[Attempt]:
-    """Pass an error to `on_error` and suppress it, unless it is fatal or is a group with a fatal error."""
+def contain_errors(on_error: Callable[[Exception], object], *expected: type[Exception]) -> Iterator[Attempt]:
+    """Pass an error to `on_error` and suppress it, unless it is fatal or is a group with a fatal error.
+
+    Errors of the `expected` types propagate too, for the caller to handle.
+    """
     attempt = Attempt()
     try:
         yield attempt
     except Exception as error:
-        if any(_is_fatal(cause) for cause in causes(error)):
+        if isinstance(error, expected) or any(_is_fatal(cause) for cause in causes(error)):
             raise
-        attempt.has_failed = True
+        attempt.error = error
         on_error(error)
 
 

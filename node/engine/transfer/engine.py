@@ -18,7 +18,7 @@ from node.edge.vault.records import WriteFile
 from node.engine.capability import Capability
 from node.engine.exchange import CorruptSources, Fetcher, Served
 from node.engine.transfer.copies import CopyKeeper, NoCopy, Restorer
-from node.engine.transfer.failures import isolate_errors, log_failure
+from node.engine.transfer.failures import failure_reason, isolate_errors
 from node.engine.transfer.fetching import FetchStatus, Stopped, VersionFetcher
 from node.engine.transfer.keys import Keys
 from node.engine.transfer.library import Library
@@ -41,6 +41,7 @@ PAUSE_S = 0.1
 """The pause after each pass, so that a burst of blocks causes only one more. Passes delay consensus votes."""
 DISK_PAUSE_S = 5.0
 """Pause after a transfer fails with a disk error."""
+_RETRIED_COPY_ERRORS = (CorruptSources, NoCopy, VaultError, OSError)
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,24 +243,22 @@ class TransferEngine(Capability):
     async def _why_stopped(self, progress: FetchStatus, name: str) -> str | None:
         """Run a fetch. Returns why it failed, or None if it is complete. Raises `OSError`."""
         try:
-            await self._fetcher.run(progress)
+            with isolate_errors(f"fetching {name}", Stopped, VaultError, OSError) as attempt:
+                await self._fetcher.run(progress)
         except (Stopped, VaultError) as stopped:
             return str(stopped)
-        except OSError:
-            raise
-        except Exception as error:
-            return log_failure(f"fetching {name}", error)
-        return None
+        return None if attempt.error is None else failure_reason(attempt.error)
 
     async def _key(self, basis: Digest, number: int) -> None:
         """Prefetch a sealed key."""
         try:
-            await self._keys.get(basis, number)
+            with isolate_errors(f"the key of version {number} for grant {basis.hex()}", OSError) as attempt:
+                await self._keys.get(basis, number)
         except OSError as error:
             self._log(f"cannot store a dataset key, will retry: {error}")
-        except Exception as error:
-            log_failure(f"the key of version {number} for grant {basis.hex()}", error)
-            self._keys.skip(basis, number)
+        else:
+            if attempt.has_failed:
+                self._keys.skip(basis, number)
         finally:
             del self._key_fetches[basis, number]
 
@@ -267,20 +266,22 @@ class TransferEngine(Capability):
         """Fetch a copy, until it is complete or the ledger no longer asks for it."""
         work = asyncio.ensure_future(self._keeper.get(data, number))
         try:
-            while not work.done() and (data, number) in self._keeper.wanted():
-                change = asyncio.ensure_future(self._changed())
-                await asyncio.wait((work, change), return_when=asyncio.FIRST_COMPLETED)
-                change.cancel()
-            if work.done():
-                await work
-                self._log(f"stored a copy of version {number} of {data}")
-        except (CorruptSources, NoCopy, VaultError, OSError) as error:
+            with isolate_errors(f"copying version {number} of {data}", *_RETRIED_COPY_ERRORS) as attempt:
+                while not work.done() and (data, number) in self._keeper.wanted():
+                    change = asyncio.ensure_future(self._changed())
+                    await asyncio.wait((work, change), return_when=asyncio.FIRST_COMPLETED)
+                    change.cancel()
+                if work.done():
+                    await work
+                    self._log(f"stored a copy of version {number} of {data}")
+        except _RETRIED_COPY_ERRORS as error:
             self._log(f"cannot copy version {number} of {data}, will retry: {error}")
             await asyncio.sleep(DISK_PAUSE_S)
-        except Exception as error:
-            await self._keeper.decline(data, number, log_failure(f"copying version {number} of {data}", error))
-            # Until the `drop` transaction is committed, the ledger still asks for the copy.
-            await asyncio.sleep(DISK_PAUSE_S)
+        else:
+            if attempt.error is not None:
+                await self._keeper.decline(data, number, failure_reason(attempt.error))
+                # Until the `drop` transaction is committed, the ledger still asks for the copy.
+                await asyncio.sleep(DISK_PAUSE_S)
         finally:
             work.cancel()
             await asyncio.gather(work, return_exceptions=True)

@@ -1,7 +1,6 @@
 """Stops an unexpected error in one transfer from affecting other transfers."""
 
 from contextlib import AbstractContextManager
-from functools import partial
 
 import structlog
 
@@ -10,12 +9,11 @@ from node.engine.containment import Attempt, contain_errors
 log = structlog.get_logger()
 
 
-def log_failure(transfer: str, error: Exception) -> str:
-    """Log the traceback, and return a reason for operators. The error's text may quote data, so it is left out."""
-    log.error("a transfer failed", transfer=transfer, exc_info=error)
+def isolate_errors(transfer: str, *expected: type[Exception]) -> AbstractContextManager[Attempt]:
+    """Log an error with its traceback and suppress it, unless it is `expected` or the disk has failed."""
+    return contain_errors(lambda error: log.error("a transfer failed", transfer=transfer, exc_info=error), *expected)
+
+
+def failure_reason(error: Exception) -> str:
+    """Describe an isolated error for operators. The error's text may quote data, so it is left out."""
     return f"unexpected {type(error).__name__}; the daemon's log has the traceback"
-
-
-def isolate_errors(transfer: str) -> AbstractContextManager[Attempt]:
-    """Log an error with its traceback and suppress it, unless the disk has failed."""
-    return contain_errors(partial(log_failure, transfer))
