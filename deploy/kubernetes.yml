@@ -44,9 +44,11 @@ spec:
             - {name: ADDRESS, value: "north.example:7400"}
             # A subdirectory, because root owns the mount point.
             - {name: LEPTON_DIR, value: /member/north}
+            # Not the image's /run/secrets, below which Kubernetes mounts service account tokens.
+            - {name: CREDENTIALS_DIRECTORY, value: /run/credentials/lepton}
           volumeMounts: &mounts
             - {name: member, mountPath: /member}
-            - {name: passphrase, mountPath: /run/secrets, readOnly: true}
+            - {name: passphrase, mountPath: /run/credentials/lepton, readOnly: true}
             - {name: tmp, mountPath: /tmp}
           securityContext: &restricted
             allowPrivilegeEscalation: false

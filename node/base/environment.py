@@ -7,11 +7,14 @@ from typing import Final
 
 import node
 
+PRIORITY_VARIABLE: Final = "LEPTON_WORKER_PRIORITY"
+"""The CPU priority of compute processes. A daemon sets it from node.toml, and all of its descendants inherit it."""
 _NAMES: Final = frozenset(
     ("PATH", "LD_LIBRARY_PATH", "HOME", "USER", "LOGNAME", "LANG", "LANGUAGE", "TZ", "TMPDIR", "XDG_CACHE_HOME")
 )
 _PREFIXES: Final = (
     "LC_",
+    PRIORITY_VARIABLE,
     # Threads and memory.
     *("OMP_", "GOMP_", "KMP_", "MKL_", "OPENBLAS_", "MALLOC_"),
     # PyTorch, and the GPUs of NVIDIA and AMD.

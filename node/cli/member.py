@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from node.app.daemon.reaper import fork_if_init
 from node.app.folder.creation import TLS_DAYS, create_member, member_passphrase
 from node.app.folder.settings import Folder, read_settings
 from node.base.collector import permanent_imports
@@ -96,6 +97,7 @@ def run(
 
     Example: lepton run
     """
+    fork_if_init()
     # Imported here because it loads the whole daemon, which would slow down every other command.
     with permanent_imports():
         from node.app.daemon.main import run_daemon

@@ -1,12 +1,13 @@
-"""A seccomp filter that blocks shared memory that would escape `RLIMIT_DATA` and the parent's memory monitoring.
+"""A seccomp filter that complements the parent's memory monitoring.
 
 System V objects outlive their mappings and can't be seen from outside the sandbox, so the filter blocks creating them.
-A shared anonymous mapping larger than the sandbox's memory limit fails at once, like a private one.
+A single allocation above the limit fails at once, instead of filling memory until the next measurement.
 """
 
 import ctypes
 import errno
 import mmap
+import os
 import platform
 import struct
 import sys
@@ -29,31 +30,62 @@ _ABIS: Final = {
     "x86_64": _Abi(0xC000003E, 317, 9, (29, 64, 68)),
     "aarch64": _Abi(0xC00000B7, 277, 222, (194, 190, 186)),
 }
-_LOAD, _AND, _IF_EQUAL, _IF_ABOVE, _RETURN = 0x20, 0x54, 0x15, 0x25, 0x06
+_LOAD, _IF_EQUAL, _IF_ABOVE, _IF_ANY_BIT, _RETURN = 0x20, 0x15, 0x25, 0x45, 0x06
 """Classic BPF opcodes."""
-_NUMBER, _ARCHITECTURE, _LENGTH_LOW, _LENGTH_HIGH, _FLAGS = 0, 4, 24, 28, 40
-"""Offsets in `struct seccomp_data`; the last three are arguments of mmap."""
+_NUMBER, _ARCHITECTURE, _LENGTH_LOW, _LENGTH_HIGH, _PROTECTION, _FLAGS = 0, 4, 24, 28, 32, 40
+"""Offsets in `struct seccomp_data`; the last four are arguments of mmap."""
 _ALLOW, _FAIL = 0x7FFF0000, 0x00050000
 _X32_CALLS: Final = 0x40000000
-_PR_SET_NO_NEW_PRIVS, _SET_MODE_FILTER, _ALL_THREADS = 38, 1, 1
+_PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _PR_MODE_FILTER = 22, 38, 2
+_SET_MODE_FILTER, _ALL_THREADS = 1, 1
 
 
-def limit_shared_memory(size_bytes: int) -> None:
-    """Install the filter for this process and its children. Does nothing where the system has no seccomp."""
-    abi = _ABIS.get(platform.machine())
-    if sys.platform != "linux" or abi is None or sys.maxsize < 1 << 32:
-        return
-    instructions = _filter(abi, size_bytes)
+def install_filter(size_bytes: int) -> None:
+    """Install the filter for this process and its children, on Linux. Raises `OSError`."""
+    instructions = _filter(_abi(), size_bytes)
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *instruction) for instruction in instructions))
-    program = struct.pack("HP", len(instructions), ctypes.addressof(code))
-    library = ctypes.CDLL(None)
-    library.prctl(*map(ctypes.c_ulong, (_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)))
-    library.syscall(*map(ctypes.c_long, (abi.seccomp, _SET_MODE_FILTER, _ALL_THREADS)), program)
+    program = ctypes.create_string_buffer(struct.pack("HP", len(instructions), ctypes.addressof(code)))
+    _call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    try:
+        _call("syscall", _abi().seccomp, _SET_MODE_FILTER, _ALL_THREADS, ctypes.addressof(program))
+    except OSError:
+        # The unit of earlier releases permits only the older interface, which leaves out threads that already run.
+        _call("prctl", _PR_SET_SECCOMP, _PR_MODE_FILTER, ctypes.addressof(program), 0, 0)
+
+
+def filter_warning() -> str | None:
+    """A warning for the operator if this process's children cannot install the filter for all of their threads."""
+    if sys.platform == "linux":
+        try:
+            _call("syscall", _abi().seccomp, _SET_MODE_FILTER, _ALL_THREADS, 0)
+        except OSError as error:
+            # Without a program, a permitted call fails with EFAULT.
+            if error.errno != errno.EFAULT:
+                return describe_failure(error)
+    return None
+
+
+def describe_failure(error: OSError) -> str:
+    """Explain an error of `install_filter` to the operator."""
+    return (
+        f"The seccomp system call failed ({error.strerror}), so programs may be able to exceed their memory limits. "
+        "In a systemd unit, add seccomp to SystemCallFilter=. See docs/programs.md#memory-limits."
+    )
+
+
+def _abi() -> _Abi:
+    if platform.machine() not in _ABIS or sys.maxsize < 1 << 32:
+        raise OSError(errno.ENOSYS, "Lepton has filters only for 64-bit x86 and Arm")
+    return _ABIS[platform.machine()]
+
+
+def _call(function: str, *arguments: int) -> None:
+    if getattr(ctypes.CDLL(None, use_errno=True), function)(*map(ctypes.c_long, arguments)) != 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
 def _filter(abi: _Abi, size_bytes: int) -> list[tuple[int, int, int, int]]:
     """Instructions as (opcode, how many to skip if true, how many if false, operand)."""
-    shared_anonymous = mmap.MAP_SHARED | mmap.MAP_ANONYMOUS
     high, low = divmod(size_bytes, 1 << 32)
     steps: list[tuple[int, str, str, int]] = [
         (_LOAD, "", "", _ARCHITECTURE),
@@ -63,8 +95,11 @@ def _filter(abi: _Abi, size_bytes: int) -> list[tuple[int, int, int, int]]:
         *((_IF_EQUAL, "unsupported", "", number) for number in abi.system_v),
         (_IF_EQUAL, "", "allow", abi.mmap),
         (_LOAD, "", "", _FLAGS),
-        (_AND, "", "", shared_anonymous),
-        (_IF_EQUAL, "", "allow", shared_anonymous),
+        (_IF_ANY_BIT, "", "allow", mmap.MAP_ANONYMOUS),
+        (_IF_ANY_BIT, "length", "", mmap.MAP_SHARED),
+        # A private mapping that is not writable only reserves addresses, as malloc and CUDA do.
+        (_LOAD, "", "", _PROTECTION),
+        (_IF_ANY_BIT, "", "allow", mmap.PROT_WRITE),
         (_LOAD, "", "", _LENGTH_HIGH),
         (_IF_ABOVE, "too large", "", high),
         (_IF_EQUAL, "", "allow", high),
@@ -73,8 +108,11 @@ def _filter(abi: _Abi, size_bytes: int) -> list[tuple[int, int, int, int]]:
     ]
     outcomes = {"allow": _ALLOW, "unsupported": _FAIL | errno.ENOSYS, "too large": _FAIL | errno.ENOMEM}
 
-    def skip(index: int, outcome: str) -> int:
-        return len(steps) - index - 1 + list(outcomes).index(outcome) if outcome else 0
+    targets = {outcome: len(steps) + index for index, outcome in enumerate(outcomes)}
+    targets["length"] = steps.index((_LOAD, "", "", _LENGTH_HIGH))
+
+    def skip(index: int, target: str) -> int:
+        return targets[target] - index - 1 if target else 0
 
     jumps = [(code, skip(at, yes), skip(at, no), operand) for at, (code, yes, no, operand) in enumerate(steps)]
     return [*jumps, *((_RETURN, 0, 0, value) for value in outcomes.values())]

@@ -1,26 +1,56 @@
 """The child's side of the protocol: it reads requests from stdin, responds on stdout, and exits with its parent."""
 
+import ctypes
+import errno
+import mmap
 import os
 import queue
-import resource
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, Final
 
 from node.programs.framing import FrameError, frame_head, read_request
-from node.programs.seccomp import limit_shared_memory
+from node.programs.seccomp import describe_failure, install_filter
+
+_LIMIT_VARIABLE: Final = "LEPTON_MEMORY_LIMIT"
+"""The limit in bytes, for error messages. Child processes inherit it along with the filter."""
 
 Request = tuple[dict[str, Any], list[bytes]]
 Answer = Callable[[Mapping[str, Any], Sequence[bytes]], None]
 
 
 def limit_memory(size_bytes: int) -> None:
-    """Make allocations beyond this size fail in each process. The parent limits the sum: see `watch_memory`."""
-    # macOS refuses to set it.
-    if sys.platform != "darwin":
-        resource.setrlimit(resource.RLIMIT_DATA, (size_bytes, size_bytes))
-    limit_shared_memory(size_bytes)
+    """Make a single allocation above this size fail. The parent limits the sum: see `watch_memory`.
+
+    `RLIMIT_DATA` would also count memory that is never touched, such as most of each thread's 8 MiB stack.
+    """
+    os.environ[_LIMIT_VARIABLE] = str(size_bytes)
+    if sys.platform != "linux":
+        return
+    _fence_heap(size_bytes)
+    try:
+        install_filter(size_bytes)
+    except OSError as error:
+        print(describe_failure(error), file=sys.stderr, flush=True)
+
+
+def _fence_heap(size_bytes: int) -> None:
+    """Map a page in the heap's way, because malloc grows the heap when the filter refuses a mapping."""
+    library = ctypes.CDLL(None)
+    library.sbrk.restype = ctypes.c_long
+    address = library.sbrk(ctypes.c_long(0)) + size_bytes
+    library.mmap(*map(ctypes.c_long, (address, mmap.PAGESIZE, 0, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, -1, 0)))
+
+
+def exceeded_limit_mib(error: BaseException) -> int | None:
+    """This process's memory limit, if it has one and the error is a failed allocation of CPU memory."""
+    is_allocation = (
+        isinstance(error, MemoryError)
+        or (isinstance(error, OSError) and error.errno == errno.ENOMEM)
+        or (isinstance(error, RuntimeError) and "DefaultCPUAllocator" in str(error))
+    )
+    return int(os.environ[_LIMIT_VARIABLE]) >> 20 if is_allocation and _LIMIT_VARIABLE in os.environ else None
 
 
 def connect(waiting_max: int) -> tuple[Iterator[Request], Answer]:

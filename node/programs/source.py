@@ -16,6 +16,7 @@ from typing import Final
 
 from node.programs.bundle import SINGLE_FILE, files_in
 from node.programs.requirements import require_installed
+from node.programs.serving import exceeded_limit_mib
 
 PACKAGE: Final = "program"
 """The module name of a single file, or of a folder whose entry module is `__init__.py`."""
@@ -101,7 +102,9 @@ def why_it_failed(function: str, error: BaseException) -> str:
 
 
 def _advice(error: BaseException) -> str:
-    """The fix for code that depends on how, or from which directory, its author ran it."""
+    """The cause and fix of an error that the program's author would not get outside Lepton."""
+    if (limit_mib := exceeded_limit_mib(error)) is not None:
+        return f" (the allocation exceeds the memory limit of {limit_mib} MiB)"
     if isinstance(error, ImportError) and "attempted relative import" in str(error):
         return (
             ". Import modules by their path in the program's folder, such as `from layers.unet import UNet`. "

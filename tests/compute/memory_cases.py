@@ -53,6 +53,7 @@ TOO_MUCH = {
     "private and shared memory together": "kept.append(b'x' * (50 * MIB)); shared(60)",
 }
 WITHIN_LIMIT = {
+    "untouched thread stacks": "[threading.Thread(target=threading.Event().wait).start() for _ in range(32)]",
     "a mapping that children share": "shared(50); [child(lambda: kept[0].find(b'x', 0)) for _ in range(3)]",
     "private pages that children share": "kept.append(b'x' * (40 * MIB)); [child(int) for _ in range(3)]",
     "a mapped memfd": "kept.append(mmap.mmap(memfd(50).fileno(), 0)); kept[-1].find(b'x')",

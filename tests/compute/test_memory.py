@@ -28,13 +28,22 @@ async def test_a_program_over_its_limit_is_stopped(engine, body):
 
 
 @pytest.mark.parametrize("body", WITHIN_LIMIT.values(), ids=WITHIN_LIMIT)
-async def test_shared_memory_counts_once(engine, body):
+async def test_memory_counts_once_and_only_if_it_is_used(engine, body):
     assert (await run_limited(engine, f"{body}; time.sleep(0.3)")).failure is None
 
 
 @pytest.mark.parametrize("mib", [101, 400, 4096])
 async def test_a_shared_mapping_larger_than_the_limit_fails_at_once(engine, mib):
     assert "Cannot allocate memory" in (await run_limited(engine, f"mmap.mmap(-1, {mib} * MIB).close()")).failure
+
+
+@pytest.mark.parametrize("body", ["bytearray(101 * MIB)", "bytes(5000 * MIB)", "mmap.mmap(-1, 101 * MIB, flags=2)"])
+async def test_a_private_allocation_larger_than_the_limit_fails_at_once_and_names_it(engine, body):
+    assert "the allocation exceeds the memory limit of 100 MiB" in (await run_limited(engine, body)).failure
+
+
+async def test_reserved_addresses_do_not_count(engine):
+    assert (await run_limited(engine, "mmap.mmap(-1, 5000 * MIB, flags=mmap.MAP_PRIVATE, prot=0)")).failure is None
 
 
 async def test_system_v_shared_memory_is_unavailable(engine):

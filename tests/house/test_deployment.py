@@ -40,6 +40,17 @@ def test_the_image_and_the_manifest_expose_the_ports_that_the_member_opens(tmp_p
     assert ("EXPOSE", " ".join(map(str, ports))) in instructions((DEPLOY / "Containerfile").read_text())
 
 
+def test_the_passphrase_secret_is_found_and_does_not_cover_service_account_tokens():
+    _, stateful_set = yaml.safe_load_all((DEPLOY / "kubernetes.yml").read_text())
+    pod = stateful_set["spec"]["template"]["spec"]
+
+    for container in (*pod["initContainers"], *pod["containers"]):
+        (path,) = [mount["mountPath"] for mount in container["volumeMounts"] if mount["name"] == "passphrase"]
+        assert {"name": "CREDENTIALS_DIRECTORY", "value": path} in container["env"]
+        # /var/run is a link to /run.
+        assert not Path("/run/secrets/kubernetes.io/serviceaccount").is_relative_to(path.removeprefix("/var"))
+
+
 @pytest.mark.parametrize(
     ("address", "error"),
     [("7401", "host:port"), ("0.0.0.0:74010", "host:port"), ("0.0.0.0:7400", "different port")],
@@ -64,5 +75,6 @@ def test_the_unit_survives_oom_kills_and_has_no_setting_that_breaks_the_sandbox(
     unit.read(DEPLOY / "lepton.service")
 
     assert unit["Service"]["OOMPolicy"] == "continue"
+    assert "seccomp" in unit["Service"]["SystemCallFilter"].split()
     # tests/sandbox/deployment.py reproduces the settings that are mounts.
     assert [name for name in ("RestrictNamespaces", "RestrictSUIDSGID", "ProcSubset") if name in unit["Service"]] == []

@@ -88,7 +88,6 @@ async def test_a_job_from_statistics_to_model_file(learner, data):
     assert told == ["epoch 1 of 2", "epoch 2 of 2"] * 2
     assert learner.process_id(JOB) == process, "the process stays warm"
     assert learner.worked_s(JOB) > 0
-    assert psutil.Process(process).nice() >= 10
     file = write_model(plan.preprocessing, second.parameters)
     assert open_model(file) == (plan.preprocessing, second.parameters)
     await learner.close(JOB)
@@ -174,14 +173,26 @@ async def test_a_killed_process_is_told_and_replaced(learner, data):
     assert learner.process_id(JOB) != process
 
 
-async def test_memory_running_out_is_told_and_the_next_request_gets_a_new_process(data):
+async def test_exceeding_the_memory_limit_is_reported_and_the_next_request_gets_a_new_process(data):
     learner = ProcessLearner(A, memory_mb=700)
-    plan = await prepared(learner, data, recipe([4096, 6000], optimiser="adam", momentum=0))
+    plan = await prepared(learner, data, recipe([4096, 6000], optimiser="adam", momentum=0, epochs=1000))
 
-    with pytest.raises(LearnerError, match=r"training process (exited|was killed).*(memory|allocate|Memory|MEM|SIG)"):
+    with pytest.raises(LearnerError, match=r"used more than 700 MiB of memory\. Raise `memory_mb`"):
         await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, ignore)
 
     assert (await learner.statistics(JOB, recipe(), data)).rows == 30
+    await learner.close(JOB)
+
+
+async def test_an_allocation_above_the_memory_limit_names_the_limit(tmp_path):
+    data = tmp_path / "many.csv"
+    data.write_text("age,ill\n" + "".join(f"{row},{row % 2}\n" for row in range(60_000)))
+    learner = ProcessLearner(A, memory_mb=700)
+    plan = await prepared(learner, data, recipe([4096], batch_rows=None))
+
+    with pytest.raises(LearnerError, match=r"needs more than 700 MiB of memory\. Raise `memory_mb`"):
+        await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, ignore)
+
     await learner.close(JOB)
 
 
@@ -384,7 +395,8 @@ def test_a_killed_daemon_leaves_no_learning_process_even_in_mid_training(data):
     process.wait(10)
 
 
-async def test_the_process_gives_way_to_the_daemon_and_leaves_ctrl_c_to_it(learner, data):
+async def test_the_worker_inherits_the_priority_and_leaves_ctrl_c_to_the_daemon(learner, data, monkeypatch):
+    monkeypatch.setenv("LEPTON_WORKER_PRIORITY", "idle")
     await learner.statistics(JOB, recipe(), data)
     process = learner.process_id(JOB)
     assert process is not None

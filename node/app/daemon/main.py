@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import os
 import signal
 import sys
 from collections.abc import Callable
@@ -21,6 +22,7 @@ from node.app.folder.formats import record_folder_format, require_supported_form
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings, SettingsError
+from node.base.environment import PRIORITY_VARIABLE
 from node.base.types import Genesis, OrgId, chain_id
 from node.edge.storage import MemberKeys, load_member_keys, read_genesis
 from node.edge.telemetry import SystemClock, configure_logs
@@ -28,6 +30,7 @@ from node.edge.transport import GrpcTransport, Proxy, Refusal, RefusalKind, TlsK
 from node.engine.capability import Capability
 from node.ledger.genesis import verify_genesis
 from node.operator import OperatorBackend, OperatorServer
+from node.programs.seccomp import filter_warning
 
 log = structlog.get_logger()
 
@@ -54,6 +57,9 @@ def run_daemon(
     raise_descriptor_limit()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     configure_logs(json=log_json, level=settings.log_level)
+    os.environ[PRIORITY_VARIABLE] = settings.learning.priority
+    if (warning := filter_warning()) is not None:
+        log.warning(warning)
     folder = Folder(root)
     if not folder.genesis.exists():
         raise SettingsError(

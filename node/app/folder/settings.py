@@ -171,7 +171,9 @@ class Learning(_Strict):
     """The device to train on. `auto` selects a GPU for models with over 100,000 parameters if PyTorch can use one,
     and otherwise the CPU. Any other value applies to every model, and is an error if the device is missing."""
     threads: Annotated[int, Field(ge=1)] | None = None
-    """CPU threads for large models, at a lower priority than the daemon. Default: `OMP_NUM_THREADS`, or all cores."""
+    """CPU threads for large models. Default: `OMP_NUM_THREADS`, or all cores."""
+    priority: Literal["normal", "low", "idle"] = "normal"
+    """The CPU priority of training, and also of tasks. See docs/deploy.md#cpu-priority."""
     files: str | None = None
     """The folder with programs' extra files, such as pretrained weights."""
     unconfined: bool = False

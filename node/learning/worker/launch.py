@@ -22,6 +22,7 @@ WORKERS_VARIABLE: Final = "LEPTON_WORKERS"
 """Holds the number of ranks that train together."""
 SHARED_MEMORY_MB: Final = 4096
 """The size of /dev/shm, through which data loader workers pass batches, if there is no memory limit."""
+MEMORY_ADVICE: Final = "Raise `memory_mb` in [learning] of node.toml, or use a smaller model or batch."
 ARCHIVE_NOTE: Final = (
     "The program opens its data as one file, so it is restarted with a temporary ZIP copy of the folder. "
     "To avoid the copy, read the folder directly in load_data."
@@ -97,7 +98,7 @@ class StartedWorker:
             self.process.watch_memory(
                 launch.memory_mb << 20,
                 f"The training process was killed because it used more than {launch.memory_mb} MiB of memory. "
-                "Raise `memory_mb` in [learning] of node.toml, or use a smaller model or batch.",
+                + MEMORY_ADVICE,
             )
 
     @property

@@ -1,8 +1,7 @@
 """Implements the `Learner` interface with one long-lived worker process per job.
 
-Workers start on demand, exchange frames with the daemon over pipes, and are replaced if they die. They run at low
-priority, so training never delays consensus. What they return passes through `output_checks`. This module must not
-import torch or pyarrow.
+Workers start on demand, exchange frames with the daemon over pipes, and are replaced if they die. What they return
+passes through `output_checks`. This module must not import torch or pyarrow.
 """
 
 import asyncio

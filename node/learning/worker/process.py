@@ -41,12 +41,12 @@ from node.learning.spec.recipe import Recipe
 from node.learning.training.model import check_private_program, train
 from node.learning.training.parallel import Rank, join
 from node.learning.training.start_model import build_start_file
-from node.learning.worker.launch import WORKERS_VARIABLE
+from node.learning.worker.launch import MEMORY_ADVICE, WORKERS_VARIABLE
 from node.learning.worker.messages import JSON_BYTES_MAX, RANKS_LINE, EvaluationMessage
 from node.learning.worker.ranks import Ranks, use_own_gpu
 from node.ml.ports import DeviceError, LearnerError
 from node.programs.framing import FrameError
-from node.programs.serving import Answer, connect, limit_memory
+from node.programs.serving import Answer, connect, exceeded_limit_mib, limit_memory
 
 REQUESTS_WAITING_MAX: Final = 1
 
@@ -286,4 +286,10 @@ def _serve(create: Callable[[Answer], Worker]) -> None:
     requests, reply = connect(REQUESTS_WAITING_MAX)
     worker = create(reply)
     for header, parts in requests:
-        worker.serve(header, parts)
+        try:
+            worker.serve(header, parts)
+        except (MemoryError, OSError, RuntimeError) as error:
+            if (limit_mib := exceeded_limit_mib(error)) is None:
+                raise
+            reason = f"The training process needs more than {limit_mib} MiB of memory. {MEMORY_ADVICE}"
+            reply({"kind": "error", "reason": reason}, [])

@@ -10,12 +10,14 @@ all cores cost, without those blocks.
 import asyncio
 import json
 import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from rich.console import Console
 
-from node.local.plan import Scenario, member_names, partition_rows, read_scenario
+from node.local.plan import Scenario, Share, member_names, partition_rows, read_scenario
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import propose_and_approve
 from node.local.screen import Screen
@@ -42,13 +44,8 @@ class _Latencies:
 async def measure_busy(root: Path) -> list[Metric]:
     """`latency_p99_training_over_idle`. Raises `ClusterError`, `OperatorError`."""
     scenario = read_scenario(SCENARIO)
-    job_file = scenario.folder / "job.json"
-    job = json.loads(job_file.read_text())
-    job["recipe"]["training"]["epochs"] = LONG_EPOCHS
-    long_file = root / "long.json"
-    long_file.write_text(json.dumps(job))
-    short = await _latencies(root / "short", scenario, job_file)
-    long = await _latencies(root / "long", scenario, long_file)
+    short = await _latencies(root / "short", scenario, scenario.folder / "job.json")
+    long = await _latencies(root / "long", scenario, write_long_job(root, scenario))
     raw = {
         "training_p99_ms": percentile(short.training, PERCENT) * 1000,
         "idle_p99_ms": percentile(short.idle, PERCENT) * 1000,
@@ -71,18 +68,33 @@ async def _latencies(root: Path, scenario: Scenario, job_file: Path) -> _Latenci
         await cluster.start()
         asked = shares[0].org
         idle = await final_latencies(cluster, asked)
-        id_ = await propose_and_approve(cluster, job_file, shares, ROUNDS, Screen(Console(quiet=True)))
-        await _until_they_train(cluster, asked, id_)
-        training = await final_latencies(cluster, asked, first=1_000)
+        async with training(cluster, job_file, shares) as id_:
+            during = await final_latencies(cluster, asked, first=1_000)
         async with cluster.client(asked) as client:
-            (found,) = await client.jobs(id_)
-        if found["state"] != "training":
-            raise ClusterError(
-                f"the job was {found['state']} when the measurement ended: they did not train all the time"
-            )
+            (job,) = await client.jobs(id_)
     finally:
         await asyncio.to_thread(cluster.stop)
-    return _Latencies(idle, training, found["training_round"])
+    return _Latencies(idle, during, job["training_round"])
+
+
+def write_long_job(root: Path, scenario: Scenario) -> Path:
+    """The scenario's job file, with rounds that take seconds."""
+    job = json.loads((scenario.folder / "job.json").read_text())
+    job["recipe"]["training"]["epochs"] = LONG_EPOCHS
+    (root / "long.json").write_text(json.dumps(job))
+    return root / "long.json"
+
+
+@asynccontextmanager
+async def training(cluster: ProcessCluster, job_file: Path, shares: Sequence[Share]) -> AsyncIterator[bytes]:
+    """Run the body while all members train; yields the job's id. Raises `ClusterError` if the job stops meanwhile."""
+    id_ = await propose_and_approve(cluster, job_file, shares, ROUNDS, Screen(Console(quiet=True)))
+    await _until_they_train(cluster, shares[0].org, id_)
+    yield id_
+    async with cluster.client(shares[0].org) as client:
+        (job,) = await client.jobs(id_)
+    if job["state"] != "training":
+        raise ClusterError(f"the job was {job['state']} when the measurement ended: they did not train all the time")
 
 
 async def _until_they_train(cluster: ProcessCluster, asked: str, job: bytes) -> None:

@@ -150,14 +150,16 @@ def _rate_metric(rate: float, verifications: float, size: int) -> Metric:
     return ratio("tx_rate_over_bound", rate, bound, raw)
 
 
-async def final_latencies(cluster: ProcessCluster, org: str, *, first: int = 0, pause_s: float = 0.0) -> list[float]:
+async def final_latencies(
+    cluster: ProcessCluster, org: str, *, first: int = 0, pause_s: float = 0.0, count: int = LATENCIES
+) -> list[float]:
     """Seconds from submitting to final, one transaction after the other on an idle network, numbered from `first` on.
 
     Raises `ClusterError`, `OperatorError`.
     """
     seconds = []
     async with cluster.client(org) as client:
-        for number in range(first, first + WARM_UP + LATENCIES):
+        for number in range(first, first + WARM_UP + count):
             await asyncio.sleep(pause_s)
             since = time.perf_counter()
             outcome = await client.submit("sharing", "register", registration(number))

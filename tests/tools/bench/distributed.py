@@ -39,10 +39,8 @@ Round = Callable[[], Awaitable[None]]
 
 async def measure_ddp(root: Path) -> list[Metric]:
     """`ddp_over_torchrun`."""
-    # Both sides run at normal priority. At the lowest, any other work on the machine stalls every all-reduce.
-    command = [sys.executable, "-c", "from node.learning.worker.process import main; main()"]
     logs = job_logs(Folder(root))
-    learner = ProcessLearner(ORG, workers=2, command=command, output=lambda job, lines: logs.append(job.hex(), lines))
+    learner = ProcessLearner(ORG, workers=2, output=lambda job, lines: logs.append(job.hex(), lines))
     async with _lepton(root, learner) as lepton, _torchrun(root) as plain:
         return [await _compare("ddp_over_torchrun", lepton_s=lepton, torchrun_s=plain)]
 

@@ -17,6 +17,7 @@ from tests.tools.bench.growth import COUNT, measure_growth
 from tests.tools.bench.jobcheck import measure_job_check
 from tests.tools.bench.memory import measure_memory
 from tests.tools.bench.metrics import Metric
+from tests.tools.bench.priority import PRIORITIES, measure_priority, priority_metrics
 from tests.tools.bench.privacy import ENCODING_METRICS, METRICS, measure_privacy
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.scenarios import measure_scenarios
@@ -87,6 +88,12 @@ def _privacy(scenario: str, metrics: tuple[str, ...] = METRICS) -> Benchmark:
     )
 
 
+def _priority(priority: str) -> Benchmark:
+    return Benchmark(
+        priority_metrics(priority), lambda place: measure_priority(place.root, priority), 600, on_request=True
+    )
+
+
 PARTS: Mapping[str, Benchmark] = {
     "daemon": Benchmark(("daemon_idle_mb",), lambda place: measure_daemon(place.root)),
     "consensus": Benchmark(
@@ -103,6 +110,7 @@ PARTS: Mapping[str, Benchmark] = {
     ),
     "consensus-state": Benchmark(("block_cost_1m_over_1k",), lambda place: measure_state(place.root), seconds_max=600),
     "consensus-syncs": Benchmark(("syncs_per_block",), lambda place: measure_syncs(place.root)),
+    **{f"priority-{priority}": _priority(priority) for priority in PRIORITIES},
     "memory": Benchmark(
         ("memory_growth",), lambda place: measure_memory(place.root), seconds_max=7_200, on_request=True
     ),

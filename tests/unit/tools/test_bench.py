@@ -100,6 +100,10 @@ def test_the_parts_give_the_figures_that_were_promised():
         "consensus-traffic": ("messages_over_ideal", "bytes_over_ideal"),
         "consensus-state": ("block_cost_1m_over_1k",),
         "consensus-syncs": ("syncs_per_block",),
+        **{
+            f"priority-{name}": (f"{name}_cpu_share", f"{name}_p99_dedicated", f"{name}_p99_shared")
+            for name in ("normal", "low", "idle")
+        },
         "memory": ("memory_growth",),
         "memory-rounds": ("memory_growth_rounds",),
         "memory-tasks": ("memory_growth_tasks",),
@@ -157,6 +161,7 @@ def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
             "jobcheck",
             "compute-plans",
             *chosen_parts("wan"),
+            *chosen_parts("priority"),
             *chosen_parts("privacy"),
         )
     ]

@@ -5,6 +5,7 @@ task, so the functions for `Client.run` take `dask_worker`, which Dask passes by
 """
 
 import asyncio
+import logging
 import shutil
 import tempfile
 import time
@@ -21,6 +22,7 @@ from node.base.work import ItemResult, Resources, WorkError, WorkRange
 from node.edge.compute.local import LocalEngine
 from node.edge.compute.meter import Load, Meter
 from node.edge.compute.usage import whole_machine
+from node.programs.seccomp import filter_warning
 
 HEARTBEAT_TIMEOUT_S: Final = 120.0
 """An item is stopped when its client has sent no heartbeat for this long."""
@@ -49,6 +51,8 @@ class _Machine:
     """The state that a worker keeps between items."""
 
     def __init__(self, worker: Worker) -> None:
+        if (warning := filter_warning()) is not None:
+            logging.getLogger(__name__).warning(warning)
         here = whole_machine()
         memory = worker.memory_manager.memory_limit or here.memory_bytes
         self.engine = LocalEngine(Resources(worker.state.nthreads, memory, here.gpu))
