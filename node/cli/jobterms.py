@@ -8,6 +8,7 @@ from node.app.common.units import counted
 from node.cli.common import print_table
 from node.cli.jobprotections import print_protections, print_waived_protections
 from node.cli.jobstatus import UPGRADE_ADVICE, false_sums, job_state, paused, start_advice, unused_rows
+from node.learning.spec.job import JobSpec
 
 
 def print_job(job: Job) -> None:
@@ -77,11 +78,10 @@ def _recipe(recipe: Any, job_id: str) -> list[tuple[str, str]]:
     """Every field of the recipe, so that an approver sees all that the job does. A proposal may contain any JSON."""
     if not isinstance(recipe, dict):
         return [("invalid recipe", _text(recipe))]
-    model = recipe.get("model")
-    if isinstance(model, dict) and model.get("kind") == "program" and isinstance(source := model.get("source"), str):
+    if JobSpec.from_json(recipe).claims_program and isinstance(source := recipe["model"].get("source"), str):
         # As a JSON string, a program is unreadable and fills the screen.
         summary = f"{counted(len(source.splitlines()), 'line')}; to review them, run: lepton program show {job_id[:16]}"
-        recipe = recipe | {"model": model | {"source": summary}}
+        recipe = recipe | {"model": recipe["model"] | {"source": summary}}
     return [
         (name, "\n".join(map(_text, value)) if isinstance(value, list) else _text(value))
         for name, value in recipe.items()

@@ -13,7 +13,6 @@ import re
 from dataclasses import dataclass
 from typing import Any, Final
 
-from node.base.documents import read_object
 from node.ml.metrics import C_INDEX, STEPS, Evaluation
 
 METRIC_NAME: Final = r"^[A-Za-z0-9_][A-Za-z0-9_ .@/%+()-]{0,63}$"
@@ -137,21 +136,14 @@ def resolution_notes(selection: Selection) -> list[str]:
     ]
 
 
-def published_steps(evaluation: Evaluation | None, recipe: bytes, protocol: int) -> int | None:
+def published_steps(evaluation: Evaluation | None, selection: Selection | None, protocol: int) -> int | None:
     """What a member publishes about a model on the ledger, or None if it publishes nothing.
 
-    The daemon calls this with the recipe from the ledger, so the untrusted worker cannot choose the metric or its
-    precision. `protocol` is the ledger's protocol version.
+    The daemon passes the `published_selection` of the recipe on the ledger, so the untrusted worker cannot choose the
+    metric or its precision. `protocol` is the ledger's protocol version.
     """
-    if evaluation is None or not evaluation.has_enough_rows:
+    if evaluation is None or selection is None or not evaluation.has_enough_rows:
         return None
-    try:
-        fields = read_object(recipe)
-    except ValueError:
-        return None
-    if fields.get("privacy") is not None:
-        return None
-    selection = selection_of(fields)
     value = evaluation.value_of(selection.name)
     if value is None or not math.isfinite(value) or (selection.bounds is None and protocol < 2):
         return None

@@ -177,7 +177,7 @@ class JobFile(StrictModel):
         except ValidationError as error:
             is_file_valid = all(fault["loc"] and fault["loc"][0] in given for fault in error.errors())
             raise JobFileError(("" if is_file_valid else f"{file}: ") + explain_fields(cls, error)) from error
-        if parsed.patience is not None and not parsed.recipe.get("held_out"):
+        if parsed.patience is not None and not JobSpec.from_json(parsed.recipe).holds_out:
             warn(f"{file}: `patience` has no effect without validation rows; set held_out = true in [recipe]")
         return parsed
 

@@ -25,12 +25,13 @@ from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
 from node.learning.evaluation.validation import LabelledOutputs, evaluate_rows, evaluate_with_outputs, outputs_on
 from node.learning.program.loader import ProgramError
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
 from node.ml.ports import LearnerError
-from node.ml.selection import Selection, selection_of
+from node.ml.selection import Selection
 
 BLOCKS: Final = 20
 T_95: Final = 2.093
@@ -143,7 +144,7 @@ def compare(scores: Mapping[ModelName, Scores], model: ModelName, baseline: Mode
 
 def selection_in(recipe: Recipe) -> Selection:
     """The job's selection metric."""
-    return selection_of(recipe.model_dump(mode="json"))
+    return JobSpec.from_json(recipe.model_dump(mode="json")).selection
 
 
 def _groups_in_file(recipe: Recipe, rows: Rows, data: Path, read_as: Sequence[str]) -> Hashes | None:

@@ -170,6 +170,11 @@ class JobSpec:
         """The metric that selects the best model."""
         return selection_of(self.as_json())
 
+    @cached_property
+    def published_selection(self) -> Selection | None:
+        """The metric that members publish; None if the job is private or its recipe is not a JSON object."""
+        return self.selection if isinstance(self.as_json(), dict) and not self.claims_privacy else None
+
     def with_source(self, source: str | None) -> bytes:
         """The recipe with the program's source, if it has only its digest. Otherwise it is unchanged."""
         if source is None or self.program is None or self.program.source:

@@ -1,11 +1,11 @@
 """How the selection metric is quantized, and when a member publishes it."""
 
-import json
 import math
 import random
 
 import pytest
 
+from node.learning.spec.job import JobSpec
 from node.ml.metrics import BUILT_IN_METRICS, STEPS, Evaluation
 from node.ml.selection import LOG_STEPS, Selection, published_steps, resolution_notes, selection_of
 
@@ -15,7 +15,7 @@ UNLABELLED = {"columns": []}
 
 def published(recipe, rows=50, protocol=2, **fields):
     evaluation = Evaluation(0.9, None, rows, None, **{"metrics": {"dice": 0.843, "loss": 2.5}, **fields})
-    return published_steps(evaluation, json.dumps(recipe).encode(), protocol)
+    return published_steps(evaluation, JobSpec.from_json(recipe).published_selection, protocol)
 
 
 @pytest.mark.parametrize("maximize", [True, False])

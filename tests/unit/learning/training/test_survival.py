@@ -122,7 +122,7 @@ def test_a_draft_trains_predicts_and_exports(tmp_path):
     assert all(check.headline > 0.75 for check in checks)
     assert not trial.precision
     assert JobSpec.from_json(json.loads(recipe)).selection.title == "C-index"
-    assert published_steps(evaluation, recipe, 1) == round(50 * evaluation.headline)
+    assert published_steps(evaluation, JobSpec.parse(recipe).published_selection, 1) == round(50 * evaluation.headline)
     assert columns_of(risks, model) == {"E_risk": risks}
     (exported,) = onnxruntime.InferenceSession(write_onnx(model)).run(["E_risk"], {"x": x.reshape(-1, 1)})
     np.testing.assert_allclose(exported.reshape(-1), risks, atol=1e-5)
@@ -131,7 +131,8 @@ def test_a_draft_trains_predicts_and_exports(tmp_path):
 @pytest.mark.parametrize(("events", "steps"), [(9, None), (10, 50)])
 def test_publishing_the_c_index_needs_ten_events(events, steps):
     times = np.arange(60.0)
-    assert published_steps(evaluate_survival(signed_times(times, times < events), -times), encoded(), 2) == steps
+    evaluation = evaluate_survival(signed_times(times, times < events), -times)
+    assert published_steps(evaluation, JobSpec.parse(encoded()).published_selection, 2) == steps
 
 
 def test_few_events_are_kept_with_a_warning(tmp_path):
