@@ -98,7 +98,7 @@ def why_it_failed(function: str, error: BaseException) -> str:
     # A syntax error's text repeats its location.
     text = error.msg if isinstance(error, SyntaxError) and error.filename in names else error
     place = entry if function == TOP_LEVEL and len(names) > 1 else function
-    return f"The program failed in {place}{location}: {type(error).__name__}: {text}{module}{_advice(error)}"
+    return f"The program failed in {place}{location}: {type(error).__name__}: {text}{module}".rstrip() + _advice(error)
 
 
 def _advice(error: BaseException) -> str:
