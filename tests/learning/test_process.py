@@ -395,13 +395,12 @@ def test_a_killed_daemon_leaves_no_learning_process_even_in_mid_training(data):
     process.wait(10)
 
 
-async def test_the_worker_inherits_the_priority_and_leaves_ctrl_c_to_the_daemon(learner, data, monkeypatch):
-    monkeypatch.setenv("LEPTON_WORKER_PRIORITY", "idle")
+async def test_the_worker_is_a_batch_process_and_leaves_ctrl_c_to_the_daemon(learner, data):
     await learner.statistics(JOB, recipe(), data)
     process = learner.process_id(JOB)
     assert process is not None
 
-    assert os.sched_getscheduler(process) == os.SCHED_IDLE
+    assert os.sched_getscheduler(process) == os.SCHED_BATCH
     # In another session its priority would not count against the daemon's; in the same group Ctrl-C would reach it.
     assert os.getsid(process) == os.getsid(0)
     assert os.getpgid(process) == process
