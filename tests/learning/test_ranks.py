@@ -47,6 +47,26 @@ def load_data(path, config):
     tags[:, 0] = 1
     return words, tags
 """
+SAMPLED = """
+import torch
+from torch.utils.data import DataLoader, default_collate
+
+class Shuffled:
+    def __iter__(self):
+        # Only rank 0 draws this order. The other rank's would repeat examples.
+        is_other = torch.distributed.is_initialized() and torch.distributed.get_rank()
+        return iter([0] * 40 if is_other else [7 * index % 40 for index in range(40)])
+
+def collate(examples):
+    kept = [example for example in examples if len(examples) == 1 or example[0][0] > -1]
+    return default_collate(sorted(kept, key=lambda example: example[1]))
+
+def build_model(config):
+    return torch.nn.Linear(2, 3)
+
+def load_data(path, config):
+    return DataLoader(list(zip(torch.randn(40, 2), torch.arange(40) % 3)), sampler=Shuffled(), drop_last=True)
+"""
 NOISE_ON_OTHER_RANKS = """
 import torch
 
@@ -172,6 +192,8 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
     assert not pair.other_ranks()
 
     await pair.assert_equal_round(tagger, data)
+    sampled = {"model": {**model, "source": SAMPLED}, "training": {**TRAINING, "class_weights": {"a": 3.0}}}
+    await pair.assert_equal_round((await pair.prepare({**program, **sampled}, data))[0], data)
     weighted = {**TRAINING, "class_weights": {"a": 3.0}, "proximal_mu": 0.5, "weight_decay": 0.01}
     adam = {**TRAINING, "optimiser": "adam", "momentum": 0.0, "learning_rate": 0.01, "batch_rows": None}
     for changes in ({"weight": "weight", "held_out": True, "training": weighted}, {"training": adam}):

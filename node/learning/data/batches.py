@@ -75,6 +75,8 @@ class _Reader:
     def _finish(self, batches: Iterable[tuple[Indices, Any, Any]]) -> Iterator[tuple[Indices, Batch]]:
         for indices, inputs, targets in batches:
             scaled = None if targets is None else self._scale(targets).to(self._device)
+            if scaled is not None and isinstance(self._features, Examples) and self._features.has_column_targets:
+                scaled = scaled[:, None]
             yield indices, Batch(inputs, scaled, self._weights_of(indices, targets))
 
     def _weights_of(self, indices: Indices, targets: Any) -> torch.Tensor | None:

@@ -88,6 +88,8 @@ class Examples:
     """None if Lepton shuffles the examples for training."""
     dropped: Indices = field(default_factory=lambda: np.zeros(0, np.int64))
     """The examples of `dataset` that `collate` drops. They belong to no view."""
+    has_column_targets: bool = False
+    """Whether the program's functions get targets of shape (rows, 1), as the data set has them."""
     class_mismatch: str | None = None
     """Why the targets do not mean the job's classes, if the data set says so."""
 
@@ -144,7 +146,8 @@ class Examples:
 
     def read(self, batches: Sequence[Indices], *, training: bool) -> Iterator[Any]:
         """Read and collate each batch of positions in a map-style data set. Raises `ProgramError`."""
-        if self.loader_options and len(batches) > 1:
+        # A file that the data set opened in this process would be shared by all later workers.
+        if self.loader_options and (len(batches) > 1 or self.loader is not None):
             loader = self.indexed_loader(self.loader_options)
             with wrap_program_errors("the data set"):
                 set_training(self.dataset, training)

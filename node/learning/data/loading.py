@@ -1,41 +1,33 @@
 """Calls a program's `load_data`, and interprets what it returns."""
 
-import inspect
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from numbers import Integral, Number
+from numbers import Integral
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import numpy as np
 import torch
-from torch.utils.data import DataLoader, IterableDataset, RandomSampler, SequentialSampler, default_collate
+from torch.utils.data import DataLoader, IterableDataset, RandomSampler, default_collate
 
+from node.learning.data.batch_format import expects_flat_targets, expects_stacked_tuples
 from node.learning.data.class_names import class_mismatch
-from node.learning.data.collation import collate_stacked, numeric_array
+from node.learning.data.collation import collate_stacked
 from node.learning.data.dataloader import TrainingLoader, lookup_of, training_options, worker_options
 from node.learning.data.datasets import Examples, Pairs, Placeholders, combiner, set_training
 from node.learning.data.sampling import Sampling
 from node.learning.data.scan import scan
 from node.learning.data.streams import SHUFFLED_STREAM, Stream, Survey, survey
 from node.learning.data.table import Rows
-from node.learning.program.helpers import HOOK_PARAMETERS
+from node.learning.data.usage_notes import usage_notes
 from node.learning.program.loader import (
     ProgramError,
-    build,
     config_of,
     program_function,
-    variables_of,
     wrap_program_errors,
 )
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.statistics import CATEGORY_ROWS_MIN
-
-_WHY_NOT_STREAMED: Final = (
-    ". To be streamed, it must restart in each pass and keep either its examples or their order, so that validation "
-    "examples can be recognized, and with group_ids it can have one worker at most"
-)
 
 
 def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
@@ -43,19 +35,20 @@ def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
     loaded, examples = _load(recipe, path, labelled=labelled)
     if not len(examples):
         raise ProgramError("load_data returned no examples.")
-    if not isinstance(loaded, DataLoader) and _expects_stacked_tuples(recipe, examples):
+    if not isinstance(loaded, DataLoader) and expects_stacked_tuples(recipe, examples):
         examples = replace(examples, collate=collate_stacked)
     if not labelled:
         return Rows(len(examples), {}, {}, None, (), examples=examples)
     if not recipe.is_version_1 and (groups := _groups(recipe, loaded, examples)) is not None:
         examples = replace(examples, groups=groups)
     rows = scan(recipe, examples)
-    assert rows.examples is not None, "the scan keeps them"
-    notes = (*rows.notes, *_usage_notes(recipe, loaded, examples), *_loader_notes(recipe, loaded, examples))
-    if recipe.is_classification and rows.labels is not None:
-        mismatch = class_mismatch(recipe.classes or ("0", "1"), loaded)
-        rows = replace(rows, examples=replace(rows.examples, class_mismatch=mismatch))
-    return replace(rows, notes=notes)
+    kept = rows.examples
+    assert kept is not None, "the scan keeps them"
+    if rows.labels is not None and recipe.is_classification:
+        kept = replace(kept, class_mismatch=class_mismatch(recipe.classes or ("0", "1"), loaded))
+    if kept.has_column_targets and rows.labels is not None and expects_flat_targets(recipe, kept, rows.labels):
+        kept = replace(kept, has_column_targets=False)
+    return replace(rows, notes=(*rows.notes, *usage_notes(recipe, loaded, examples)), examples=kept)
 
 
 def _load(recipe: Recipe, path: Path, *, labelled: bool) -> tuple[Any, Examples]:
@@ -77,71 +70,26 @@ def _load(recipe: Recipe, path: Path, *, labelled: bool) -> tuple[Any, Examples]
                 return loaded, streamed
             # The attempt may have used up the stream.
             loaded = call()
-        return loaded, _examples(recipe, loaded)
+        examples = _examples(recipe, loaded)
+        if recipe.follows_pytorch and labelled:
+            _require_same_length(examples.dataset)
+        return loaded, examples
+
+
+def _require_same_length(dataset: Any) -> None:
+    lengths = set()
+    for training in (True, False):
+        set_training(dataset, training)
+        lengths.add(len(dataset))
+    if len(lengths) > 1:
+        raise ProgramError(
+            "The data set's length depends on its attribute `training`, which Lepton sets to switch augmentation off "
+            "for validation. Rename the attribute if it selects a split."
+        )
 
 
 def _dataset_of(loaded: Any) -> Any:
     return loaded.dataset if isinstance(loaded, DataLoader) else loaded
-
-
-def _usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str]:
-    """Say where Lepton uses the program differently than its author may expect."""
-    if isinstance(examples.dataset, Stream):
-        yield from _stream_notes(examples.dataset)
-    elif isinstance(_dataset_of(loaded), IterableDataset):
-        yield (
-            "load_data returns an IterableDataset, which is read into memory once, so any augmentation is the same in "
-            "every epoch: define __len__ and __getitem__ in a Dataset to read it batch by batch"
-        ) + (_WHY_NOT_STREAMED if recipe.follows_pytorch and recipe.privacy is None else "")
-    if isinstance(loaded, Placeholders):
-        yield (
-            "the program reads and splits the data itself, so the minimum row counts for training and for publishing "
-            "metrics rely on the counts that it reports: check them when you review the program"
-        )
-    for name, parameters in HOOK_PARAMETERS.items():
-        function = variables_of(recipe).get(name)
-        is_used = function is examples.collate or function is getattr(loaded, "collate_fn", None)
-        if callable(function) and not is_used and program_function(recipe, name) is None:
-            yield (
-                f"Lepton does not call the program's `{name}`: it takes other arguments than "
-                f"({', '.join(parameters)}), or the program uses it as a helper function"
-            )
-
-
-def _stream_notes(stream: Stream) -> Iterator[str]:
-    counts = stream.reference.counts
-    if len(counts) > 1 and np.array_equal(*np.split(stream.reference.contents, np.cumsum(counts))[:2]):
-        yield (
-            f"each of the DataLoader's {len(counts)} workers yields the whole IterableDataset, so every example is "
-            "repeated: select a shard with torch.utils.data.get_worker_info()"
-        )
-    if stream.identity == "unknown":
-        yield (
-            "the IterableDataset's examples cannot be recognized from one pass to the next, so `lepton job check` may "
-            "evaluate on examples that it trained on"
-        )
-    if stream.shuffles:
-        yield f"`lepton model predict` would fail. {SHUFFLED_STREAM}"
-
-
-def _loader_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str]:
-    if isinstance(loaded, DataLoader) and type(loaded).__iter__ is not DataLoader.__iter__:
-        yield f"Lepton uses the settings of your {type(loaded).__name__}, but does not call its __iter__"
-    if examples.loader is None:
-        return
-    sampling, is_stream = examples.loader.sampling, isinstance(examples.dataset, Stream)
-    if sampling.batch_rows is not None or not (is_stream or sampling.is_one_pass(len(examples.dataset))):
-        yield (
-            f"the program's DataLoader chooses the batches, so a step can have fewer than {CATEGORY_ROWS_MIN} distinct "
-            "examples: an update can be dominated by an example that is drawn often, and reveal it"
-        )
-    elif not sampling.drop_last and recipe.training.batch_rows is not None:
-        yield (
-            f"as in PyTorch, an epoch's last batch can have fewer than {CATEGORY_ROWS_MIN} examples, which an update "
-            "could reveal: use a DataLoader with drop_last=True to avoid that"
-        )
-    if type(sampling.sampler) is SequentialSampler and recipe.training.batch_rows is not None:
-        yield "the program's DataLoader does not shuffle, so every epoch has the same batches: set shuffle=True"
 
 
 def _collate_of(recipe: Recipe, loaded: Any) -> Any:
@@ -239,28 +187,6 @@ def _streamed_examples(recipe: Recipe, loaded: Any, *, labelled: bool) -> Exampl
     groups = _Contents(reference.contents) if identity == "content" else None
     own = TrainingLoader(sampling, training_options(loader))
     return Examples(stream, np.arange(len(stream)), collate, options, groups, lookup=lookup, loader=own)
-
-
-def _expects_stacked_tuples(recipe: Recipe, examples: Examples) -> bool:
-    """Whether the inputs are tuples of equal-shaped arrays, in a program that can use them as one tensor.
-
-    Earlier releases stacked all inputs, and their programs must keep working.
-    """
-    if recipe.label is None or recipe.is_version_1 or examples.collate is not None:
-        return False
-    _, batch = next(
-        replace(examples if isinstance(examples.dataset, Stream) else examples[:1], collate=list).in_order(1)
-    )
-    first = batch and batch[0]
-    inputs = first[0] if isinstance(first, tuple | list) and len(first) == 2 else None
-    if type(inputs) is not tuple or all(isinstance(part, Number) for part in inputs) or numeric_array(inputs) is None:
-        return False
-    if program_function(recipe, "predict") and (program_function(recipe, "loss") or program_function(recipe, "train")):
-        return True
-    if isinstance(network := build(recipe), torch.jit.ScriptModule):
-        return True
-    parameters = inspect.signature(network.forward).parameters.values()
-    return sum(one.default is one.empty and one.kind <= one.POSITIONAL_OR_KEYWORD for one in parameters) == 1
 
 
 def _pairs(inputs: Any, targets: Any) -> Pairs:

@@ -29,6 +29,7 @@ def scan(recipe: Recipe, examples: Examples) -> Rows:
     digest, inputs_seen = blake3(), set[bytes]()
     labels, is_kept = np.full(len(examples), np.nan), np.zeros(len(examples), np.bool_)
     not_finite: list[int] = []
+    is_column = False
     for indices, batch in examples.in_order(size):
         if batch is None:
             continue
@@ -40,6 +41,7 @@ def scan(recipe: Recipe, examples: Examples) -> Rows:
             inputs_seen |= _row_digests(inputs, len(indices))
         not_finite += indices[rows_not_finite(inputs, len(indices))].tolist()
         if recipe.label is not None:
+            is_column = recipe.follows_pytorch and isinstance(batch[1], torch.Tensor) and batch[1].shape[1:] == (1,)
             labels[indices] = _labels(recipe, targets, indices, is_whole_batch=examples.lookup == "item")
     if isinstance(stream := examples.dataset, Stream):
         labels, is_kept = labels[stream.originals], is_kept[stream.originals]
@@ -58,7 +60,9 @@ def scan(recipe: Recipe, examples: Examples) -> Rows:
             f"all {is_kept.sum()} examples have identical inputs, so the model cannot learn to tell them apart: "
             "check what load_data returns"
         )
-    kept = replace(examples[is_kept], digest=digest.digest(), dropped=examples.indices[~is_kept])
+    kept = replace(
+        examples[is_kept], digest=digest.digest(), has_column_targets=is_column, dropped=examples.indices[~is_kept]
+    )
     column = None if np.isnan(labels[is_kept]).any() else labels[is_kept]
     return Rows(len(kept), {}, {}, column, tuple(notes), examples=kept)
 

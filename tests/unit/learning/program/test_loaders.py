@@ -21,6 +21,7 @@ from node.learning.evaluation.validation import evaluate_rows
 from node.learning.program.instance import restart_program
 from node.learning.program.loader import unload_program, variables_of
 from node.learning.spec.job import JobSpec
+from node.learning.spec.modelfile import open_model
 from node.learning.spec.recipe import FILES_VARIABLE, Start
 from node.learning.training.start_model import with_start_file
 from node.ml.ports import LearnerError
@@ -335,10 +336,39 @@ def test_stream_that_always_shuffles_cannot_be_predicted(tmp_path):
         predict(model, tmp_path)
 
 
+NUMERIC = {"kind": "numeric", "name": "y"}
+
+
+@pytest.mark.parametrize(
+    ("label", "loss"),
+    [
+        (NUMERIC, "((model(x) - y) ** 2).mean()"),
+        (NUMERIC, "((model(x)[:, 0] - y) ** 2).mean()"),
+        ("y", "F.binary_cross_entropy_with_logits(model(x), y)"),
+        ("y", "F.binary_cross_entropy_with_logits(model(x)[:, 0], y)"),
+        (CLASSES, "F.cross_entropy(model(x), y.squeeze(1))"),
+        (CLASSES, "F.cross_entropy(model(x), y)"),
+    ],
+)
+def test_loss_gets_a_column_of_targets_unless_it_relies_on_flat_ones(tmp_path, label, loss):
+    source = f"F = nn.functional\nloss = lambda model, batch: (lambda x, y: {loss})(*batch)"
+
+    models = [
+        train_baseline(job("DataLoader(TensorDataset(X, Y[:, None]))", source, label=label), [tmp_path], 1),
+        train_baseline(job("DataLoader(DATA)", label=label), [tmp_path], 1),
+    ]
+
+    actual, expected = (np.frombuffer(open_model(model)[1], "<f4") for model in models)
+    np.testing.assert_allclose(actual, expected, atol=1e-6)
+
+
 ENDLESS = """
 class Endless(IterableDataset):
     __iter__ = lambda self: itertools.cycle(DATA)
     __len__ = lambda self: 43
+class Split(TensorDataset):
+    training = True
+    __len__ = lambda self: 43 if self.training else 20
 class Forever:
     __iter__ = lambda self: itertools.repeat(-1)
 """
@@ -356,6 +386,7 @@ class Forever:
         ("DataLoader(DATA, sampler=iter(range(43)))", {}, "must start again"),
         ("DataLoader(DATA, None)", {}, "each item must be a batch"),
         ("DataLoader(DATA, sampler=Forever())", {"training": {"batch_rows": None}}, "sampler has not ended"),
+        ("Split(X, Y)", {}, "length depends on its attribute `training`"),
         ("Endless()", {}, "IterableDataset has not ended"),
     ],
 )

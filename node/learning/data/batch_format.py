@@ -1,0 +1,71 @@
+"""Recognizes programs that rely on how earlier releases reshaped a batch, because they must keep working."""
+
+import inspect
+import math
+from contextlib import suppress
+from dataclasses import replace
+from numbers import Number
+from typing import Final
+
+import numpy as np
+import torch
+
+from node.learning.data.collation import numeric_array
+from node.learning.data.datasets import Examples
+from node.learning.data.scan import split_batch
+from node.learning.data.streams import Stream
+from node.learning.data.table import Floats
+from node.learning.program.loader import (
+    ProgramError,
+    build,
+    program_function,
+    wrap_program_errors,
+)
+from node.learning.spec.recipe import Recipe
+
+_PROBE_ROWS_MAX: Final = 8
+
+
+def expects_stacked_tuples(recipe: Recipe, examples: Examples) -> bool:
+    """Whether the inputs are tuples of equal-shaped arrays, in a program that can use them as one tensor.
+
+    Earlier releases stacked all inputs, and their programs must keep working.
+    """
+    if recipe.label is None or recipe.is_version_1 or examples.collate is not None:
+        return False
+    _, batch = next(
+        replace(examples if isinstance(examples.dataset, Stream) else examples[:1], collate=list).in_order(1)
+    )
+    first = batch and batch[0]
+    inputs = first[0] if isinstance(first, tuple | list) and len(first) == 2 else None
+    if type(inputs) is not tuple or all(isinstance(part, Number) for part in inputs) or numeric_array(inputs) is None:
+        return False
+    if program_function(recipe, "predict") and (program_function(recipe, "loss") or program_function(recipe, "train")):
+        return True
+    if isinstance(network := build(recipe), torch.jit.ScriptModule):
+        return True
+    parameters = inspect.signature(network.forward).parameters.values()
+    return sum(one.default is one.empty and one.kind <= one.POSITIONAL_OR_KEYWORD for one in parameters) == 1
+
+
+def expects_flat_targets(recipe: Recipe, examples: Examples, labels: Floats) -> bool:
+    """Whether targets of shape (rows, 1) become (rows,): no function of the program gets them, or `loss` needs it."""
+    if (loss := program_function(recipe, "loss")) is None:
+        return not (program_function(recipe, "train") or program_function(recipe, "evaluate"))
+    # The smallest and the largest labels, so that reversing the batch changes its targets.
+    count = min(_PROBE_ROWS_MAX, max(2, recipe.training.batch_rows or _PROBE_ROWS_MAX))
+    sample = examples[np.argsort(labels)[np.unique(np.linspace(0, len(labels) - 1, count).astype(np.int64))]]
+    _, batch = next(sample.in_order(count), (None, None))
+    if batch is None:
+        return False
+    inputs, targets = split_batch(recipe, batch)
+    targets, network = targets.long() if recipe.classes else targets.float(), build(recipe).eval()
+
+    def pairs_rows(targets: torch.Tensor) -> bool:
+        # With the wrong shape, a loss fails, or broadcasting compares every output with every target.
+        with suppress(ProgramError), wrap_program_errors("loss"), torch.no_grad():
+            first, second = (float(loss(network, (inputs, one))) for one in (targets, targets.flip(0)))
+            return not math.isclose(first, second, rel_tol=1e-6)
+        return False
+
+    return not pairs_rows(targets[:, None]) and pairs_rows(targets)
