@@ -67,6 +67,13 @@ def build_model(config):
 def load_data(path, config):
     return DataLoader(list(zip(torch.randn(40, 2), torch.arange(40) % 3)), sampler=Shuffled(), drop_last=True)
 """
+STREAMED = """
+class Stream(torch.utils.data.IterableDataset):
+    def __iter__(self):
+        return zip(torch.arange(80.0).view(40, 2) / 80, torch.arange(40) % 3)
+
+load_data = lambda path, config: Stream()
+"""
 NOISE_ON_OTHER_RANKS = """
 import torch
 
@@ -189,6 +196,9 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
     plan, notes = await pair.prepare({**TABLE, "label": survival}, data)
     await pair.assert_equal_round(plan, data)
     assert "this job trains in one process despite workers = 2, because the Cox loss" in notes[-1]
+    plan, notes = await pair.prepare({**program, "model": {**model, "source": SAMPLED + STREAMED}}, data)
+    await pair.assert_equal_round(plan, data)
+    assert "because the batches of an IterableDataset" in notes[-1]
     assert not pair.other_ranks()
 
     await pair.assert_equal_round(tagger, data)

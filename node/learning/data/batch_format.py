@@ -13,7 +13,6 @@ import torch
 from node.learning.data.collation import numeric_array
 from node.learning.data.datasets import Examples
 from node.learning.data.scan import split_batch
-from node.learning.data.streams import Stream
 from node.learning.data.table import Floats
 from node.learning.program.loader import (
     ProgramError,
@@ -33,9 +32,7 @@ def expects_stacked_tuples(recipe: Recipe, examples: Examples) -> bool:
     """
     if recipe.label is None or recipe.is_version_1 or examples.collate is not None:
         return False
-    _, batch = next(
-        replace(examples if isinstance(examples.dataset, Stream) else examples[:1], collate=list).in_order(1)
-    )
+    _, batch = next(replace(examples if examples.is_stream else examples[:1], collate=list).in_order(1))
     first = batch and batch[0]
     inputs = first[0] if isinstance(first, tuple | list) and len(first) == 2 else None
     if type(inputs) is not tuple or all(isinstance(part, Number) for part in inputs) or numeric_array(inputs) is None:

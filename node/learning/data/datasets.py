@@ -109,6 +109,11 @@ class Examples:
             yield str(index).encode() if self.groups is None else self.groups[index]
 
     @property
+    def is_stream(self) -> bool:
+        """Whether the examples can only be read in the data set's own order."""
+        return isinstance(self.dataset, Stream)
+
+    @property
     def has_own_collate(self) -> bool:
         """Whether a batch's rows may differ from its examples in order or number."""
         return self.collate not in (None, collate_stacked)
@@ -116,7 +121,7 @@ class Examples:
     @property
     def combine(self) -> Callable[[Any], Any]:
         """Turns examples into a batch, or into None if the program drops them all. It raises `ProgramError`."""
-        return combiner(self.collate, is_one_item=self.lookup == "item" and isinstance(self.dataset, Stream))
+        return combiner(self.collate, is_one_item=self.lookup == "item" and self.is_stream)
 
     def positions(self) -> Indices:
         """The position in this view of each example of `dataset`, or -1."""

@@ -43,8 +43,7 @@ class OwnEpochs:
 
     def draw(self, number: int) -> list[Indices]:
         """Return the positions in each batch of an epoch, without reading them."""
-        if isinstance(self._examples.dataset, Stream):
-            raise ProgramError("the batches of an IterableDataset cannot be split across workers")
+        assert not self._examples.is_stream, "a stream's batches are known only when they are read"
         with wrap_program_errors("the sampler"):
             batches = [self._positions[batch] for batch in self._draw(number)()]
         if not batches:
@@ -94,10 +93,11 @@ class OwnEpochs:
         with wrap_program_errors("the data set"):
             set_training(stream, True)
             self._sampling.set_epoch(self._epochs_before + number - 1)
+            allowed = None if self._allowed.all() else self._allowed
             # The workers get their selection when they start.
             loader = self._loader.cached(
                 (np.packbits(self._allowed).tobytes(), self._batching),
-                lambda: stream.loader(self._allowed, self._batching, self._examples.combine, self._loader.options),
+                lambda: stream.loader(allowed, self._batching, self._examples.combine, self._loader.options),
             )
             for indices, batch in loader:
                 positions = self._positions[indices]

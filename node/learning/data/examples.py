@@ -28,20 +28,23 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
     return load_rows(recipe, path, labelled=labelled)
 
 
-def require_job_classes(rows: Rows) -> None:
-    """Raise `ProgramError` if a program's data set numbers its classes differently than the job.
+def check_classes(rows: Rows, *, is_strict: bool) -> list[str]:
+    """If a program's data set numbers its classes differently than the job, raise `ProgramError` or return a warning.
 
     Loading does not check this, so that a job that is already approved keeps running.
     """
-    if rows.examples is not None and rows.examples.class_mismatch is not None:
+    if rows.examples is None or rows.examples.class_mismatch is None:
+        return []
+    if is_strict:
         raise ProgramError(rows.examples.class_mismatch)
+    return [rows.examples.class_mismatch]
 
 
 def read_all_rows(recipe: Recipe, paths: Sequence[Path]) -> Rows:
     """Read the labelled rows of several files as one table. Raises `LearnerError`."""
     tables = [read_rows(recipe, path, labelled=True) for path in paths]
     for rows in tables:
-        require_job_classes(rows)
+        check_classes(rows, is_strict=recipe.follows_pytorch)
     if len(tables) == 1:
         return tables[0]
     labels = [rows.labels for rows in tables if rows.labels is not None]

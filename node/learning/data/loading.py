@@ -130,7 +130,8 @@ def _with_loader(recipe: Recipe, loader: DataLoader[Any], examples: Examples) ->
     if is_stream:
         # It is in memory now, without the order that it may have in later passes.
         sampling = Sampling(RandomSampler(range(count)), loader.drop_last, None if loader.batch_size else 1)
-    options = worker_options(loader)
+    # A stream's `worker_init_fn` expects the stream.
+    options = {} if is_stream and recipe.follows_pytorch else worker_options(loader)
     if recipe.privacy is not None:
         # Earlier versions accept and ignore the arguments of a `RandomSampler`.
         if not sampling.is_one_pass(count) and (recipe.follows_pytorch or not sampling.is_standard):
@@ -147,7 +148,7 @@ def _with_loader(recipe: Recipe, loader: DataLoader[Any], examples: Examples) ->
                 "SubsetRandomSampler to select examples, and class_weights or the loss to weight them."
             )
     else:
-        own = TrainingLoader(sampling, training_options(loader))
+        own = TrainingLoader(sampling, {} if is_stream else training_options(loader))
         examples = replace(examples, loader=own, lookup=lookup_of(loader))
     subset = sampling.subset(count)
     indices = examples.indices if subset is None else np.unique(np.array(subset, np.int64))

@@ -6,7 +6,7 @@ rebuilt as for a `Subset`, and other samplers have the excluded examples removed
 
 import itertools
 import operator
-from collections.abc import Iterable, Iterator, Sized
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
@@ -122,8 +122,8 @@ class Sampling:
 
     def count(self, allowed: Mask, batching: Batching) -> int | None:
         """The number of batches in an epoch, or None if only drawing them can tell."""
-        if allowed.all() and isinstance(self.sampler, Sized):
-            return len(self.sampler) if self.yields_batches else batching.count(len(self.sampler))
+        if allowed.all() and (length := length_of(self.sampler)) is not None:
+            return length if self.yields_batches else batching.count(length)
         rebuilt = _rebuilt(self.sampler, allowed)
         return None if rebuilt is None else batching.count(len(rebuilt[0]))
 
@@ -137,8 +137,16 @@ class Sampling:
 
     @staticmethod
     def _bounded(sampler: Any, count: int) -> Iterator[Any]:
-        limit = max(DRAWS_PER_EXAMPLE_MAX * count, len(sampler) if isinstance(sampler, Sized) else 0)
+        limit = max(DRAWS_PER_EXAMPLE_MAX * count, length_of(sampler) or 0)
         return _at_most(iter(sampler), limit)
+
+
+def length_of(iterable: Any) -> int | None:
+    """The length of a sampler or stream, if it has one. A wrapper has `__len__` even if what it wraps does not."""
+    try:
+        return len(iterable)
+    except (TypeError, NotImplementedError):
+        return None
 
 
 def _at_most(draws: Iterator[T], limit: int) -> Iterator[T]:

@@ -45,6 +45,9 @@ def scan(recipe: Recipe, examples: Examples) -> Rows:
             labels[indices] = _labels(recipe, targets, indices, is_whole_batch=examples.lookup == "item")
     if isinstance(stream := examples.dataset, Stream):
         labels, is_kept = labels[stream.originals], is_kept[stream.originals]
+        if stream.identity == "unknown" and not np.isnan(labels[is_kept]).any():
+            # This pass may have had another order than the one by which the stream excludes classes.
+            labels, is_kept = stream.reference.labels, ~np.isnan(stream.reference.labels)
     if not is_kept.any():
         raise ProgramError(
             "collate returned nothing for any example on its own. It must accept a list of one example, and the "

@@ -8,7 +8,7 @@ and each pass checks that the targets are still in the same order.
 import math
 import pickle
 from array import array
-from collections.abc import Callable, Iterator, Mapping, Sized
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Literal
@@ -19,7 +19,7 @@ from blake3 import blake3
 from torch.utils.data import DataLoader, IterableDataset, get_worker_info
 
 from node.learning.data.collation import tensors_in
-from node.learning.data.sampling import Batching, Mask
+from node.learning.data.sampling import Batching, Mask, length_of
 from node.learning.program.loader import ProgramError, bytes_of
 
 EXAMPLES_MAX: Final = 2_000_000
@@ -88,7 +88,8 @@ def survey(dataset: Any, combine: Combine, options: Mapping[str, Any], *, has_la
     """Read the stream once. Raises `ProgramError` if it does not end, and whatever the program raises."""
     workers = max(1, options.get("num_workers", 0))
     # Some streams only estimate their length, and each worker may yield all of it.
-    limit = 2 * workers * len(dataset) + _RECORDS_PER_MESSAGE if _has_length(dataset) else EXAMPLES_MAX
+    length = length_of(dataset)
+    limit = EXAMPLES_MAX if length is None else 2 * workers * length + _RECORDS_PER_MESSAGE
     columns = [(array("Q"), array("d"), array("d")) for _ in range(workers)]
     count = 0
     for worker, records in _loader(dataset, partial(_records, combine, has_labels), options):
@@ -132,9 +133,12 @@ class Stream:
         return len(self.reference.contents)
 
     def loader(
-        self, allowed: Mask, batching: Batching, combine: Combine, options: Mapping[str, Any]
+        self, allowed: Mask | None, batching: Batching, combine: Combine, options: Mapping[str, Any]
     ) -> DataLoader[tuple[list[int], Any]]:
-        """A loader of (indices, batch) for the allowed examples. As in PyTorch, each worker forms its own batches."""
+        """A loader of (indices, batch) for the allowed examples. As in PyTorch, each worker forms its own batches.
+
+        Without `allowed`, it yields everything, and numbers the examples as they come.
+        """
         return _loader(self.dataset, partial(self._batches, allowed, batching, combine), options)
 
     def count(self, allowed: Mask, batching: Batching) -> int:
@@ -142,15 +146,16 @@ class Stream:
         return sum(batching.count(int(shard.sum())) for shard in np.split(allowed[self.originals], self._starts[1:-1]))
 
     def _batches(
-        self, allowed: Mask, batching: Batching, combine: Combine, worker: int, examples: Iterator[Any]
+        self, allowed: Mask | None, batching: Batching, combine: Combine, worker: int, examples: Iterator[Any]
     ) -> Iterator[tuple[list[int], Any]]:
         indexed: Iterator[tuple[int, Any]]
-        if self.identity == "content":
-            indexed = ((self._index_by_content(example), example) for example in examples)
-        elif self.identity == "position":
-            indexed = self._by_position(worker, examples)
-        else:
+        if allowed is None or self.identity == "unknown":
+            allowed = np.ones(len(self), np.bool_) if allowed is None else allowed
             indexed = self._unrecognized(worker, examples, allowed)
+        elif self.identity == "content":
+            indexed = ((self._index_by_content(example), example) for example in examples)
+        else:
+            indexed = self._by_position(worker, examples)
         for group in batching.group(pair for pair in indexed if allowed[pair[0]]):
             yield [index for index, _ in group], combine([example for _, example in group])
 
@@ -209,14 +214,6 @@ def _start_worker(worker_init_fn: Callable[[int], None] | None, worker_id: int) 
 
 def _unchanged(value: Any) -> Any:
     return value
-
-
-def _has_length(dataset: Any) -> bool:
-    try:
-        return isinstance(dataset, Sized) and len(dataset) >= 0
-    except (TypeError, NotImplementedError):
-        # Such as a `ChainDataset` of streams without a length.
-        return False
 
 
 def _records(

@@ -7,7 +7,7 @@ from typing import Any, Final
 import numpy as np
 
 from node.learning.data.additions import notes_on_additions
-from node.learning.data.examples import read_rows, require_job_classes
+from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.features import require_enough_examples, rows_to_train_on, statistics_of
 from node.learning.data.holdout import split_holdout
 from node.learning.data.ranges import outside_recipe
@@ -31,7 +31,7 @@ def summarize(
     """
     recipe = JobSpec.parse(recipe_json).recipe
     all_rows = read_rows(recipe, data, labelled=True) if loaded is None else loaded
-    require_job_classes(all_rows)
+    check_classes(all_rows, is_strict=True)
     rows, held_out = split_holdout(recipe, all_rows, data, split_key)
     notes = [*all_rows.notes, *notes_on_additions(recipe, rows), *waived_protections(recipe)]
     if recipe.uses_load_data and held_out is not None and not held_out.count:

@@ -25,13 +25,15 @@ _WHY_NOT_STREAMED: Final = (
 def usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str]:
     """Say where Lepton uses the program differently than its author may expect."""
     yield from _loader_notes(recipe, loaded, examples)
-    if isinstance(examples.dataset, Stream):
+    if examples.is_stream:
         yield from _stream_notes(examples.dataset)
     elif isinstance(loaded.dataset if isinstance(loaded, DataLoader) else loaded, IterableDataset):
         yield (
             "load_data returns an IterableDataset, which is read into memory once, so any augmentation is the same in "
             "every epoch: define __len__ and __getitem__ in a Dataset to read it batch by batch"
         ) + (_WHY_NOT_STREAMED if recipe.follows_pytorch and recipe.privacy is None else "")
+    if recipe.weight is not None:
+        yield f"the job's weight column {recipe.weight} is ignored, because load_data has no columns: weight in `loss`"
     if isinstance(loaded, Placeholders):
         yield (
             "the program reads and splits the data itself, so the minimum row counts for training and for publishing "
@@ -68,7 +70,7 @@ def _loader_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[s
         yield f"Lepton uses the settings of your {type(loaded).__name__}, but does not call its __iter__"
     if examples.loader is None:
         return
-    sampling, is_stream = examples.loader.sampling, isinstance(examples.dataset, Stream)
+    sampling, is_stream = examples.loader.sampling, examples.is_stream
     if sampling.batch_rows is not None or not (is_stream or sampling.is_one_pass(len(examples.dataset))):
         yield (
             f"the program's DataLoader chooses the batches, so a step can have fewer than {CATEGORY_ROWS_MIN} distinct "

@@ -13,7 +13,7 @@ from typing import Final
 import numpy as np
 import torch
 
-from node.learning.data.examples import read_rows
+from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.features import features_of, labels_of, weights_of
 from node.learning.data.holdout import group_hashes, tuning_mask
 from node.learning.data.table import Rows
@@ -71,8 +71,7 @@ def finetune(
     except LearnerError as error:
         notes.append(f"could not build a local-only model: {error}")
     rows = read_rows(recipe, data, labelled=True)
-    if rows.examples is not None and rows.examples.class_mismatch is not None:
-        notes.append(rows.examples.class_mismatch)
+    notes += check_classes(rows, is_strict=False)
     is_held_out = validation_mask(recipe, rows, data, split)
     groups = group_hashes(recipe, rows, data, bytes.fromhex(split.key))
     is_tuning = tuning_mask(recipe, data, groups, ~is_held_out)

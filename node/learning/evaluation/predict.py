@@ -15,7 +15,7 @@ from node.learning.data.features import lazy_features_of
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
 from node.learning.data.scan import describe_examples
-from node.learning.data.streams import SHUFFLED_STREAM, Stream
+from node.learning.data.streams import SHUFFLED_STREAM
 from node.learning.data.table import Rows
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.outputs import flat_columns
@@ -77,7 +77,7 @@ def predict(
         note(line)
     require_ranges(outside_model(preprocessing, rows), accepted)
     recipe = preprocessing.recipe
-    if rows.examples is not None and isinstance(rows.examples.dataset, Stream) and rows.examples.dataset.shuffles:
+    if rows.examples is not None and rows.examples.is_stream and rows.examples.dataset.shuffles:
         raise ProgramError(SHUFFLED_STREAM)
     outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)))
     if recipe.label is None:

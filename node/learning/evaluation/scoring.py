@@ -15,11 +15,10 @@ from typing import Final
 import numpy as np
 
 from node.learning.data.additions import notes_on_unseen
-from node.learning.data.examples import read_rows, require_job_classes
+from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.holdout import Hashes, Mask, group_hashes, held_out_mask
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
-from node.learning.data.streams import Stream
 from node.learning.data.table import Floats, Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
@@ -66,8 +65,9 @@ def report_on(
     # Metrics are unweighted, so a test file needs no weight column.
     reading = recipe if split is not None else recipe.model_copy(update={"weight": None})
     rows = read_rows(reading, data, labelled=True, read_as=read_as)
-    require_job_classes(rows)
-    notes = [*rows.reading, *rows.notes, *notes_on_unseen(preprocessing, rows)]
+    # An older model's program was never checked, and cannot be changed.
+    notes = check_classes(rows, is_strict=recipe.follows_pytorch)
+    notes += [*rows.reading, *rows.notes, *notes_on_unseen(preprocessing, rows)]
     if split is None:
         require_ranges(outside_model(preprocessing, rows), accepted)
         if (groups := _groups_in_file(recipe, rows, data, read_as)) is None:
@@ -163,7 +163,7 @@ def _outputs_by_block(
     preprocessing: Preprocessing, parameters: bytes, rows: Rows, outputs: LabelledOutputs, blocks: Sequence[Mask]
 ) -> tuple[LabelledOutputs, Sequence[Mask]]:
     """Outputs with a mask of each block's. If a program may have reordered them, each block is computed on its own."""
-    if rows.examples is None or not (rows.examples.has_own_collate or isinstance(rows.examples.dataset, Stream)):
+    if rows.examples is None or not (rows.examples.has_own_collate or rows.examples.is_stream):
         return outputs, blocks
     parts = [outputs_on(preprocessing, parameters, rows.part(np.flatnonzero(block))) for block in blocks]
     joined = LabelledOutputs(*map(np.concatenate, zip(*((one.labels, one.predictions) for one in parts), strict=True)))

@@ -226,6 +226,8 @@ class Worker:
         if self._loaded is None or self._loaded[0] != key:
             self._loaded = None  # free the old rows first
             self._loaded = (key, read_rows(recipe, data, labelled=True))
+        if (examples := self._loaded[1].examples) is not None and examples.is_stream:
+            self._ranks.train_alone(recipe)
         return self._loaded[1]
 
 

@@ -50,6 +50,7 @@ class Ranks:
         self._store = ""
         self._failures = 0
         self._notes: list[str] = []
+        self._streaming: Recipe | None = None
 
     def describe(self, recipe: Recipe) -> list[str]:
         """Notes for the operator who approves this job. Raises `ProgramError`."""
@@ -63,6 +64,12 @@ class Ranks:
             f"each batch is split across {self._size} workers: BatchNorm, and a loss that is not a mean over examples, "
             "see only one slice, so their results differ from those of one process"
         ]
+
+    def train_alone(self, streaming: Recipe) -> None:
+        """Use one process for a job whose `load_data` has turned out to return a stream."""
+        self._streaming = streaming
+        if self._processes:
+            self._stop()
 
     def take_notes(self) -> list[str]:
         """The failures since the last call."""
@@ -105,6 +112,8 @@ class Ranks:
         return result
 
     def _why_alone(self, recipe: Recipe) -> str | None:
+        if recipe == self._streaming:
+            return "the batches of an IterableDataset cannot be split"
         if requested_device() == "mps":
             return "torch.distributed does not support MPS"
         gpus = torch.cuda.device_count() if _uses_cuda() else 0

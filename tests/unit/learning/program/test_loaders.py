@@ -240,8 +240,9 @@ def test_stream_that_shuffles_and_augments_is_read_into_memory(tmp_path, shuffle
     assert any("read into memory" in note for note in summarize(content, tmp_path)[0]["notes"])
 
 
-def test_stream_without_validation_may_shuffle_and_augment_but_skips_a_rare_class(tmp_path):
-    source = RECORD + "Y[-3:] = 2"
+@pytest.mark.parametrize("switch", ["True", "1"], ids=["in training", "always"])
+def test_stream_without_validation_may_shuffle_and_augment_but_skips_a_rare_class(tmp_path, switch):
+    source = RECORD + f"Y[-3:] = 2; Stream.training = {switch}"
 
     batches, _ = run(job("Stream(random.shuffle, noise=0.5)", source, label=CLASSES), tmp_path)
 
