@@ -36,7 +36,9 @@ def pytest_addoption(parser):
 @pytest.hookimpl(wrapper=True)
 def pytest_collection():
     # Otherwise every full garbage collection walks all imported modules and collected tests.
-    with permanent_imports():
+    with permanent_imports(), pytest.MonkeyPatch.context() as patch:
+        # Rewriting the assertions takes longer than the rest of the collection, so always cache the result.
+        patch.setattr(sys, "dont_write_bytecode", False)
         return (yield)
 
 
@@ -67,15 +69,17 @@ def path_without_bubblewrap(tmp_path_factory):
 
 
 @pytest.fixture
-def forked_tasks(monkeypatch):
-    """Task processes that need no sandbox are forked too."""
-    monkeypatch.setenv(FORK_TASKS_VARIABLE, "1")
+def forked_tasks(monkeypatch, pytestconfig):
+    """Task processes that need no sandbox are forked too, except with `--long`."""
+    if not pytestconfig.getoption("long"):
+        monkeypatch.setenv(FORK_TASKS_VARIABLE, "1")
 
 
 @pytest.fixture
-def forked_programs(monkeypatch, path_without_bubblewrap, forked_tasks):
-    """Hides bubblewrap, so that members with `unconfined = true` fork the processes of all programs."""
-    monkeypatch.setenv("PATH", str(path_without_bubblewrap))
+def forked_programs(monkeypatch, pytestconfig, path_without_bubblewrap, forked_tasks):
+    """Hides bubblewrap, so that members with `unconfined = true` fork every program, except with `--long`."""
+    if not pytestconfig.getoption("long"):
+        monkeypatch.setenv("PATH", str(path_without_bubblewrap))
 
 
 def pytest_sessionfinish():

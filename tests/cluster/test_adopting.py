@@ -23,7 +23,7 @@ def install(root):
     package = root / "later" / f"cel_expr_python-{LATER}.dist-info"
     package.mkdir(parents=True)
     (package / "METADATA").write_text(f"Metadata-Version: 2.1\nName: cel-expr-python\nVersion: {LATER}\n")
-    return {"PYTHONPATH": os.pathsep.join([str(package.parent), os.environ.get("PYTHONPATH", "")])}
+    return {"PYTHONPATH": os.pathsep.join(filter(None, [str(package.parent), os.environ.get("PYTHONPATH")]))}
 
 
 async def test_who_lacks_the_adopted_cel_waits_and_says_so(tmp_path, tools):

@@ -395,6 +395,7 @@ def assert_fine_tunes(pair, job, table):
         approved.write_text(original)
 
 
+@pytest.mark.usefixtures("forked_programs")
 def test_a_program_of_another_member_is_read_and_allowed_before_it_runs(pair):
     program, job_file, table = (pair.root / name for name in ("mine.py", "program.json", "trial.csv"))
     table.write_text(rows(120, 0))

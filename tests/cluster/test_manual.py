@@ -21,7 +21,7 @@ from node.cli.main import lepton
 from node.local.plan import member_names, partition_rows, read_scenario, write_job
 from node.programs.sandbox import why_not
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.usefixtures("forked_tasks")]
 
 ROOT = Path(__file__).resolve().parents[2]
 BLOCK = re.compile(r"^```(\w+) (run|file=(\S+))\n(.*?)^```$", re.MULTILINE | re.DOTALL)

@@ -8,16 +8,19 @@ import json
 import subprocess
 import sys
 import tarfile
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from node.api import Member
+from node.api.errors import NotAccepted
 from node.app.admin.doctor import examine, gather
 from node.app.folder.creation import keep_cards
 from node.app.folder.settings import read_settings
 from node.edge.transport import free_port
 from node.ledger.protocol import LATEST
+from tests.tools.variants import long
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
 
@@ -39,6 +42,8 @@ PROGRAM_PROBABILITIES = {
     "88e1904": [0.9922637297193085, 0.9222179961121453, 0.28924662009105145],
     "cf12a14": [0.9818775236388021, 0.8822639431459791, 0.36118371233299773],
 }
+EARLY_ROUND = 8
+"""The running job of 88e1904 has finished 5 of its 40 rounds."""
 SINCE_88E1904 = pytest.mark.parametrize("release", ["88e1904", "cf12a14"])
 
 
@@ -121,9 +126,22 @@ async def move_to_free_ports(network: Path) -> None:
             keep_cards(network / other, [moved.card])
 
 
-async def finish_released_work(network: Path, release: str) -> None:
+async def stop_early(network: Path, job: str) -> None:
+    async with Member(network / "cleveland") as member:
+        async for current, _ in member.jobs.watch(job):
+            if current["training_round"] > EARLY_ROUND:
+                break
+    async with Member(network / current["proposer"]) as proposer:
+        # The job may have finished in the meantime.
+        with suppress(NotAccepted):
+            await proposer.jobs.stop(job)
+
+
+async def finish_released_work(network: Path, release: str, *, stops_early: bool) -> None:
     """Finish the job that the release left running, and run its task again."""
     job = (network / "running-job").read_text().strip()
+    if stops_early:
+        await stop_early(network, job)
     await asyncio.to_thread(lepton, "--dir", network / "cleveland", "job", "watch", job)
     async with Member(network / "cleveland") as member:
         finished = await member.jobs.get(job)
@@ -132,7 +150,7 @@ async def finish_released_work(network: Path, release: str) -> None:
     )
 
     assert (finished["state"], finished["left_out"]) == ("done", {})
-    assert finished["training_round"] >= finished["rounds"]
+    assert finished["training_round"] >= (EARLY_ROUND if stops_early else finished["rounds"])
     assert finished["aggregation"]["secure"] is (release == "cf12a14")
     assert json.loads(squares)["value"] == 2470
 
@@ -165,7 +183,10 @@ async def upgrade(network: Path, site, protocol: int) -> None:
     assert await doctor() == f"the network uses protocol version {LATEST}"
 
 
-async def test_the_members_go_on_together_and_upgrade(network: Path, release: str, tools) -> None:
+@pytest.mark.parametrize(
+    ("release", "stops_early"), [*((release, release == "88e1904") for release in HEADS), long("88e1904", False)]
+)
+async def test_the_members_go_on_together_and_upgrade(network: Path, release: str, stops_early: bool, tools) -> None:
     await move_to_free_ports(network)
     site, task = tools.Site(network, MEMBERS), network / "task.toml"
     task.write_text('program = "statistics"\ndata = ["cleveland/patients"]\n')
@@ -175,7 +196,7 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
     try:
         await site.start()
         if release != "ca06ee8":
-            await finish_released_work(network, release)
+            await finish_released_work(network, release, stops_early=stops_early)
         await upgrade(network, site, PROTOCOLS[release])
         if release == "cf12a14":
             await assert_budget_is_kept(network)

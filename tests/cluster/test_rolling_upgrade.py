@@ -27,7 +27,7 @@ from node.ledger.protocol import LATEST
 from tests.tools import ROOT, cheap_keys
 from tests.tools.forking.client import LAUNCHER
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
 
 RELEASE, RELEASE_VERSION, RELEASE_PROTOCOL = "cf12a14", "0.1.0", 2
 ORGS = PROPOSER, _, _, LAGGARD = "east", "north", "south", "west"

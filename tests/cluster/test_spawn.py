@@ -12,6 +12,8 @@ from pathlib import Path
 import psutil
 import pytest
 
+from tests.tools.variants import long
+
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -140,10 +142,11 @@ def test_interrupted_in_mid_training_it_stops_everything(spawn, tmp_path, tools,
 
 
 @pytest.mark.real_exec
-def test_with_keep_the_results_are_written_and_idle_daemons_keep_running_without_torch(spawn, tmp_path, tools):
-    site = tools.Site(tmp_path / "net", ORGS)
+@pytest.mark.parametrize("members", [2, long(4)])
+def test_with_keep_the_results_are_written_and_idle_daemons_keep_running_without_torch(spawn, tmp_path, tools, members):
+    site = tools.Site(tmp_path / "net", ORGS[:members])
     out = tmp_path / "out.json"
-    spawned = spawn("--rounds", "1", "--keep", "--json", str(out))
+    spawned = spawn("--members", str(members), "--rounds", "1", "--keep", "--json", str(out))
 
     assert spawned.wait(150) == 0, said(tmp_path)
 
@@ -197,7 +200,7 @@ def test_killed_in_mid_training_with_keep_the_job_still_finishes(spawn, tmp_path
 
 def assert_idle_without_torch(site, tools):
     daemons = tools.wait_for(site.idle_daemons, "the learners to end with their job")
-    assert len(daemons) == 4
+    assert len(daemons) == len(site.orgs)
     for daemon in daemons:
         maps = Path(f"/proc/{daemon.pid}/maps").read_text()
         assert "libpython" in maps or "python" in maps

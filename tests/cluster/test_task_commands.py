@@ -8,7 +8,7 @@ from typer.testing import CliRunner
 
 from node.cli.main import lepton
 
-pytestmark = [pytest.mark.slow]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_tasks")]
 
 PROGRAM = """
 def run(item, data, config):

@@ -24,10 +24,10 @@ from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import combine
 from node.learning.training.initialization import initial_parameters
 from node.learning.training.model import predictions, train
+from tests.tools.variants import long
 
 SCENARIOS = Path(__file__).parents[2] / "scripts" / "scenarios"
 NAMES = ["credit", "drives", "flights", "heart"]
-SEEDS = range(4)
 SHARE_MAX = 1.5
 """A member's share of the weights is at most this over the number of members."""
 
@@ -146,12 +146,13 @@ def careful_area(recipe_json: bytes, parts: Parts) -> float:
 
 
 @pytest.mark.slow
-def test_the_hospitals_gain_by_training_together(tmp_path):
+@pytest.mark.parametrize("seeds", [1, long(4)])
+def test_the_hospitals_gain_by_training_together(tmp_path, seeds):
     job = job_of("heart")
     recipe_json = canonical_json(job["recipe"])
     together, pooled, alone, careful = [], [], [], []
 
-    for parts in (cut(seed, tmp_path) for seed in SEEDS):
+    for parts in (cut(seed, tmp_path) for seed in range(seeds)):
         together.append(train_together(recipe_json, job["rounds"], parts))
         pooled.append(
             area_of(train_baseline(recipe_json, [files[0] for files in parts.values()], job["rounds"]), parts)

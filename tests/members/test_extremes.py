@@ -124,15 +124,17 @@ def read_everything(member):
     json.dumps([backend.status(), jobs, models, [backend.read(topic, {}) for topic in topics]], allow_nan=False)
 
 
-@pytest.mark.parametrize("version", [long(protocol.FIRST), protocol.LATEST])
+@pytest.mark.parametrize(
+    ("version", "waves"), [long(protocol.FIRST, 3), long(protocol.LATEST, 3), (protocol.LATEST, 1)]
+)
 @pytest.mark.parametrize("seed", range(int(os.environ.get("EXTREME_SEEDS", "1"))))
-async def test_extreme_transactions_cause_no_unexpected_error(seed, version):
+async def test_extreme_transactions_cause_no_unexpected_error(seed, version, waves):
     settings = {"learning": {"unconfined": True, "threads": 1}}
     with capture_logs() as logs:
         async with Cluster([*HONEST, EXTREME], network="memory", settings=settings, protocol=version) as cluster:
             extreme = ExtremeMember(cluster[EXTREME], list(cluster.members), random.Random(seed))
             try:
-                await disturb(cluster, extreme)
+                await disturb(cluster, extreme, waves)
             finally:
                 print(*extreme.sent, sep="\n")
 
@@ -143,7 +145,7 @@ async def test_extreme_transactions_cause_no_unexpected_error(seed, version):
     assert {("tasks", "judge"), ("training", propose), ("sharing", "register")} <= {key[:2] for key in extreme.tried}
 
 
-async def disturb(cluster, extreme):
+async def disturb(cluster, extreme, waves):
     work = Workload(cluster, extreme)
     endings = [*ENDINGS, "membership.leave"]
 
@@ -157,7 +159,7 @@ async def disturb(cluster, extreme):
     await work.share(EXTREME, "ada", "plain")
     extreme.rate = 1
     await cluster.until(lambda: any(key[:2] == ("tasks", "judge") for key in extreme.tried) or is_idle(cluster), 60)
-    for wave in range(3):
+    for wave in range(waves):
         extreme.rate = 0
         await work.run_task(EXTREME)
         extreme.rate = 1

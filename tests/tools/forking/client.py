@@ -147,7 +147,8 @@ class Launcher:
 
     def _server_for(self, words: list[str], environment: Mapping[str, str] | None) -> Server | None:
         environment = os.environ if environment is None else environment
-        code, *others = dict.fromkeys(environment.get("PYTHONPATH", CODE).split(os.pathsep))
+        folders = dict.fromkeys(environment.get("PYTHONPATH", CODE).split(os.pathsep))
+        code, *others = [folder for folder in folders if not has_only_metadata(folder)] or [CODE]
         if not self.is_enabled or others or code not in self.servers or not _can_fork(words, environment):
             return None
         with self._lock:
@@ -188,6 +189,11 @@ def children(process: psutil.Process | None = None) -> list[psutil.Process]:
     """All descendants of a process, by default this one, except fork servers and the orphans adopted by accident."""
     descendants = (process or psutil.Process()).children(recursive=True)
     return [child for child in descendants if child not in _STRAYS and not _is_server(child)]
+
+
+def has_only_metadata(folder: str) -> bool:
+    """Whether this entry of `PYTHONPATH` only states versions of packages, and so changes no module of the server."""
+    return {path.suffix for path in Path(folder).glob("*")} == {".dist-info"}
 
 
 def _is_server(process: psutil.Process) -> bool:

@@ -20,7 +20,7 @@ from typing import NoReturn
 
 from node.base.collector import permanent_imports
 from tests.tools import cheap_keys
-from tests.tools.forking.client import CODE, COMMAND, LAUNCHER, TITLE, Request, Server
+from tests.tools.forking.client import CODE, COMMAND, LAUNCHER, TITLE, Request, Server, has_only_metadata
 
 # Not `node.cli`: its consoles must see each command's own environment and streams.
 PRELOADED = (
@@ -123,6 +123,7 @@ def _inherit(request: Request) -> None:
     grpc = {name: value for name, value in os.environ.items() if name.startswith("GRPC_")}
     os.environ.clear()
     os.environ.update(grpc | request.environment)
+    sys.path[:0] = filter(has_only_metadata, os.environ.get("PYTHONPATH", CODE).split(os.pathsep))
     tempfile.tempdir = None
     import_module("numpy.random").seed()
     import_module("torch").default_generator.seed()
