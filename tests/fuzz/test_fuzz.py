@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.tools.fuzz import TARGETS, Target, run_target
 from tests.tools.fuzz.command import main
-from tests.tools.fuzz.run import BATCH, feed_one
+from tests.tools.fuzz.run import BATCH, feed_one, run_target
+from tests.tools.fuzz.targets import TARGETS, Target
 from tests.tools.variants import long
 
 INPUTS = 10_000

@@ -6,6 +6,6 @@ process that started it, with the requested command line, streams, environment, 
 and `waitpid` therefore work as after an exec.
 
 It differs in three ways: it has torch loaded, it shares the server's hash seed, and `/proc/PID/environ` shows the
-server's environment. Mark a test `real_exec` if it depends on one of them. Sandboxed processes, processes with a memory
-limit, and all other commands always use exec.
+server's environment. Mark a test `real_exec` if it depends on one of them. Task processes are forked only with the
+fixture `forked_tasks`. Sandboxed processes, workers with a memory limit, and all other commands always use exec.
 """

@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 from node.cli.main import _describe, lepton
 from node.edge.storage import StoreError
 
-pytestmark = [pytest.mark.real_exec, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 NAMES = get_command(lepton).list_commands(None)
 
 
@@ -109,6 +109,7 @@ def commands(name, found):
         yield from commands(f"{name} {below}", found.get_command(None, below))
 
 
+@pytest.mark.real_exec
 def test_words_that_a_terminal_sent_in_another_encoding_are_refused_in_one_sentence(tmp_path):
     file = tmp_path / "job.json"
     recipe = Path(__file__).parents[3] / "scripts" / "scenarios" / "heart" / "job.json"
@@ -160,6 +161,7 @@ def test_with_json_an_error_is_a_document_as_well(tmp_path, words):
 
 
 @pytest.mark.parametrize(("words", "code"), [(["--dir", "nobody", "status"], 1), (["chain", "block", "abc"], 2)])
+@pytest.mark.real_exec
 def test_with_json_an_error_that_nobody_reads_any_more_leaves_no_trace(tmp_path, words, code):
     read, write = os.pipe()
     os.close(read)

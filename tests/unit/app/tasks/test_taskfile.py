@@ -33,6 +33,7 @@ def test_items_are_a_number_or_a_list(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("forked_tasks")
 def test_a_task_may_need_more_than_its_owners_machine_has(tmp_path):
     (tmp_path / "node.toml").write_text('org = "ada"\nlisten = "127.0.0.1:7400"\n[compute]\nmemory_mb = 1000\n')
     (tmp_path / "task.toml").write_text('program = "train"\nneeds = { cpu = 16, memory = "32 GB" }\n')
