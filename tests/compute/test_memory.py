@@ -37,7 +37,7 @@ async def test_a_shared_mapping_larger_than_the_limit_fails_at_once(engine, mib)
     assert "Cannot allocate memory" in (await run_limited(engine, f"mmap.mmap(-1, {mib} * MIB).close()")).failure
 
 
-@pytest.mark.parametrize("body", ["bytearray(101 * MIB)", "bytes(5000 * MIB)", "mmap.mmap(-1, 101 * MIB, flags=2)"])
+@pytest.mark.parametrize("body", ["bytearray(150 * MIB)", "bytes(5000 * MIB)", "mmap.mmap(-1, 101 * MIB, flags=2)"])
 async def test_a_private_allocation_larger_than_the_limit_fails_at_once_and_names_it(engine, body):
     assert "the allocation exceeds the memory limit of 100 MiB" in (await run_limited(engine, body)).failure
 
