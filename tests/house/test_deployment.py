@@ -71,7 +71,7 @@ def test_compose_builds_the_image_once_and_never_pulls_it():
 
 
 def test_the_unit_survives_oom_kills_and_has_no_setting_that_breaks_the_sandbox():
-    unit = configparser.ConfigParser()
+    unit = configparser.ConfigParser(strict=False)
     unit.read(DEPLOY / "lepton.service")
 
     assert unit["Service"]["OOMPolicy"] == "continue"

@@ -14,13 +14,10 @@ from node.engine.training.secure import SecureAggregation
 from node.engine.training.site import LocalSite, Rows
 from node.engine.training.step import Services, Step, leaves_request
 from node.engine.training.updates import OwnUpdate
-from node.learning.spec.job import JobSpec
-from node.ledger.contracts.training import JobView, plan_ranges
+from node.ledger.contracts.training import plan_ranges
 from node.ledger.contracts.training.types import EXPONENT_MIN
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
-from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
-from node.ml.selection import published_steps
 
 
 class Trainer:
@@ -57,7 +54,7 @@ class Trainer:
         shares = await self._secure.deal(step, encoded.update.seed) if job.aggregation.secure else None
         self._prefetch_leaves(step)
         evaluation = (await asyncio.to_thread(store.metrics, job.id)).get(record.training_round - 1)
-        metric = _published(evaluation, job)
+        metric = self._services.algorithm(job).published_score(evaluation)
         if job.aggregation.max_update_billionths:
             # The peak and the clip count describe this one update, which secure and private jobs protect.
             return TrainOutcome(encoded.update.root, EXPONENT_MIN, 0, metric, shares)
@@ -107,7 +104,7 @@ class Trainer:
         evaluation = await self._services.algorithm(job).evaluate(model.state, site)
         if evaluation is not None:
             await site.record_metrics(evaluation)
-        return TrainOutcome(ZERO_DIGEST, EXPONENT_MIN, 0, _published(evaluation, job))
+        return TrainOutcome(ZERO_DIGEST, EXPONENT_MIN, 0, self._services.algorithm(job).published_score(evaluation))
 
     def _site(self, step: Step) -> LocalSite:
         seed = self._services.entropy.bytes(SEED_BYTES)
@@ -126,7 +123,3 @@ def _clipping_note(own: OwnUpdate) -> str:
         f"the update was clipped to the round's range of ±{2.0**own.exponent:g} in {own.encoded.clipped:,} of its "
         "values. The range grows in the next round, so this delays training: add rounds if it happens in the last ones"
     )
-
-
-def _published(evaluation: Evaluation | None, job: JobView) -> int | None:
-    return published_steps(evaluation, JobSpec.lenient(job.terms.recipe).published_selection, job.protocol)

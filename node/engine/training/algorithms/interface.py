@@ -16,9 +16,11 @@ from typing import Protocol, TypeVar
 from node.base.types import OrgId
 from node.core.averaging.sum import Buffer, Contribution, Layout, Total
 from node.engine.training.heartbeat import Heartbeat
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobView, TrainingRound
 from node.ml.metrics import Evaluation
 from node.ml.ports import Learner, LearnerError, Statistics
+from node.ml.selection import published_steps
 
 T = TypeVar("T")
 
@@ -154,6 +156,11 @@ class Algorithm(ABC):
     async def evaluate(self, state: State, site: Site) -> Evaluation | None:
         """The final state's metrics, if the job has an evaluation round."""
         return None
+
+    def published_score(self, evaluation: Evaluation | None) -> int | None:
+        """The rounded score that this member puts on the ledger, if any."""
+        selection = JobSpec.lenient(self.job.terms.recipe).published_selection
+        return published_steps(evaluation, selection, self.job.protocol)
 
     def least_norm(self, state: State, record: TrainingRound, own: Total) -> float:
         """A lower bound on the norm of this member's stored contribution, for the egress policy's `norm_max`."""
