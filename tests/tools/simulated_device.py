@@ -13,7 +13,7 @@ It covers this thread only, and neither kernels nor NCCL. One test uses it with 
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from unittest import mock
 
 import torch
@@ -21,7 +21,6 @@ from torch._C import _functorch
 from torch.nn.parameter import UninitializedTensorMixin
 from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import TorchDispatchMode
-from torch.utils._pytree import tree_leaves
 
 from node.learning.program import devices, instance
 from node.learning.spec.recipe import DEVICE_VARIABLE
@@ -30,6 +29,7 @@ _MIXING_ALLOWED = {
     *("copy_", "__set__", "_has_compatible_shallow_copy_type", "is_set_to", "view_as", "reshape_as", "expand_as"),
     *("__getitem__", "__setitem__", "_pack_padded_sequence", "_pad_packed_sequence", "ctc_loss", "tensor_split"),
 }
+_PLAIN_ATTRIBUTES = {"shape", "ndim", "dtype", "requires_grad", "is_sparse", "layout"}
 _RNNS = {"lstm", "gru", "rnn_tanh", "rnn_relu"}
 _NO_FLOAT64 = "Cannot convert a MPS Tensor to float64 dtype as the MPS framework doesn't support float64."
 
@@ -100,12 +100,12 @@ class _Placement(TorchFunctionMode):
         return result if name in ("copy_", "__set__") else self._tag(result)
 
     def _attribute(self, getter, tensor):
-        value = getter(tensor)
-        if not is_on_device(tensor):
+        value, name = getter(tensor), getattr(getter.__self__, "__name__", "")
+        if name in _PLAIN_ATTRIBUTES or not is_on_device(tensor):
             return value
         kind = self._device.type
         simulated = {"device": self._device, "is_cpu": False, "is_cuda": kind == "cuda", "is_mps": kind == "mps"}
-        return simulated.get(getattr(getter.__self__, "__name__", ""), self._tag(value))
+        return simulated[name] if name in simulated else self._tag(value)
 
     def _move(self, function, args, kwargs):
         tensor, name = args[0], function.__name__
@@ -161,6 +161,11 @@ class _Placement(TorchFunctionMode):
 class _Gradients(TorchDispatchMode):
     """Tags what the backward pass and its hooks compute, which `_Placement` does not see."""
 
+    @classmethod
+    def _should_skip_dynamo(cls):
+        # Otherwise torch imports its compiler, which takes seconds.
+        return False
+
     def __torch_dispatch__(self, function, _types, args=(), kwargs=None):
         result = function(*args, **kwargs or {})
         # A copy may lead back to the CPU. A parameter's gradient is tagged when it is read.
@@ -182,17 +187,20 @@ def _tag(result):
 def _tensors_in(value):
     if isinstance(value, torch.Tensor):
         return [value]
-    return [leaf for leaf in tree_leaves(value) if isinstance(leaf, torch.Tensor)]
+    if isinstance(value, tuple | list | dict):
+        parts = value.values() if isinstance(value, dict) else value
+        return [tensor for part in parts if not isinstance(part, int | float) for tensor in _tensors_in(part)]
+    return []
 
 
 def _storage_of(tensor):
+    while _functorch.is_functorch_wrapped_tensor(tensor):
+        tensor = _functorch.get_unwrapped(tensor)
     with torch._C.DisableTorchFunction():
-        while _functorch.is_functorch_wrapped_tensor(tensor):
-            tensor = _functorch.get_unwrapped(tensor)
         if isinstance(tensor, UninitializedTensorMixin) or tensor.is_meta:
             return None
-        try:
-            with torch._C._DisableFuncTorch():
-                return (tensor if tensor.layout == torch.strided else tensor._values()).untyped_storage()
-        except (RuntimeError, NotImplementedError):
-            return None
+        if tensor.layout == torch.strided and not tensor.is_nested:
+            return tensor.untyped_storage()
+        with torch._C._DisableFuncTorch(), suppress(RuntimeError, NotImplementedError):
+            return tensor._values().untyped_storage()
+    return None

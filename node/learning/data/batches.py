@@ -100,7 +100,7 @@ class _Reader:
 
     def _scale(self, targets: torch.Tensor) -> torch.Tensor:
         if isinstance(self._features, Examples) and (scaling := self._features.scaling) is not None:
-            targets = ((targets.double() - scaling.mean) / scaling.scale).clamp(scaling.low, scaling.high)
+            targets = ((targets.cpu().double() - scaling.mean) / scaling.scale).clamp(scaling.low, scaling.high)
         # A float tensor per example may hold class probabilities.
         is_index = self._recipe.classes and (targets.ndim == 1 or not targets.is_floating_point())
         return targets.long() if is_index else targets.float()

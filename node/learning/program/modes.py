@@ -45,6 +45,10 @@ def training_mode(module: nn.Module, recipe: Recipe) -> Iterator[None]:
                 layer.training = False
                 if not isinstance(layer, torch.jit.ScriptModule):
                     hooks.enter_context(layer.register_forward_pre_hook(_keep_statistics))
+        for layer in module.modules():
+            if isinstance(layer, nn.RNNBase) and not layer.dropout:
+                # cuDNN has no backward pass in evaluation mode, and without dropout both modes compute the same.
+                layer.training = True
         yield
     # A program's own loop may end in evaluation mode, in which an adapter can be merged into a weight.
     set_mode(module, training=True)

@@ -176,7 +176,7 @@ build_model = lambda config: nn.Conv2d(1, 2, 1)"""
 def test_a_tensor_that_is_cached_in_evaluation_can_be_used_in_training(tmp_path, use):
     source = """
 import functools
-scale = functools.cache(lambda: torch.ones(1))
+scale = functools.cache(lambda: torch.ones(()))
 build_model = lambda config: model(lambda self, x: linear(self, x) * scale())"""
     content = recipe(source, label="y")
     model = train_baseline(content, [tmp_path], 1)

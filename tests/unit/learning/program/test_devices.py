@@ -15,6 +15,7 @@ from node.learning.evaluation.dry_run import try_job
 from node.learning.program import devices
 from node.learning.program.devices import describe_device, place, select_device
 from node.learning.program.instance import restart_program
+from node.learning.program.modes import training_mode
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE
 from node.ml.ports import DeviceError
 from tests.tools.simulated_device import simulated
@@ -99,6 +100,16 @@ def test_a_float64_model_avoids_mps_unless_the_operator_chose_it(monkeypatch):
         assert place(nn.Linear(LARGE, 1).double()).weight.is_cpu
 
 
+def test_a_frozen_lstm_in_a_released_job_trains_on_cuda():
+    with simulated("cuda"):
+        lstm = place(nn.LSTM(2, 2).requires_grad_(False))
+        inputs = torch.ones(3, 2, device="cuda").requires_grad_()
+        with training_mode(lstm, SimpleNamespace(follows_pytorch=False)):
+            lstm(inputs)[0].sum().backward()
+
+    assert inputs.grad.any()
+
+
 BASE = """
 import os, torch
 from torch import nn
@@ -120,18 +131,25 @@ PROGRAMS = {
     "Python floats": "load_data = lambda path, config: [(x.tolist(), float(y)) for x, y in zip(X, Y)]",
     "LSTM": "build_model = lambda config: Recurrent()",
     "frozen LSTM": "build_model = lambda config: Recurrent(is_frozen=True)",
+    "tensors on the device": "load_data = lambda path, config: (X.to(DEVICE), Y.to(DEVICE))",
+    "examples on the device": "load_data = lambda path, config: list(zip(X.to(DEVICE), Y.to(DEVICE)))",
+    "standardized on the device": "load_data = lambda path, config: (X.to(DEVICE), Y.to(DEVICE))",
+    "collate moves the batch": "collate = lambda rows: [torch.stack(field).to(DEVICE) for field in zip(*rows)]",
 }
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("label", ["y", {"kind": "numeric", "name": "y"}], ids=["binary", "numeric"])
+@pytest.mark.parametrize(
+    "label", [pytest.param("y", marks=pytest.mark.long), {"kind": "numeric", "name": "y"}], ids=["binary", "numeric"]
+)
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_a_program_trains_as_on_the_cpu(name, label, tmp_path, monkeypatch):
     monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
     (data := tmp_path / "data.txt").write_text("x")
     training = {"epochs": 1, "batch_rows": 20, "optimiser": "sgd", "learning_rate": 0.1}
     model = {"kind": "program", "source": BASE + PROGRAMS[name]}
-    recipe = json.dumps({"label": label, "model": model, "training": training, "seed": 5, "reproducible": True})
+    fields = {"label": label, "model": model, "training": training, "seed": 5, "reproducible": True}
+    recipe = json.dumps(fields | ({"standardize_targets": True} if "standardized" in name and label != "y" else {}))
     restart_program()
     expected = try_job(recipe.encode(), data, 2)
 

@@ -215,6 +215,7 @@ def test_whoever_has_other_frozen_parameters_cannot_take_part(data):
         load(preparation, parameters)
 
 
+@pytest.mark.cpu_only
 def test_large_models_are_trained_on_all_cores_and_small_ones_on_one(monkeypatch):
     monkeypatch.setenv(THREADS_VARIABLE, "3")
     try:
@@ -257,7 +258,7 @@ def build_model(config):
     return TwoHeads(config["inputs"])
 
 def train(model, batches, config):
-    assert config["round"] >= 1 and config["device"] == "cpu"
+    assert config["round"] >= 1 and config["device"] == str(model.label.weight.device)
     optimiser = torch.optim.RMSprop(model.parameters(), config["learning_rate"])
     for step, (rows, targets) in enumerate(batches, 1):
         found = model(rows)

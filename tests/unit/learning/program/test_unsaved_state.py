@@ -89,7 +89,10 @@ UNSAVED = {
         "ema.weight",
     ),
     "a layer added in training": (
-        {"forward": "getattr(self, 'ema', self.head)(self.body(x))", "before": "model.ema = nn.Linear(4, 1)"},
+        {
+            "forward": "getattr(self, 'ema', self.head)(self.body(x))",
+            "before": "model.ema = nn.Linear(4, 1).to(config['device'])",
+        },
         "ema",
     ),
     "an integer buffer": ({"init": COUNTER, "forward": WARM_UP, "step": "model.steps += 1"}, "steps"),

@@ -9,6 +9,8 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.worker.ranks import Ranks
 
+pytestmark = pytest.mark.cpu_only
+
 RECIPE = {
     "label": "ill",
     "columns": [{"kind": "numeric", "name": "age", "range": [0, 100]}],

@@ -139,6 +139,7 @@ def test_figures_by_hand():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["class_weights", "weight"])
+@pytest.mark.cpu_only  # thousands of steps, which the simulation slows down
 def test_a_row_counts_as_much_as_its_weight_says(tmp_path, how):
     """The same input has either class as often, so that the weights alone decide."""
     rows = tmp_path / "rows.csv"

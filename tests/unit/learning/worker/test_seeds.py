@@ -48,7 +48,7 @@ def train(model, batches, config):
     random.seed(0)
     unseeded = torch.tensor(np.random.default_rng().random((1, 4)))
     rows = [own, from_leptons_loader[0], from_own_loader[0], indices[None, :4] + indices[None, 4:8] / 100, unseeded]
-    model.weight.data.copy_(torch.cat(rows))
+    model.weight.data.copy_(torch.cat([row.cpu() for row in rows]))
     return 0.0
 
 def evaluate(model, batches, config):
