@@ -115,6 +115,8 @@ def test_an_incompatible_program_is_rejected_when_proposed(model, extra, reason)
         (f"nn.Sequential(nn.BatchNorm1d(2).requires_grad_(False), {LINEAR})", ""),
         (LINEAR, loss("nn.functional.smooth_l1_loss(scores, y)")),
         (LINEAR, loss("((scores - y) ** 2).mean() + model.weight.abs().sum()")),
+        ("Net()", wrapper("self.scores = self.layer(x); return self.scores")),
+        ("Net()", wrapper("return self.layer(x) + vars(self).setdefault('cache', torch.ones(1, device=x.device))")),
         (LINEAR, loss("((scores + torch.randn_like(scores) - y) ** 2).mean()")),
     ],
 )
@@ -143,6 +145,7 @@ def write_rows(path, large):
     return path
 
 
+@pytest.mark.slow
 def test_the_worker_reports_failed_rows_and_completes_the_round(tmp_path):
     preprocessing, base = propose("Net()", FAILS_IF_LARGE)
     replies, data = [], write_rows(tmp_path / "rows.csv", 3)
@@ -158,6 +161,7 @@ def test_the_worker_reports_failed_rows_and_completes_the_round(tmp_path):
     assert {header["line"] for header, _ in progress} == {"epoch 1 of 1"}
 
 
+@pytest.mark.slow
 def test_a_dry_run_notes_failed_rows_and_fails_if_all_do(tmp_path):
     recipe = recipe_json("Net()", FAILS_IF_LARGE)
 
@@ -168,6 +172,7 @@ def test_a_dry_run_notes_failed_rows_and_fails_if_all_do(tmp_path):
         try_job(recipe, write_rows(tmp_path / "all.csv", 40), 1)
 
 
+@pytest.mark.slow
 def test_rows_with_gradients_that_are_not_finite_count_as_failed(tmp_path):
     recipe = recipe_json(LINEAR, loss("(scores - scores.detach()).abs().sqrt().mean()"))
 
@@ -175,6 +180,7 @@ def test_rows_with_gradients_that_are_not_finite_count_as_failed(tmp_path):
         try_job(recipe, write_rows(tmp_path / "rows.csv", 0), 1)
 
 
+@pytest.mark.slow
 def test_the_checks_run_on_the_training_device(simulated_device):
     assert noiseless_update(*propose(LINEAR)).all()
     with pytest.raises(LearnerError, match="same device"):
