@@ -53,13 +53,9 @@ async def test_the_protocol_decides_the_version(protocol, version, tmp_path):
         report = await client.models.evaluate(proposed.id, data)
         continued = await client.jobs.get((await client.jobs.continue_from(proposed.id)).id)
 
-    assert seen_version(continued) == version
+    assert continued["recipe"]["start"]["version"] == version
     assert any("lepton network upgrade" in line for line in said) == (version == 2)
     assert predictions.answers[0] == pytest.approx(490, abs=1)
     # The bias moves by 500 in the first round.
     assert ("clipped to the round's range of ±256" in json.dumps(status, ensure_ascii=False)) == (version == 3)
     assert report.metrics["hash"].value == hash_without_randomization()
-
-
-def seen_version(job):
-    return job["recipe"]["start"]["version"]

@@ -32,7 +32,7 @@ from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import pooled_layers, prepare, write_preprocessing
 from node.learning.spec.privacy import delta_warnings
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.recipe import Program, Recipe, canonical_json
 from node.learning.spec.statistics import Blob, Scaling, categories_of, combine, read_blob
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import check_private_program, predict_each
@@ -102,7 +102,7 @@ def try_job(
     torch.set_num_threads(1)
     recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe)
     rows = read_rows(recipe, data, labelled=True)
-    summary, (blob,) = summarize(recipe_json, data, loaded=rows)
+    summary, (blob,) = summarize(canonical_json(recipe.model_dump()), data, loaded=rows)
     check_private_program(recipe, rows)
     train_rows, test_rows = _split(recipe, rows, data)
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)

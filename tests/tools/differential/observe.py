@@ -19,8 +19,8 @@ from node.learning.spec.recipe import FILES_VARIABLE, canonical_json
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.start_model import with_start_file
-from node.learning.worker.process import Worker
 from node.learning.worker.learner import ProcessLearner
+from node.learning.worker.process import Worker
 from node.ml.ports import LearnerError
 from tests.tools.differential.cases import ROUNDS
 

@@ -129,7 +129,10 @@ class PlainLoop:
         inputs, targets = self.batch(rows)
         if hasattr(self.program, "loss"):
             return self.program.loss(self.model, (inputs, targets))
-        scores, options = self.program.scores_of(self.model, inputs), {"reduction": "mean" if weights is None else "none"}
+        scores, options = (
+            self.program.scores_of(self.model, inputs),
+            {"reduction": "mean" if weights is None else "none"},
+        )
         if self._case.has["label"] == "classes":
             loss = functional.cross_entropy(scores, targets, **options)
         elif self._case.has["label"] == "binary":

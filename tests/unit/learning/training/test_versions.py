@@ -119,7 +119,7 @@ def evaluate(model, batches, config):
     model[0].weight += 1
     return {}
 """
-    with pytest.raises(LearnerError, match="changed `0.weight`"):
+    with pytest.raises(LearnerError, match=r"changed `0\.weight`"):
         try_job(recipe(source, learning_rate=0.01, held_out=True), tmp_path, 1)
 
 
