@@ -67,7 +67,8 @@ def _check_batches(case, plain, batches, training):
     else:
         order = training[::-1] if has["order"] == "reversed" else training
         epoch = list(BatchSampler(order, settings["batch_rows"], has["drop last"]))
-    if len(epoch[-1]) < _BATCH_MIN:
+    needs_two = bool({"batch norm", "cumulative batch norm"} & set(has["layers"]))
+    if len(epoch[-1]) < (1 + needs_two if has["source"] in ("loader", "stream") else _BATCH_MIN):
         epoch[-2:] = [epoch[-2] + epoch[-1]]
     assert [len(rows) for rows in batches] == [len(rows) for rows in epoch] * settings["epochs"]
     for start in range(0, len(batches), len(epoch)):

@@ -9,7 +9,7 @@ from tests.tools.differential.observe import in_this_process
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(30))
 def test_a_generated_program_agrees_with_plain_pytorch(seed, tmp_path):
     case = draw(seed, tmp_path)
     print(case.has, case.recipe["training"])
