@@ -39,7 +39,7 @@ def build_model(config):
     return torch.nn.Linear(4, 14, bias=False)
 
 def load_data(path, config):
-    return DataLoader(Draws(), num_workers=1)
+    return DataLoader(Draws(), shuffle=True, num_workers=1)
 
 def train(model, batches, config):
     own = draw()
