@@ -125,7 +125,7 @@ def _require_separable(network: nn.Module, examples: ExampleGradients, *, is_ran
     rows = torch.arange(PROBE_ROWS)
     whole = examples.of_batch(rows)[0].nan_to_num(0, 0, 0)
     total, scale = torch.zeros_like(whole), 0.0
-    for row in rows.split(1):
+    for row in torch.split(rows, 1):
         gradient = examples.of_example(row)[0]
         if not gradient.isfinite().all():
             # Training reports such rows.

@@ -77,7 +77,7 @@ class ExampleGradients:
             elif len(rows) == 1:
                 gradients, losses = (value[None] for value in self.of_example(rows))
             else:
-                return self._compute_each(rows.split(1))
+                return self._compute_each(torch.split(rows, 1))
         except LearnerError as error:
             if len(rows) > 1:
                 return self._compute_each(rows.chunk(2))
@@ -189,7 +189,7 @@ def _substituted(network: nn.Module, values: Mapping[nn.Parameter, torch.Tensor]
         (layer._parameters, name, value)
         for layer in network.modules()
         for name, value in layer._parameters.items()
-        if value in values
+        if value is not None and value in values
     ]
     try:
         for table, name, value in slots:
