@@ -47,6 +47,7 @@ async def test_the_doctor_says_who_blocks_the_quorum_and_what_to_do(tmp_path, to
         site.stop()
 
     assert (code, whole["healthy"]) == (HEALTHY, True), whole["findings"]
+    assert [line for line in said(whole, "device", "ok") + said(whole, "device", "warning") if "shell" not in line]
     assert all(words in shown for words in ("4 (quorum 3, 4 connected)", "bob", "outbound"))
     assert (blocked_code, blocked["healthy"]) == (PROBLEMS, False)
     (problem,) = [found for found in blocked["findings"] if found["severity"] == "problem"]

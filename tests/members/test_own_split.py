@@ -46,6 +46,7 @@ async def test_a_program_keeps_its_partition_and_its_split_after_an_early_start(
             await member.programs.allow(proposed.id)
             outcome = await member.jobs.approve(proposed.id, tmp_path / "data.bin")
             assert any("rely on the counts that it reports" in note for note in outcome.notes)
+            assert f"this job trains on {(await member.status())['device']}" in outcome.notes
         await cluster.until_height(outcome.height)
         await m2.jobs.start(proposed.id)
 

@@ -92,7 +92,7 @@ def _moved(value: Any, device: torch.device) -> Any:
         return value.to(device, _ON_MPS.get(value.dtype, value.dtype) if device.type == "mps" else value.dtype)
     if isinstance(value, PackedSequence):
         # Its own `to` leaves the batch sizes on the CPU.
-        return value._replace(data=_moved(value.data, device)).to(device)
+        return value._replace(data=_moved(value.data, device)).to(device=device)
     if isinstance(value, dict | UserDict):
         # Copied, because the dataset may cache it. `BatchEncoding.to` would skip nested values.
         moved = copy.copy(value)

@@ -386,7 +386,7 @@ class _Process:
         self._launch = replace(self._launch, hardware={**hardware, WORKERS_VARIABLE: "1"})
         reply, body = await self._request(request, parts, reply_type, progress, data)
         if isinstance(reply, messages.TrainReply):
-            reply = reply.model_copy(update={"notes": (note, *reply.notes)})
+            return reply.model_copy(update={"notes": (note, *reply.notes)}), body
         return reply, body
 
     async def _request(
