@@ -30,7 +30,7 @@ MASKED_PROC: Final = SandboxFailure(
 )
 NVIDIA_PROC: Final = SandboxFailure(
     "NVIDIA's container runtime mounts over a part of /proc",
-    f"start the container with --volume /proc:/root/proc ({_MANUAL})",
+    f"start the container with --volume /proc:/var/cache/ldconfig/proc ({_MANUAL})",
 )
 APPARMOR_RESTRICTION: Final = SandboxFailure(
     "AppArmor restricts user namespaces", f"install the AppArmor profile deploy/bwrap.apparmor ({_MANUAL})"

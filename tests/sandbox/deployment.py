@@ -66,7 +66,7 @@ def test_a_masked_proc_is_diagnosed(setting):
 def test_an_nvidia_container_is_diagnosed_and_the_remedy_works(tmp_path):
     # This machine may have no /proc/driver/nvidia to mount over.
     nvidia = "mount -t tmpfs tmpfs /proc/driver; mkdir /proc/driver/nvidia; hide_folder /proc/driver/nvidia"
-    # As in the image's /root, the daemon cannot reach the volume.
+    # As in the image, the daemon cannot reach the volume.
     volume = f"mount -t tmpfs tmpfs {tmp_path}; mkdir {tmp_path}/proc; mount --rbind /proc {tmp_path}/proc"
     private = f"chmod 0 {tmp_path}"
 
