@@ -48,7 +48,7 @@ def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
         kept = replace(kept, class_mismatch=class_mismatch(recipe.classes or ("0", "1"), loaded))
     if kept.has_column_targets and rows.labels is not None and expects_flat_targets(recipe, kept, rows.labels):
         kept = replace(kept, has_column_targets=False)
-    return replace(rows, notes=(*rows.notes, *usage_notes(recipe, loaded, examples)), examples=kept)
+    return replace(rows, notes=(*rows.notes, *usage_notes(recipe, loaded, kept)), examples=kept)
 
 
 def _load(recipe: Recipe, path: Path, *, labelled: bool) -> tuple[Any, Examples]:

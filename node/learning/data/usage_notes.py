@@ -32,6 +32,11 @@ def usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str
             "load_data returns an IterableDataset, which is read into memory once, so any augmentation is the same in "
             "every epoch: define __len__ and __getitem__ in a Dataset to read it batch by batch"
         ) + (_WHY_NOT_STREAMED if recipe.follows_pytorch and recipe.privacy is None else "")
+    if examples.has_column_targets and any(program_function(recipe, name) for name in ("train", "evaluate")):
+        yield (
+            "the program's functions get targets of shape (batch, 1), as load_data returns them. Releases before 0.4.0 "
+            "flattened them: check that the outputs have the same shape, or PyTorch broadcasts them silently"
+        )
     if recipe.weight is not None:
         yield f"the job's weight column {recipe.weight} is ignored, because load_data has no columns: weight in `loss`"
     if isinstance(loaded, Placeholders):

@@ -104,7 +104,8 @@ def shaped(source: str, outputs: Any, rows: int, recipe: Recipe, targets: torch.
     if (
         not is_tensor
         or outputs.numel() != math.prod(shape)
-        or outputs.shape[:1] not in ((rows,), ())
+        # `squeeze()` also removes a batch dimension of one.
+        or (rows > 1 and outputs.shape[:1] != (rows,))
         or not (is_flat or outputs.squeeze().shape == tuple(size for size in shape if size != 1))
     ):
         actual = tuple(outputs.shape) if is_tensor else type(outputs).__name__

@@ -389,3 +389,27 @@ def test_a_model_that_returns_probabilities_gets_a_warning(tmp_path, last, warns
     trial = try_job(recipe(source, label="y"), tmp_path, 2)
 
     assert any("final sigmoid" in note for note in trial.notes) == warns
+
+
+def test_a_model_that_squeezes_its_outputs_predicts_one_example_at_a_time(tmp_path):
+    source = """
+class Net(nn.Linear):
+    def forward(self, x):
+        return linear(self, x).squeeze()
+
+build_model = lambda config: Net(4, 2)
+collate = lambda examples: torch.utils.data.default_collate(examples)
+"""
+    label = {"kind": "categorical", "name": "y", "categories": ["no", "yes"]}
+
+    predictions = predict(train_baseline(recipe(source, label=label), [tmp_path], 1), tmp_path)
+
+    assert [set(one) for one in predictions] == [{"no", "yes"}] * 60
+
+
+def test_a_column_of_targets_is_pointed_out_to_a_program_with_its_own_metrics(tmp_path):
+    source = "load_data = lambda path, config: (X, Y[:, None])\nevaluate = lambda model, batches, config: {}"
+
+    (note,) = try_job(recipe(source, label="y"), tmp_path, 1).notes
+
+    assert "targets of shape (batch, 1)" in note
