@@ -91,8 +91,8 @@ def _moved(value: Any, device: torch.device) -> Any:
     if isinstance(value, torch.Tensor):
         return value.to(device, _ON_MPS.get(value.dtype, value.dtype) if device.type == "mps" else value.dtype)
     if isinstance(value, PackedSequence):
-        # Its own `to` leaves the batch sizes on the CPU.
-        return value._replace(data=_moved(value.data, device)).to(device=device)
+        moved_fields = {name: _moved(part, device) for name, part in value._asdict().items() if name != "batch_sizes"}
+        return value._replace(**moved_fields)
     if isinstance(value, dict | UserDict):
         # Copied, because the dataset may cache it. `BatchEncoding.to` would skip nested values.
         moved = copy.copy(value)

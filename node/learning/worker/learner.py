@@ -385,8 +385,9 @@ class _Process:
             note = messages.ranks_failure(int(hardware[WORKERS_VARIABLE]), "the rest of the job", str(error))
         self._launch = replace(self._launch, hardware={**hardware, WORKERS_VARIABLE: "1"})
         reply, body = await self._request(request, parts, reply_type, progress, data)
-        if isinstance(reply, messages.TrainReply):
-            return reply.model_copy(update={"notes": (note, *reply.notes)}), body
+        if reply.kind == "done":
+            # The new worker has no ranks, and so no notes of its own.
+            return reply.model_copy(update={"notes": (note,)}), body
         return reply, body
 
     async def _request(
