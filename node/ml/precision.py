@@ -11,7 +11,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.ml.normalization import NormLayer
+from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
 
 STEP_BITS: Final = 21
 """The scale's step is 2^-21 times `max_update` rounded up to a power of two."""
@@ -47,17 +47,19 @@ def precision_report(
     tensors: Iterable[tuple[str, int]],
     max_update: float,
     exempt: Sequence[NormLayer] = (),
+    fine: Sequence[Span] = (),
 ) -> tuple[TensorPrecision, ...]:
     """The tensors of the update `new - base` that are clipped or underflow.
 
     `tensors` are the names and sizes in the order of the flat vectors. The statistics of the `exempt` layers are
-    skipped, because they have their own encoding.
+    skipped, because they have their own encoding. The `fine` buffers have smaller steps.
     """
     skipped = {offset for layer in exempt for offset in (layer.mean, layer.variance)}
     report, start = [], 0
     for name, size in tensors:
         if start not in skipped:
-            report.append(_measure(name, base[start : start + size], new[start : start + size], max_update))
+            step = _step(max_update) / (STATISTICS_SCALE if Span(start, start + size) in fine else 1)
+            report.append(_measure(name, base[start : start + size], new[start : start + size], max_update, step))
         start += size
     return tuple(tensor for tensor in report if tensor.clipped or tensor.underflows)
 
@@ -82,9 +84,11 @@ def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tup
     return tuple(notes)
 
 
-def _measure(name: str, base: NDArray[np.float32], new: NDArray[np.float32], max_update: float) -> TensorPrecision:
+def _measure(
+    name: str, base: NDArray[np.float32], new: NDArray[np.float32], max_update: float, step: float
+) -> TensorPrecision:
     changed = clipped = underflowed = 0
-    peak, step = 0.0, _step(max_update)
+    peak = 0.0
     for start in range(0, base.size, _BLOCK_VALUES):
         change = new[start : start + _BLOCK_VALUES] - base[start : start + _BLOCK_VALUES]
         block_peak = float(np.abs(change, out=change).max())

@@ -13,7 +13,7 @@ from tests.tools.differential.compare import compare
 from tests.tools.differential.observe import as_a_job
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
-DEFAULT_SEEDS = 3
+DEFAULT_SEEDS = 4
 
 
 @pytest.mark.parametrize(

@@ -30,6 +30,7 @@ from node.learning.evaluation.validation import evaluate_rows
 from node.learning.program.devices import describe_device
 from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
+from node.learning.spec.modelfile import fine_spans
 from node.learning.spec.preprocessing import pooled_layers, prepare, write_preprocessing
 from node.learning.spec.privacy import delta_warnings
 from node.learning.spec.recipe import Program, Recipe, canonical_json
@@ -108,7 +109,7 @@ def try_job(
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
     preprocessing, initial = prepare_from(recipe, scaling, start)
     features, labels, weights = training_data(preprocessing, train_rows)
-    pooled = pooled_layers(write_preprocessing(preprocessing))
+    document = write_preprocessing(preprocessing)
     reports: list[TensorPrecision] = []
     # A job evaluates the base model before each round, which can change a program's state.
     if evaluates := isinstance(recipe.model, Program) and bool(recipe.held_out):
@@ -122,7 +123,7 @@ def try_job(
         base, new = np.frombuffer(parameters, "<f4"), np.frombuffer(trained, "<f4")
         if max_update is not None:
             sizes = [(tensor.name, tensor.length) for tensor in preprocessing.layout]
-            reports += precision_report(base, new, sizes, max_update, pooled)
+            reports += precision_report(base, new, sizes, max_update, pooled_layers(document), fine_spans(document))
         norm, parameters = max(norm, float(np.linalg.norm(new - base))), trained
         round_s += (time.monotonic() - started_s) / rounds
         if evaluates and number < rounds:

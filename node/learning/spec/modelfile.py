@@ -21,6 +21,7 @@ from node.learning.spec.preprocessing import (
     Shapes,
     Standardization,
     Tensor,
+    pooled_layers,
     read_preprocessing,
     write_preprocessing,
 )
@@ -76,6 +77,15 @@ def buffer_spans(preprocessing_json: bytes) -> tuple[Span, ...]:
             spans.append(Span(start, start + tensor.length))
         start += tensor.length
     return tuple(spans)
+
+
+@lru_cache(maxsize=4)
+def fine_spans(preprocessing_json: bytes) -> tuple[Span, ...]:
+    """Return the positions of the buffers that are averaged as precisely as parameters. Raises `LearnerError`."""
+    if not read_preprocessing(preprocessing_json).recipe.follows_pytorch:
+        return ()
+    pooled = {offset for layer in pooled_layers(preprocessing_json) for offset in (layer.mean, layer.variance)}
+    return tuple(span for span in buffer_spans(preprocessing_json) if span.start not in pooled)
 
 
 def write_start(tensors: Mapping[str, Floats32], frozen: str | None) -> bytes:

@@ -392,10 +392,10 @@ def _unbatch(outputs: Any, rows: int) -> list[Any]:
     if isinstance(outputs, tuple):
         return [list(parts) for parts in zip(*(_unbatch(field, rows) for field in outputs), strict=True)]
     outputs = _plain(outputs)
-    if isinstance(outputs, np.ndarray) and outputs.ndim == 0 and rows == 1:
-        # `squeeze()` also removes a batch dimension of one.
-        return [outputs]
     count = len(outputs) if isinstance(outputs, list) or getattr(outputs, "ndim", 0) > 0 else None
+    if rows == 1 != count and isinstance(outputs, list | np.ndarray):
+        # `squeeze()` has removed the batch dimension, or `collate` has made several crops of the example.
+        return [outputs]
     if count != rows:
         actual = f"shape {outputs.shape}" if isinstance(outputs, np.ndarray) else type(outputs).__name__
         raise ProgramError(

@@ -10,7 +10,7 @@ CLASSES = ["0", "1", "2"]
 _TEMPLATE = Path(__file__).with_name("template.py").read_text()
 _LAYERS = [
     *("adapter", "batch norm", "cumulative batch norm", "dropout", "frozen batch norm", "frozen block", "layer norm"),
-    *("sometimes", "spectral norm", "tied", "weight norm"),
+    *("running scale", "sometimes", "spectral norm", "tied", "weight norm"),
 ]
 
 

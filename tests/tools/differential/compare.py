@@ -6,7 +6,7 @@ import safetensors.torch
 import torch
 from torch.utils.data import BatchSampler
 
-from tests.tools.differential.plain import PlainLoop
+from tests.tools.differential.plain import BUFFER, BUFFER_SCALE, PlainLoop
 
 _BATCH_MIN = 5
 
@@ -36,7 +36,9 @@ def compare(case, observed):
         for name, tensor in plain.train(round_.base, number, batches, training).items():
             message = f"round {number}, {name}: {{}}".format
             clipped = tensor.clamp(base[name] - round_.limit, base[name] + round_.limit)
-            torch.testing.assert_close(actual[name], clipped, atol=round_.limit * 2**-21, rtol=2**-23, msg=message)
+            # The file holds a buffer divided by 1024. It must be as precise as a parameter.
+            step = round_.limit * 2**-21 / (BUFFER_SCALE if name.endswith(BUFFER) else 1)
+            torch.testing.assert_close(actual[name], clipped, atol=step, rtol=2**-23, msg=message)
         assert result != round_.base
     assert len(splits) == 1
     plain.load(observed.predicting)

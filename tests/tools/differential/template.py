@@ -44,6 +44,21 @@ class Sometimes(nn.Linear):
         return values + super().forward(values) if self.is_used else values
 
 
+class RunningScale(nn.Module):
+    """Keeps a count and tiny running values in buffers."""
+
+    def __init__(self):
+        super().__init__()
+        self.register_buffer("count", torch.zeros(()))
+        self.register_buffer("size", torch.zeros(WIDTH))
+
+    def forward(self, values):
+        if self.training:
+            self.count += 1
+            self.size.lerp_(values.detach().abs().mean(0) / 1000, 0.2)
+        return values * (1 + 1000 * self.size)
+
+
 def frozen_batch_norm():
     layer = nn.BatchNorm1d(WIDTH).requires_grad_(False)
     layer.running_mean.normal_()
@@ -64,6 +79,7 @@ LAYERS = {
     "frozen batch norm": frozen_batch_norm,
     "frozen block": lambda: nn.Sequential(nn.Linear(WIDTH, WIDTH), nn.Dropout(0.2)).requires_grad_(False),
     "layer norm": lambda: nn.LayerNorm(WIDTH),
+    "running scale": RunningScale,
     "sometimes": lambda: Sometimes(WIDTH, WIDTH),
     "spectral norm": lambda: nn.utils.parametrizations.spectral_norm(nn.Linear(WIDTH, WIDTH)),
     "tied": tied,

@@ -5,7 +5,8 @@ import math
 import numpy as np
 
 from node.core.averaging.fedavg.buffers import NO_BUFFERS, Buffers
-from node.core.averaging.fedavg.moments import Moments
+from node.core.averaging.fedavg.low_bits import add_low_limbs
+from node.core.averaging.fedavg.moments import Moments, added_values
 from node.core.averaging.fedavg.robust_statistics import RobustStatistics
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum.integers import VALUE_BITS, RuleError
@@ -34,12 +35,12 @@ def apply_sums(
     if has_previous:
         for span in buffers.spans:
             out[span.start : span.stop] = base[span.start : span.stop]
-    moments = []
+    appended = [np.zeros(0, np.int32)]
     for start, sums in total.blocks():
         at = slice(start, start + sums.size)
         size = base[at].size
         if size < sums.size:
-            moments.append(sums[size:].copy())
+            appended.append(sums[size:].copy())
         # The step is a power of two, so one division rounds exactly like the formula.
         mean = sums[:size].astype(np.float64)
         mean /= divisor / step
@@ -48,7 +49,9 @@ def apply_sums(
             change += (base[at] - out[at]) * np.float32(aggregation.momentum_millionths / 1e6)
         if not np.isfinite(np.add(base[at], change, out=out[at])).all():
             raise RuleError("the new model has values that are not finite")
+    moments, low_limbs = np.split(np.concatenate(appended), [added_values(buffers.pooled)])
+    add_low_limbs(out, buffers.fine, low_limbs, divisor, step)
     if buffers.pooled and aggregation.is_robust:
-        RobustStatistics(buffers.pooled).pool(np.concatenate(moments), divisor, base, out)
+        RobustStatistics(buffers.pooled).pool(moments, divisor, base, out)
     elif buffers.pooled:
-        Moments(buffers.pooled).pool(np.concatenate(moments), divisor, out)
+        Moments(buffers.pooled).pool(moments, divisor, out)

@@ -1,6 +1,7 @@
 """The values of a model that gradient descent does not train, and what they add to an update.
 
-An update is the change of each model value, followed by the moments of the pooled BatchNorm layers.
+An update is the change of each model value, followed by the moments of the pooled BatchNorm layers, and then by the low
+limbs of the other buffers.
 """
 
 from dataclasses import dataclass
@@ -18,16 +19,18 @@ class Buffers:
     """All buffers. They get no momentum, and keep all their bits in an 8-bit job."""
     pooled: tuple[NormLayer, ...] = ()
     """The layers whose statistics are sent as moments."""
+    fine: tuple[Span, ...] = ()
+    """The buffers that get a low limb, in ascending order; see `low_bits`."""
 
     @property
     def added(self) -> int:
         """How many more values an update has than the model."""
-        return added_values(self.pooled)
+        return added_values(self.pooled) + sum(span.stop - span.start for span in self.fine)
 
     def wide(self, length: int) -> tuple[tuple[int, int], ...]:
         """`Layout.wide` for updates with `length` values."""
-        moments = [(length - self.added, length)] if self.pooled else []
-        return (*((span.start, span.stop) for span in self.spans), *moments)
+        appended = [(length - self.added, length)] if self.added else []
+        return (*((span.start, span.stop) for span in self.spans), *appended)
 
 
 NO_BUFFERS: Final = Buffers()

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from node.core.averaging.fedavg.moments import Moments
 from node.core.averaging.fedavg.vectors import NOT_FINITE, Float32s
@@ -37,6 +38,11 @@ class Dither:
 
         Raises `RuleError` if a value is not finite.
         """
+        return self.steps(base, new, start).astype(np.int32)
+
+    def steps(self, base: Float32s, new: Float32s, start: int, finer: float = 1.0) -> NDArray[np.float64]:
+        """Like `quantize`, in steps that are `finer` times smaller."""
+        step = self._step / finer
         with np.errstate(over="ignore", invalid="ignore"):
             change = new - base
         # NaN propagates to both the minimum and the maximum.
@@ -44,18 +50,17 @@ class Dither:
         if not math.isfinite(peak):
             raise RuleError(NOT_FINITE)
         width = _spacing(new)
-        np.maximum(width, np.float32(self._step), out=width)
+        np.maximum(width, np.float32(step), out=width)
         width *= change != 0
         dither = self._dither.read(2 * start, 2 * new.size).view("<i2").astype(np.float32)
         dither += np.float32(0.5)
         dither *= np.float32(2.0**-16)
         dither *= width
-        steps = np.add(change, dither, dtype=np.float64)
+        steps: NDArray[np.float64] = np.add(change, dither, dtype=np.float64)
         if peak + float(width.max()) > self._limit:
             np.clip(steps, -self._limit, self._limit, out=steps)
-        steps *= self._weight / self._step
-        values: Int32s = np.rint(steps, out=steps).astype(np.int32)
-        return values
+        steps *= self._weight / step
+        return np.rint(steps, out=steps)
 
     def moments(self, moments: Moments, new: Float32s) -> Int32s:
         """Encode the weighted BatchNorm moments, which `max_update` does not limit. They must `fit`."""

@@ -4,8 +4,10 @@ import math
 from collections.abc import Sequence
 
 import numpy as np
+from numpy.typing import NDArray
 
 from node.core.averaging.fedavg.dither import Dither
+from node.core.averaging.fedavg.low_bits import RADIX, positions_of, split_steps
 from node.core.averaging.fedavg.moments import MAGNITUDE_MAX, Moments
 from node.core.averaging.fedavg.robust_statistics import RobustStatistics
 from node.core.averaging.fedavg.vectors import NOT_FINITE, Float32s
@@ -13,7 +15,7 @@ from node.core.averaging.sum.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, I
 from node.core.averaging.sum.layout import Layout
 from node.core.averaging.sum.packing import Contribution
 from node.ledger.contracts.training.types import EXPONENT_MAX, EXPONENT_MIN
-from node.ml.normalization import NormLayer
+from node.ml.normalization import NormLayer, Span
 
 
 class Quantizer(Contribution):
@@ -27,17 +29,20 @@ class Quantizer(Contribution):
         exponent: int,
         *,
         pooled: Sequence[NormLayer] = (),
+        fine: Sequence[Span] = (),
         toward_zero: bool = False,
         dither: Dither | None = None,
     ) -> None:
-        """The statistics of `pooled` layers are appended as moments, and their own positions are zero.
+        """The statistics of `pooled` layers are appended as moments, and their own positions are zero. The `fine`
+        buffers get low limbs, which follow them.
 
         `toward_zero` truncates instead of rounding, so that the norm cannot grow: with a coarse scale, rounding could
         double it. Secure jobs need a `dither`. Raises `RuleError` if the vectors differ in length.
         """
         assert layout.aggregation.secure == (dither is not None), "only secure jobs are dithered, and they always are"
         moments = Moments(pooled)
-        size = layout.length - moments.length
+        self._fine = positions_of(fine)
+        size = layout.length - moments.length - self._fine.size
         if base.shape != new.shape or base.shape != (size,):
             raise RuleError(f"size mismatch: the update has {new.size} values, the model has {size}")
         self.length, self.toward_zero = layout.length, toward_zero
@@ -54,7 +59,9 @@ class Quantizer(Contribution):
             self._high = min(VALUE_MAX, math.floor(billionths / 1e9 * self._scale))
             self._low = -self._high
         self._positions = moments.positions
-        self._moments = self._encode_moments(layout, pooled, moments) if pooled else np.zeros(0, np.int32)
+        encoded = self._encode_moments(layout, pooled, moments) if pooled else np.zeros(0, np.int32)
+        self._high_limbs, low_limbs = split_steps(np.concatenate([np.zeros(0), *map(self._fine_steps, fine)]))
+        self._appended = np.concatenate([encoded, low_limbs])
 
     @property
     def peak_exponent(self) -> int:
@@ -65,10 +72,22 @@ class Quantizer(Contribution):
 
     def values(self, start: int, stop: int) -> Int32s:
         size = self._base.size
-        if stop <= size:
-            return self._changes(start, stop)
-        moments = self._moments[max(0, start - size) : stop - size]
-        return np.concatenate([self._changes(start, size), moments]) if start < size else moments.copy()
+        appended = self._appended[max(0, start - size) : max(0, stop - size)]
+        if start >= size:
+            return appended.copy()
+        values = self._changes(start, min(stop, size))
+        low, high = self._fine.searchsorted((start, stop))
+        values[self._fine[low:high] - start] = self._high_limbs[low:high]
+        return np.concatenate([values, appended]) if appended.size else values
+
+    def _fine_steps(self, span: Span) -> NDArray[np.float64]:
+        base, new = self._base[span.start : span.stop], self._new[span.start : span.stop]
+        if self._dither is not None:
+            return self._dither.steps(base, new, span.start, RADIX)
+        if not np.isfinite(new).all():
+            raise RuleError(NOT_FINITE)
+        steps: NDArray[np.float64] = self._round(np.subtract(new, base, dtype=np.float64) * self._scale * RADIX)
+        return np.clip(steps, self._low * RADIX, self._high * RADIX)
 
     def _changes(self, start: int, stop: int) -> Int32s:
         base, new = self._base[start:stop], self._new[start:stop]

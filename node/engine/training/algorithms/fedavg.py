@@ -103,7 +103,7 @@ class FedAvg(Algorithm):
         self, state: State, new: Float32s, record: TrainingRound, site: Site
     ) -> tuple[Quantizer, tuple[str, ...]]:
         """Clip the change to the egress policy's limit. Also returns warnings if it doesn't fit `max_update`."""
-        base, pooled, terms = flat(state.body), self._buffers(state.preprocessing).pooled, self.job.aggregation
+        base, buffers, terms = flat(state.body), self._buffers(state.preprocessing), self.job.aggregation
         limited, max_update, dither = new, terms.max_update_billionths / BILLION, None
         if site.norm_max is not None:
             # This happens outside the worker, so a training program cannot bypass it.
@@ -114,11 +114,20 @@ class FedAvg(Algorithm):
             dither = Dither(site.secret, weight=self.weight(site.org), exponent=record.exponent, max_update=max_update)
         is_clipped = site.norm_max is not None
         quantizer = Quantizer(
-            self.layout(state), base, limited, record.exponent, pooled=pooled, toward_zero=is_clipped, dither=dither
+            self.layout(state),
+            base,
+            limited,
+            record.exponent,
+            pooled=buffers.pooled,
+            fine=buffers.fine,
+            toward_zero=is_clipped,
+            dither=dither,
         )
         if not max_update:
             return quantizer, ()
-        report = precision_report(base, new, self._tensors(state.preprocessing), max_update, pooled)
+        report = precision_report(
+            base, new, self._tensors(state.preprocessing), max_update, buffers.pooled, buffers.fine
+        )
         return quantizer, precision_notes(report, max_update)
 
     def _header(self, preprocessing: bytes, parameters: bytes) -> bytes:
@@ -126,7 +135,9 @@ class FedAvg(Algorithm):
         return file[: len(file) - len(parameters)]
 
     def _buffers(self, preprocessing: bytes) -> Buffers:
-        return Buffers(modelfile.buffer_spans(preprocessing), pooled_layers(preprocessing))
+        return Buffers(
+            modelfile.buffer_spans(preprocessing), pooled_layers(preprocessing), modelfile.fine_spans(preprocessing)
+        )
 
     def _tensors(self, preprocessing: bytes) -> list[tuple[str, int]]:
         return [(tensor.name, tensor.length) for tensor in read_preprocessing(preprocessing).layout]

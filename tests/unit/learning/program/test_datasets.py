@@ -413,3 +413,11 @@ def test_a_column_of_targets_is_pointed_out_to_a_program_with_its_own_metrics(tm
     (note,) = try_job(recipe(source, label="y"), tmp_path, 1).notes
 
     assert "targets of shape (batch, 1)" in note
+
+
+def test_an_example_that_collate_multiplies_gets_all_of_its_outputs(tmp_path):
+    source = LOSS + "collate = lambda examples: torch.utils.data.default_collate(examples * 3)"
+
+    predictions = predict(train_baseline(recipe(source), [tmp_path], 1), tmp_path)
+
+    assert [one.shape for one in predictions] == [(3, 1)] * 60
