@@ -12,14 +12,16 @@ from tests.tools.differential.cases import draw
 from tests.tools.differential.compare import compare
 from tests.tools.differential.observe import as_a_job
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.slow
 DEFAULT_SEEDS = 4
 
 
 @pytest.mark.parametrize(
     "seed", [*range(DEFAULT_SEEDS), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(DEFAULT_SEEDS, 200))]
 )
-async def test_a_generated_job_agrees_with_plain_pytorch(seed, monkeypatch):
+async def test_a_generated_job_agrees_with_plain_pytorch(seed, monkeypatch, path_without_bubblewrap):
+    # The program writes its trace to a file, which the sandbox would hide.
+    monkeypatch.setenv("PATH", str(path_without_bubblewrap))
     monkeypatch.setattr(assembly, "split_key", lambda _path, _entropy: bytes([seed]) * 32)
     cluster = Cluster(members=1, network="memory", settings={"learning": {"unconfined": True}})
 
