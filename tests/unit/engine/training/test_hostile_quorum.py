@@ -66,7 +66,7 @@ KINDS = {
     ),
     "continued": (RECIPE | {"start": START}, {}),
     "program": (RECIPE | {"model": PROGRAM, "start": START}, {}),
-    "program folder": (RECIPE | {"model": FOLDER, "start": START}, {}),
+    "program folder": (RECIPE | {"model": FOLDER, "start": START, "label": {"kind": "numeric", "name": "ill"}}, {}),
 }
 CHANGES = {
     "label": "hiv",
@@ -81,6 +81,7 @@ CHANGES = {
     "metric": None,
     "privacy": None,
     "reproducible": True,
+    "standardize_targets": True,
     "columns.0.name": "salary",
     "columns.0.unit": "years",
     "columns.0.missing": [57],
