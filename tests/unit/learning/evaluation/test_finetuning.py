@@ -246,6 +246,7 @@ def test_curves_agree_with_the_auc_and_the_calibration_error(classes):
     assert gaps / 3000 == pytest.approx(evaluation.calibration_error)
 
 
+@pytest.mark.cpu_only  # the command uses another thread, which the simulation does not cover
 def test_the_command_scores_a_model_file_without_a_daemon(tmp_path):
     (tmp_path / "model.safetensors").write_bytes(shared_model(tmp_path, recipe("binary")))
 

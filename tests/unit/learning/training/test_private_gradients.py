@@ -43,7 +43,7 @@ class Transformer(nn.Module):
         self.decoder.weight = self.tokens.weight
 
     def forward(self, codes):
-        with torch.autocast(codes.device.type, torch.bfloat16, enabled=self.autocast):
+        with torch.autocast("cpu", torch.bfloat16, enabled=self.autocast):
             values = self.tokens(codes) + self.positions(torch.arange(4, device=codes.device)[None])
             values = torch.cat([self.first.expand(len(codes), -1, -1), values], 1)
             values = self.encoder(values, src_key_padding_mask=functional.pad(codes == 0, (1, 0)))
