@@ -90,6 +90,8 @@ class Examples:
     """The examples of `dataset` that `collate` drops. They belong to no view."""
     has_column_targets: bool = False
     """Whether the program's functions get targets of shape (rows, 1), as the data set has them."""
+    is_mixed: bool = False
+    """Whether `collate` alters the examples of a batch. Outside of training, it then gets one at a time."""
     class_mismatch: str | None = None
     """Why the targets do not mean the job's classes, if the data set says so."""
 
@@ -169,7 +171,7 @@ class Examples:
     def _batching(self, batch_rows: int) -> Batching:
         # A batch sampler may exist because only some examples fit into one batch.
         is_single = self.lookup == "item" or (self.loader is not None and self.loader.sampling.yields_batches)
-        return Batching(1 if is_single else batch_rows)
+        return Batching(1 if is_single or self.is_mixed else batch_rows)
 
     def _fetch(self, indices: Indices, training: bool) -> Any:
         is_sliceable = isinstance(self.dataset, Pairs) and self.collate is None

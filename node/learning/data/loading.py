@@ -15,6 +15,7 @@ from node.learning.data.class_names import class_mismatch
 from node.learning.data.collation import collate_stacked
 from node.learning.data.dataloader import TrainingLoader, lookup_of, training_options, worker_options
 from node.learning.data.datasets import Examples, Pairs, Placeholders, combiner, set_training
+from node.learning.data.mixing import alters_examples
 from node.learning.data.sampling import Sampling
 from node.learning.data.scan import scan
 from node.learning.data.streams import SHUFFLED_STREAM, Stream, Survey, survey
@@ -38,6 +39,9 @@ def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
     if not isinstance(loaded, DataLoader) and expects_stacked_tuples(recipe, examples):
         examples = replace(examples, collate=collate_stacked)
     if not labelled:
+        if isinstance(loaded, DataLoader):
+            # A sampler's subset is for training. Predictions must line up with all of the data set's examples.
+            examples = replace(examples, indices=np.arange(len(examples.dataset)))
         return Rows(len(examples), {}, {}, None, (), examples=examples)
     if not recipe.is_version_1 and (groups := _groups(recipe, loaded, examples)) is not None:
         examples = replace(examples, groups=groups)
@@ -48,6 +52,7 @@ def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
         kept = replace(kept, class_mismatch=class_mismatch(recipe.classes or ("0", "1"), loaded))
     if kept.has_column_targets and rows.labels is not None and expects_flat_targets(recipe, kept, rows.labels):
         kept = replace(kept, has_column_targets=False)
+    kept = replace(kept, is_mixed=alters_examples(kept))
     return replace(rows, notes=(*rows.notes, *usage_notes(recipe, loaded, kept)), examples=kept)
 
 

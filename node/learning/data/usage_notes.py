@@ -32,6 +32,13 @@ def usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str
             "load_data returns an IterableDataset, which is read into memory once, so any augmentation is the same in "
             "every epoch: define __len__ and __getitem__ in a Dataset to read it batch by batch"
         ) + (_WHY_NOT_STREAMED if recipe.follows_pytorch and recipe.privacy is None else "")
+    if examples.is_mixed:
+        yield (
+            "collate changes the examples of a batch, as MixUp does, so for validation it gets one at a time: any "
+            "augmentation that it applies to a single example still affects the metrics"
+        )
+    if isinstance(loaded, DataLoader) and (unused := len(examples.dataset) - len(examples) - len(examples.dropped)):
+        yield f"the DataLoader's sampler leaves out {unused} examples, which are neither trained on nor evaluated"
     if examples.has_column_targets and any(program_function(recipe, name) for name in ("train", "evaluate")):
         yield (
             "the program's functions get targets of shape (batch, 1), as load_data returns them. Releases before 0.4.0 "

@@ -4,6 +4,7 @@ import json
 
 import numpy as np
 import pytest
+from sklearn.metrics import log_loss, roc_auc_score
 
 from node.learning.data.examples import read_rows
 from node.learning.data.holdout import split_holdout
@@ -421,3 +422,40 @@ def test_an_example_that_collate_multiplies_gets_all_of_its_outputs(tmp_path):
     predictions = predict(train_baseline(recipe(source), [tmp_path], 1), tmp_path)
 
     assert [one.shape for one in predictions] == [(3, 1)] * 60
+
+
+MIXUP = """
+def collate(examples):
+    x, y = torch.utils.data.default_collate(examples)
+    share = torch.rand(())
+    return share * x + (1 - share) * x.roll(1, 0), (share * y + (1 - share) * y.roll(1, 0))
+
+def evaluate(model, batches, config):
+    return {"sum": sum(x.abs().sum() for x, _ in batches)}
+"""
+
+
+def test_validation_scores_the_examples_without_mixup(tmp_path):
+    job = recipe(MIXUP, label="y")
+    model = train_baseline(job, [tmp_path], 2)
+    variables = variables_of(JobSpec.parse(job).recipe)
+
+    evaluation = judge(model, [tmp_path])
+
+    assert evaluation.log_loss == pytest.approx(log_loss(variables["Y"].numpy(), predict(model, tmp_path)), rel=1e-4)
+    assert evaluation.metrics["sum"] == pytest.approx(variables["X"].abs().sum().item(), rel=1e-4)
+    assert any("as MixUp does" in note for note in summarize(job, tmp_path)[0]["notes"])
+
+
+def test_predictions_cover_the_examples_that_a_sampler_leaves_out(tmp_path):
+    source = """
+sampler = torch.utils.data.SubsetRandomSampler(range(0, 60, 2))
+load_data = lambda path, config: DataLoader(Items(lambda i: (X[i], Y[i])), sampler=sampler)
+"""
+    job = recipe(source, label="y")
+
+    predictions = predict(train_baseline(job, [tmp_path], 5), tmp_path)
+
+    assert len(predictions) == 60
+    assert roc_auc_score(variables_of(JobSpec.parse(job).recipe)["Y"].numpy(), predictions) > 0.95
+    assert any("leaves out 30 examples" in note for note in summarize(job, tmp_path)[0]["notes"])
