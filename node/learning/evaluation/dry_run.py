@@ -28,6 +28,7 @@ from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import predict_warnings, probability_warnings
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.program.devices import describe_device
+from node.learning.program.instance import unsaved_buffer_notes
 from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import fine_spans
@@ -139,6 +140,7 @@ def try_job(
         )
         without_noise = evaluate_rows(preprocessing, noiseless, test_rows)
     notes = [*summary["reading"], *summary["notes"], *(precision_notes(precision, max_update) if max_update else ())]
+    notes += unsaved_buffer_notes(preprocessing)
     notes += delta_warnings(recipe_json, summary["rows"])
     notes += [str(failed) for failed in failures[-1:]]
     if isinstance(recipe.model, Program) and rows.labels is not None:

@@ -16,7 +16,7 @@ from node.learning.program.loader import ProgramError, build, format_names, requ
 from node.learning.program.modes import overrides_modes, set_mode
 from node.learning.program.snapshot import Snapshot, constants
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Recipe
+from node.learning.spec.recipe import Program, Recipe
 
 
 class Instance:
@@ -29,6 +29,8 @@ class Instance:
         self._is_strict = recipe.start is not None and recipe.start.version > 1
         self._is_training = False
         self._trained: Snapshot | None = None
+        self.unsaved_buffers: set[str] = set()
+        """The buffers that training has changed and that live only in this process."""
         self._build(())
         if merged := self._overwritten_by_eval():
             del self.module, self._built, self._trainable
@@ -101,6 +103,7 @@ class Instance:
             release_instance()
             return
         changed = [name for name in self._built.changed() if not name.endswith("num_batches_tracked")]
+        self.unsaved_buffers |= set(changed) & dict(self.module.named_buffers()).keys()
         self._trained = Snapshot(self.module, self._variables)
         expected = probe() if changed and self._is_strict else None
         self.reset()
@@ -128,6 +131,16 @@ def instance_of(preprocessing: Preprocessing) -> Instance:
         release_instance()
         _current.append(Instance(preprocessing))
     return _current[0]
+
+
+def unsaved_buffer_notes(preprocessing: Preprocessing) -> list[str]:
+    """Warn about the state that training has relied on so far, and that a new process would not have."""
+    if not isinstance(preprocessing.recipe.model, Program) or not (names := instance_of(preprocessing).unsaved_buffers):
+        return []
+    return [
+        f"training changes {format_names(sorted(names))}, which the model file does not store, so a restart, `lepton "
+        "job continue` and an export begin with the initial value: use a persistent floating-point buffer"
+    ]
 
 
 def release_instance() -> None:

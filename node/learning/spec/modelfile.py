@@ -90,7 +90,9 @@ def fine_spans(preprocessing_json: bytes) -> tuple[Span, ...]:
 
 def write_start(tensors: Mapping[str, Floats32], frozen: str | None) -> bytes:
     """Serialize a program's initial parameters, with the digest of its frozen tensors."""
-    return safetensors.numpy.save(dict(tensors), None if frozen is None else {FROZEN_KEY: frozen})
+    # safetensors writes an array's memory as it is, which scrambles a transposed or channels-last tensor.
+    contiguous = {name: np.asarray(value, order="C") for name, value in tensors.items()}
+    return safetensors.numpy.save(contiguous, None if frozen is None else {FROZEN_KEY: frozen})
 
 
 def start_of(file: bytes, version: StartVersion = PLAIN_PYTORCH_VERSION) -> Start:

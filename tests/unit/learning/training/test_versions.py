@@ -11,7 +11,7 @@ from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import predict
 from node.learning.program.catalog import builtin_programs
 from node.learning.program.instance import restart_program
-from node.learning.program.loader import unload_program
+from node.learning.program.loader import build, unload_program
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training import start_model
@@ -139,3 +139,34 @@ def build_model(config):
 
     assert try_job(job, tmp_path, 4).held_out.r_squared > 0.99
     assert safetensors.torch.load(train_baseline(job, [tmp_path], 2))["0.weight"].item() == 1
+
+
+def test_the_start_file_holds_tensors_of_any_memory_layout():
+    source = """
+def build_model(config):
+    model = nn.Conv2d(3, 4, 2).to(memory_format=torch.channels_last)
+    model.register_buffer("projection", torch.randn(3, 5).T)
+    model.scale = nn.Parameter(torch.tensor(2.0))
+    return model
+"""
+    job = JobSpec.parse(recipe(source)).recipe
+
+    stored, model = safetensors.torch.load(start_model.build_start_file(job)), build(job)
+
+    assert torch.equal(stored["weight"], model.weight)
+    assert torch.equal(stored["projection / 1024"] * 1024, model.projection)
+    assert torch.equal(stored["scale"], model.scale)
+
+
+def test_the_trial_warns_about_a_counter_that_the_model_file_lacks(tmp_path):
+    source = """
+def build_model(config):
+    model = nn.Linear(1, 1)
+    model.register_buffer("steps", torch.tensor(0))
+    return model
+
+def loss(model, batch):
+    model.steps += 1
+    return model(batch[0]).square().mean() / model.steps
+"""
+    assert any("training changes `steps`" in note for note in try_job(recipe(source), tmp_path, 1).notes)
