@@ -1,0 +1,1 @@
+"""Presents results to the analyst: p-values and intervals, tables, figures and files."""

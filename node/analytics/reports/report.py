@@ -1,0 +1,100 @@
+"""A result as the analyst sees it, independent of the output format."""
+
+from dataclasses import dataclass, field
+from typing import Any, Literal, TypeAlias
+
+
+@dataclass(frozen=True, slots=True)
+class Cell:
+    """A value with its printed form. Spreadsheets and data frames get the value at full precision."""
+
+    value: float | int | str | None
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """A table whose first column names the rows."""
+
+    title: str
+    header: tuple[str, ...]
+    rows: tuple[tuple[Cell, ...], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Estimate:
+    """A row of a forest plot. A reference level has no interval."""
+
+    label: str
+    value: float
+    low: float | None
+    high: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class Forest:
+    """Estimates with confidence intervals. Ratios are drawn on a logarithmic axis."""
+
+    x_label: str
+    is_ratio: bool
+    estimates: tuple[Estimate, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Series:
+    """A named line, with an optional confidence band."""
+
+    label: str
+    x: tuple[float, ...]
+    y: tuple[float, ...]
+    low: tuple[float | None, ...] = ()
+    high: tuple[float | None, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Curves:
+    """Survival curves, which step at each x, or calibration points with a diagonal."""
+
+    style: Literal["survival", "calibration"]
+    x_label: str
+    y_label: str
+    series: tuple[Series, ...]
+    at_risk_times: tuple[float, ...] = ()
+    at_risk: tuple[tuple[int | None, ...], ...] = ()
+    """For each series, the number at risk at each of those times."""
+    caption: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Bars:
+    """One group's histogram. Bins may differ in width, and an outer edge is None if its bin is unbounded."""
+
+    label: str
+    edges: tuple[float | None, ...]
+    counts: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Histograms:
+    """A histogram for each group."""
+
+    x_label: str
+    groups: tuple[Bars, ...]
+
+
+Figure: TypeAlias = Forest | Curves | Histograms
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """Everything that is printed or saved for a query."""
+
+    title: str
+    tables: tuple[Table, ...]
+    """The first is the main one."""
+    facts: tuple[tuple[str, str], ...] = ()
+    """Labelled lines, such as the rows used, the sites and the reference levels."""
+    warnings: tuple[str, ...] = ()
+    figure: Figure | None = None
+    json: dict[str, Any] = field(default_factory=dict)
+    """What `--json` prints."""

@@ -1,0 +1,21 @@
+"""What all queries have in common."""
+
+from abc import abstractmethod
+
+from node.analytics.spec.fields import Name, Strict
+
+
+class BaseQuery(Strict):
+    """A query about one cohort."""
+
+    cohort: Name = "all"
+
+    @property
+    @abstractmethod
+    def columns(self) -> tuple[str, ...]:
+        """The columns that the query reads, which may include `site`."""
+
+    @property
+    def complete_columns(self) -> tuple[str, ...]:
+        """The columns that must have no missing value in the cohort."""
+        return self.columns

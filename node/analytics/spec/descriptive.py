@@ -1,0 +1,80 @@
+"""Queries that fit no model."""
+
+from typing import Literal
+
+from node.analytics.spec.base_query import BaseQuery
+from node.analytics.spec.fields import Name
+
+
+class Count(BaseQuery):
+    """The number of rows."""
+
+    kind: Literal["count"] = "count"
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        return ()
+
+
+class Table1(BaseQuery):
+    """The characteristics of a cohort."""
+
+    kind: Literal["table1"] = "table1"
+    variables: tuple[Name, ...]
+    by: Name | None = None
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        return (*self.variables, *self.complete_columns)
+
+    @property
+    def complete_columns(self) -> tuple[str, ...]:
+        return () if self.by is None else (self.by,)
+
+
+class Crosstab(BaseQuery):
+    """A contingency table."""
+
+    kind: Literal["crosstab"] = "crosstab"
+    row: Name
+    column: Name
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        return (self.row, self.column)
+
+
+class Histogram(BaseQuery):
+    """The counts between a numeric column's cut points."""
+
+    kind: Literal["histogram"] = "histogram"
+    column: Name
+    by: Name | None = None
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        return (self.column,) if self.by is None else (self.column, self.by)
+
+
+class KaplanMeier(BaseQuery):
+    """Survival curves, and the log-rank test."""
+
+    kind: Literal["km"] = "km"
+    time: Name
+    event: Name
+    by: Name | None = None
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        return (self.time, self.event) if self.by is None else (self.time, self.event, self.by)
+
+
+class Validate(BaseQuery):
+    """The pooled performance of a trained model on its held-out rows."""
+
+    kind: Literal["validate"] = "validate"
+    job: str
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        return ()

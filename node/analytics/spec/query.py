@@ -1,0 +1,25 @@
+"""The queries that an analyst can ask. A query is data: members validate it, and never evaluate text from it."""
+
+from dataclasses import dataclass
+from typing import Annotated, Literal
+
+from pydantic import Field
+
+from node.analytics.spec.descriptive import Count, Crosstab, Histogram, KaplanMeier, Table1, Validate
+from node.analytics.spec.plan import Plan
+from node.analytics.spec.regression import Cox, Glm
+
+Query = Annotated[
+    Count | Table1 | Crosstab | Histogram | Glm | KaplanMeier | Cox | Validate, Field(discriminator="kind")
+]
+Kind = Literal["count", "table1", "crosstab", "histogram", "glm", "km", "cox", "validate"]
+
+
+@dataclass(frozen=True, slots=True)
+class Analysis:
+    """Everything public that a query's result depends on."""
+
+    plan: Plan
+    query: Query
+    sites: tuple[str, ...]
+    """The participants that have data, sorted."""

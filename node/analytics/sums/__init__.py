@@ -1,0 +1,1 @@
+"""Turns a statistical procedure into rounds of exact integer sums."""

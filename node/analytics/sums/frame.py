@@ -1,0 +1,22 @@
+"""A site's rows in memory."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+MISSING_CODE = -1
+
+
+@dataclass(frozen=True, slots=True)
+class Frame:
+    """Columns of equal length."""
+
+    rows: int
+    numbers: Mapping[str, NDArray[np.float64]]
+    """The numeric columns, with NaN for a missing value."""
+    codes: Mapping[str, NDArray[np.int16]]
+    """The categorical columns and `site`, as indices into their levels, with `MISSING_CODE` for a missing value."""
+    excluded: int = 0
+    """The site's other rows: those outside the cohort, and those that its owner dropped from the study."""

@@ -1,0 +1,96 @@
+"""How a query is written: as a generator that yields sums, receives their totals, and returns its result.
+
+    def mean(column: str) -> Steps[float]:
+        (rows,) = yield from counts(1, lambda frame: [frame.rows])
+        (total,) = yield from reals(1, lambda frame: [frame.numbers[column].sum()])
+        return float(total / rows)
+
+The functions in a `Sum` run at each site, on private rows. Everything else is public. Every member replays it from the
+totals, so it must give the same bits on every CPU: use only integers, `math.fsum`, elementwise + - * / and square
+roots, and stable sorts.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Generator
+from dataclasses import dataclass
+from typing import Any, TypeAlias, TypeVar
+
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+
+from node.analytics.spec.query import Analysis
+from node.analytics.sums.frame import Frame
+
+T = TypeVar("T")
+
+Result: TypeAlias = dict[str, Any]
+"""A JSON object that holds only what is printed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Size:
+    """The number of values in a sum."""
+
+    counts: int = 0
+    reals: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Sum:
+    """One round. `local` returns a site's counts and reals. If it raises `Blocked`, the site leaves the query."""
+
+    size: Size
+    local: Callable[[Frame], tuple[ArrayLike, ArrayLike]]
+
+
+@dataclass(frozen=True, slots=True)
+class Totals:
+    """The result of a `Sum`."""
+
+    counts: NDArray[np.int64]
+    reals: NDArray[np.float64]
+
+
+Steps: TypeAlias = Generator[Sum, Totals, T]
+
+
+class Procedure(ABC):
+    """One kind of query. The constructor validates the query against the plan, and raises `AnalyticsError`."""
+
+    def __init__(self, analysis: Analysis) -> None:
+        self.analysis = analysis
+
+    @property
+    @abstractmethod
+    def sizes(self) -> tuple[Size, ...]:
+        """Upper bounds: each sum fits one of them. They fix the length of the job's vector."""
+
+    @property
+    @abstractmethod
+    def sums_max(self) -> int:
+        """The largest number of sums that `steps` yields."""
+
+    @abstractmethod
+    def check_site(self, frame: Frame, *, own_cells: bool) -> None:
+        """Raise `Blocked` to veto the query in the first round. Only the rule leaves the site.
+
+        With `own_cells`, the site applies the rules on the sum to its own rows.
+        """
+
+    @abstractmethod
+    def steps(self) -> Steps[Result]:
+        """The rounds after the vetoes: counts first, then values. Raises `Blocked` to withhold the result."""
+
+    def explain_veto(self, rule: str) -> str:
+        """What the analyst can change after an unknown site's veto; empty for the general advice."""
+        return ""
+
+
+def counts(size: int, local: Callable[[Frame], ArrayLike]) -> Steps[NDArray[np.int64]]:
+    """Sum a flat vector of counts."""
+    return (yield Sum(Size(counts=size), lambda frame: (local(frame), ()))).counts
+
+
+def reals(size: int, local: Callable[[Frame], ArrayLike]) -> Steps[NDArray[np.float64]]:
+    """Sum a flat vector of real numbers."""
+    return (yield Sum(Size(reals=size), lambda frame: ((), local(frame)))).reals
