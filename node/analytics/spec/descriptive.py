@@ -54,27 +54,3 @@ class Histogram(BaseQuery):
     @property
     def columns(self) -> tuple[str, ...]:
         return (self.column,) if self.by is None else (self.column, self.by)
-
-
-class KaplanMeier(BaseQuery):
-    """Survival curves, and the log-rank test."""
-
-    kind: Literal["km"] = "km"
-    time: Name
-    event: Name
-    by: Name | None = None
-
-    @property
-    def columns(self) -> tuple[str, ...]:
-        return (self.time, self.event) if self.by is None else (self.time, self.event, self.by)
-
-
-class Validate(BaseQuery):
-    """The pooled performance of a trained model on its held-out rows."""
-
-    kind: Literal["validate"] = "validate"
-    job: str
-
-    @property
-    def columns(self) -> tuple[str, ...]:
-        return ()

@@ -5,9 +5,11 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from node.analytics.spec.descriptive import Count, Crosstab, Histogram, KaplanMeier, Table1, Validate
+from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.regression import Cox, Glm
+from node.analytics.spec.survival import KaplanMeier
+from node.analytics.spec.validation import Validate
 
 Query = Annotated[
     Count | Table1 | Crosstab | Histogram | Glm | KaplanMeier | Cox | Validate, Field(discriminator="kind")
