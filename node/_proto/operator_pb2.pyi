@@ -106,6 +106,20 @@ class Approval(_message.Message):
     accept_range: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, job: _Optional[bytes] = ..., data: _Optional[str] = ..., data_set: _Optional[str] = ..., basis: _Optional[bytes] = ..., accept_range: _Optional[_Iterable[str]] = ...) -> None: ...
 
+class StudyApproval(_message.Message):
+    __slots__ = ("study", "data", "data_set", "basis", "drop")
+    STUDY_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    DATA_SET_FIELD_NUMBER: _ClassVar[int]
+    BASIS_FIELD_NUMBER: _ClassVar[int]
+    DROP_FIELD_NUMBER: _ClassVar[int]
+    study: bytes
+    data: str
+    data_set: str
+    basis: bytes
+    drop: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, study: _Optional[bytes] = ..., data: _Optional[str] = ..., data_set: _Optional[str] = ..., basis: _Optional[bytes] = ..., drop: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class FetchCall(_message.Message):
     __slots__ = ("data", "basis", "version")
     DATA_FIELD_NUMBER: _ClassVar[int]

@@ -81,6 +81,26 @@ class OperatorStub:
                 request_serializer=operator__pb2.JobFileCall.SerializeToString,
                 response_deserializer=operator__pb2.Json.FromString,
                 _registered_method=True)
+        self.ReviewStudy = channel.unary_unary(
+                '/lepton.Operator/ReviewStudy',
+                request_serializer=operator__pb2.StudyApproval.SerializeToString,
+                response_deserializer=operator__pb2.Json.FromString,
+                _registered_method=True)
+        self.ApproveStudy = channel.unary_unary(
+                '/lepton.Operator/ApproveStudy',
+                request_serializer=operator__pb2.StudyApproval.SerializeToString,
+                response_deserializer=operator__pb2.Outcome.FromString,
+                _registered_method=True)
+        self.ApproveQuery = channel.unary_unary(
+                '/lepton.Operator/ApproveQuery',
+                request_serializer=operator__pb2.JobQuery.SerializeToString,
+                response_deserializer=operator__pb2.Outcome.FromString,
+                _registered_method=True)
+        self.QueryResult = channel.unary_unary(
+                '/lepton.Operator/QueryResult',
+                request_serializer=operator__pb2.JobQuery.SerializeToString,
+                response_deserializer=operator__pb2.Json.FromString,
+                _registered_method=True)
         self.Read = channel.unary_unary(
                 '/lepton.Operator/Read',
                 request_serializer=operator__pb2.Query.SerializeToString,
@@ -206,6 +226,34 @@ class OperatorServicer:
 
     def FetchJobFile(self, request, context):
         """Downloads a file that a job's proposer shares: the program's source, or an extra file.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReviewStudy(self, request, context):
+        """Checks data against a study's plan, without approving the study.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ApproveStudy(self, request, context):
+        """Checks data against a study's plan, and approves the study with it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ApproveQuery(self, request, context):
+        """Approves a valid query that its study does not permit automatically.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def QueryResult(self, request, context):
+        """The final state of a query that this member took part in.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -341,6 +389,26 @@ def add_OperatorServicer_to_server(servicer, server):
             'FetchJobFile': grpc.unary_unary_rpc_method_handler(
                     servicer.FetchJobFile,
                     request_deserializer=operator__pb2.JobFileCall.FromString,
+                    response_serializer=operator__pb2.Json.SerializeToString,
+            ),
+            'ReviewStudy': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReviewStudy,
+                    request_deserializer=operator__pb2.StudyApproval.FromString,
+                    response_serializer=operator__pb2.Json.SerializeToString,
+            ),
+            'ApproveStudy': grpc.unary_unary_rpc_method_handler(
+                    servicer.ApproveStudy,
+                    request_deserializer=operator__pb2.StudyApproval.FromString,
+                    response_serializer=operator__pb2.Outcome.SerializeToString,
+            ),
+            'ApproveQuery': grpc.unary_unary_rpc_method_handler(
+                    servicer.ApproveQuery,
+                    request_deserializer=operator__pb2.JobQuery.FromString,
+                    response_serializer=operator__pb2.Outcome.SerializeToString,
+            ),
+            'QueryResult': grpc.unary_unary_rpc_method_handler(
+                    servicer.QueryResult,
+                    request_deserializer=operator__pb2.JobQuery.FromString,
                     response_serializer=operator__pb2.Json.SerializeToString,
             ),
             'Read': grpc.unary_unary_rpc_method_handler(
@@ -648,6 +716,114 @@ class Operator:
             target,
             '/lepton.Operator/FetchJobFile',
             operator__pb2.JobFileCall.SerializeToString,
+            operator__pb2.Json.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReviewStudy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/ReviewStudy',
+            operator__pb2.StudyApproval.SerializeToString,
+            operator__pb2.Json.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ApproveStudy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/ApproveStudy',
+            operator__pb2.StudyApproval.SerializeToString,
+            operator__pb2.Outcome.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ApproveQuery(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/ApproveQuery',
+            operator__pb2.JobQuery.SerializeToString,
+            operator__pb2.Outcome.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def QueryResult(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/QueryResult',
+            operator__pb2.JobQuery.SerializeToString,
             operator__pb2.Json.FromString,
             options,
             channel_credentials,

@@ -13,6 +13,7 @@ from node._proto import operator_pb2, operator_pb2_grpc
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
 from node.operator.shapes import Arrival, Job, JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path, whose
+from node.operator.study_shapes import QueryResult, StudyReview
 from node.operator.topics import Topic
 from node.operator.types import BlockOutcome, Outcome
 
@@ -129,6 +130,33 @@ class OperatorClient:
         approval = operator_pb2.Approval(job=job, data=data, data_set=data_set, basis=basis, accept_range=accept_range)
         call = self._stub.Approve(approval, timeout=APPROVE_TIMEOUT_S)
         return _from_wire(await self._call(call))
+
+    async def review_study(
+        self, study: bytes, data: str = "", *, data_set: str = "", basis: bytes = b"", drop: Sequence[str] = ()
+    ) -> StudyReview:
+        """Check data against a study's plan, without approving it. The arguments are those of `approve_study`."""
+        approval = operator_pb2.StudyApproval(study=study, data=data, data_set=data_set, basis=basis, drop=drop)
+        return await self._json(self._stub.ReviewStudy(approval, timeout=APPROVE_TIMEOUT_S))
+
+    async def approve_study(
+        self, study: bytes, data: str = "", *, data_set: str = "", basis: bytes = b"", drop: Sequence[str] = ()
+    ) -> Outcome:
+        """Approve a study with `data` or `data_set`, as in `approve`.
+
+        Rows with a missing value in a column of `drop` are excluded from the whole study. Without any data, an
+        amendment reuses the data and the drops of the study that it amends.
+        """
+        approval = operator_pb2.StudyApproval(study=study, data=data, data_set=data_set, basis=basis, drop=drop)
+        return _from_wire(await self._call(self._stub.ApproveStudy(approval, timeout=APPROVE_TIMEOUT_S)))
+
+    async def approve_query(self, query: bytes) -> Outcome:
+        """Approve a valid query that its study does not permit automatically."""
+        call = self._stub.ApproveQuery(operator_pb2.JobQuery(job=query), timeout=PRESENT_TIMEOUT_S)
+        return _from_wire(await self._call(call))
+
+    async def query_result(self, query: bytes) -> QueryResult:
+        """The final state of a query that is done or withheld. Only its participants have it."""
+        return await self._json(self._stub.QueryResult(operator_pb2.JobQuery(job=query), timeout=FETCH_TIMEOUT_S))
 
     async def fetch_job_file(self, job: bytes, sha256: bytes) -> None:
         """Download a file that the job's proposer shares, the program's source or an extra file, by its digest."""

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from node.operator import privacy_shapes, shapes
+from node.operator import privacy_shapes, shapes, study_shapes
 
 T = TypeVar("T")
 
@@ -34,9 +34,12 @@ MEMBERSHIP = Topic[shapes.Membership]("membership")
 PRIVACY_BUDGETS = Topic[list[privacy_shapes.LedgerBudget]]("privacy-budgets")
 PRIVACY_CHARGE = Topic[str]("privacy-charge")
 PRIVACY_PRIOR_USE = Topic[privacy_shapes.PriorUse]("privacy-prior-use")
+QUERY = Topic[study_shapes.QuerySummary]("query")
 RESOURCES = Topic[shapes.LedgerLending]("resources")
 SCHEMA = Topic[dict[str, Any]]("schema")
 SCHEMAS = Topic[list[dict[str, Any]]]("schemas")
 SHARING = Topic[list[shapes.DataSet]]("sharing")
+STUDIES = Topic[list[study_shapes.StudySummary]]("studies")
+STUDY = Topic[study_shapes.Study]("study")
 TASK_BASIS = Topic[str | None]("task-basis")
 TASKS = Topic[list[shapes.LedgerTask]]("tasks")

@@ -1,0 +1,116 @@
+"""The JSON documents of studies, their queries and their results."""
+
+from typing import Any, Literal, TypedDict
+
+QueryState = Literal["waiting", "running", "done", "withheld", "refused", "failed", "cancelled"]
+"""`waiting` is for approvals. `withheld` means that a disclosure rule blocked the result."""
+
+
+class StudySite(TypedDict):
+    """A data owner's approval of a study."""
+
+    rows: int
+    """The rows of the whole data set, never of a cohort."""
+    incomplete: list[str]
+    """The columns that have missing values at this site."""
+    data_sets: list[str]
+    """The registered data sets that it uses; empty for a file."""
+
+
+class StudySummary(TypedDict):
+    """A study, as `lepton study list` shows it."""
+
+    id: str
+    name: str
+    purpose: str
+    state: str
+    reason: str
+    """Why it was refused or has ended."""
+    proposer: str
+    proposed_ms: int
+    owners: list[str]
+    """The data owners that it names."""
+    analysts: list[str]
+    sites: dict[str, StudySite]
+    """The owners that have approved it, and have not withdrawn."""
+    awaited: list[str]
+    """The owners that have not decided yet."""
+    kinds: list[str]
+    """The kinds of query that are approved automatically."""
+    quota: int
+    used: int
+    """The number of queries that count against the quota."""
+    expires_ms: int | None
+    amends: str | None
+    superseded_by: str | None
+
+
+class QuerySummary(TypedDict):
+    """A query of a study."""
+
+    id: str
+    study: str
+    analyst: str
+    proposed_ms: int
+    query: dict[str, Any] | None
+    """The fields of a `node.analytics.spec.query.Query`; None if the recipe is invalid."""
+    state: QueryState
+    reason: str
+    """Why it was refused or has failed."""
+    awaited: list[str]
+    """The members whose approval, or whose part in the current round, it waits for."""
+    participants: list[str]
+    sites: list[str]
+    """The participants that have data."""
+    masked: bool
+    round: int
+    digest: str | None
+    """The SHA-256 of the final state, once the ledger has recorded it."""
+    decision: str
+    """Why the query needs this member's operator to approve or refuse it; empty if it doesn't."""
+
+
+class Study(StudySummary):
+    """A study with its plan, and its newest queries first."""
+
+    plan: dict[str, Any] | None
+    """The fields of a `node.analytics.spec.plan.Plan`; None if it is invalid."""
+    queries: list[QuerySummary]
+    notes: list[str]
+    """What this member's operator should know: the notes of its approval, and what stops queries here."""
+
+
+class StudyReview(TypedDict):
+    """What approving a study with some data would do. Nothing in it leaves the member."""
+
+    data: str
+    """The file, or the data set as `owner/name`."""
+    drop: list[str]
+    """The columns whose incomplete rows would be dropped from the whole study."""
+    rows: int
+    incomplete: list[str]
+    notes: list[str]
+    problems: list[str]
+    """What prevents the approval."""
+    findings: dict[str, Any]
+    """The checks in detail, from which `lepton study amend` proposes a fix."""
+
+
+class QueryResult(TypedDict):
+    """The final state of a query that is done or withheld."""
+
+    id: str
+    digest: str
+    """The SHA-256 of `state` in UTF-8, as the ledger recorded it."""
+    state: str
+    """The final state's file."""
+    result: dict[str, Any] | None
+    """None if the result is withheld."""
+    rule: str | None
+    """The disclosure rule that withheld the result."""
+    message: str
+    """What to change, if the result is withheld."""
+    plan: dict[str, Any]
+    query: dict[str, Any]
+    sites: list[str]
+    """With `plan` and `query`, the `Analysis` that the result belongs to."""
